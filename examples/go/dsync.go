@@ -1,0 +1,448 @@
+// Package dsync holds locks, pushes jobs and runs workers over the HTTP API of dsync.
+// Copy this file into your project. It needs Go 1.22 and only the standard library.
+package dsync
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptrace"
+	"net/url"
+	"os"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	attemptTimeout = 2 * time.Second  // a frozen node accepts connections, but never responds
+	pollWait       = time.Second      // short, so that a failed node is noticed in time
+	waiterLease    = 10 * time.Second // how long a dead waiter can delay the others
+	defaultLease   = 30 * time.Second
+	dedupWindow    = 2 * time.Minute // a later retry of a push could duplicate a finished job
+)
+
+var (
+	// ErrNotAcquired means that somebody else held the lock until the wait ended.
+	ErrNotAcquired = errors.New("dsync: the lock was not acquired")
+	// ErrLost means that a lock or job was taken away, or could not be renewed in time.
+	ErrLost = errors.New("dsync: the lease was lost")
+)
+
+// Error is a failed request.
+type Error struct {
+	Status    int // 0 if no node responded
+	Code      string
+	Detail    string
+	Outcome   string // whether the request took effect: "none", "done" or "unknown"
+	Retryable bool
+}
+
+func (e *Error) Error() string { return "dsync: " + e.Detail }
+
+// Is lets errors.Is recognize ErrNotAcquired and ErrLost.
+func (e *Error) Is(target error) bool {
+	lost := e.Code == "conflict" || e.Code == "session_expired" || e.Code == "stale_receipt"
+	return target == ErrLost && lost || target == ErrNotAcquired && e.Status == http.StatusLocked
+}
+
+// Config describes a cluster. With a Token or a CA, the client uses TLS.
+type Config struct {
+	Nodes   []string      // host:port of every node, or of a load balancer
+	Token   string        // from `dsctl token create`
+	CA      []byte        // from `dsctl ca`; by default, the system's certificates
+	Owner   string        // the name that others see; by default, host:pid
+	Timeout time.Duration // for a request with all its retries; by default, 15 s
+}
+
+// Client is safe for concurrent use.
+type Client struct {
+	config  Config
+	http    http.Client
+	current atomic.Int64 // the index of the node that is tried first
+}
+
+// New returns a client. It does not connect yet.
+func New(config Config) (*Client, error) {
+	if len(config.Nodes) == 0 {
+		return nil, errors.New("dsync: Config.Nodes is empty")
+	}
+	host, _ := os.Hostname()
+	config.Owner = cmp.Or(config.Owner, fmt.Sprintf("%s:%d", host, os.Getpid()))
+	config.Timeout = cmp.Or(config.Timeout, 15*time.Second)
+	transport := &http.Transport{TLSHandshakeTimeout: config.Timeout}
+	if len(config.CA) > 0 {
+		transport.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
+		if !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(config.CA) {
+			return nil, errors.New("dsync: Config.CA contains no certificate")
+		}
+	}
+	return &Client{config: config, http: http.Client{Transport: transport}}, nil
+}
+
+// LockOptions are the options of WithLock.
+type LockOptions struct {
+	TTL  time.Duration // how long the lock outlives a dead holder; by default, 30 s
+	Wait time.Duration // how long to wait for another holder, at most 24 h
+}
+
+// WithLock acquires a lock, renews it while work runs, and releases it. The work gets the fencing
+// token, and must stop when its context ends. If the lock was lost, the error matches ErrLost.
+func (c *Client) WithLock(ctx context.Context, name string, options LockOptions,
+	work func(ctx context.Context, token uint64) error) error {
+	ttl, waitUntil := cmp.Or(options.TTL, defaultLease), time.Now().Add(options.Wait)
+	for ctx.Err() == nil {
+		token, err := c.acquire(ctx, name, waitUntil)
+		if err == nil {
+			var started bool
+			if started, err = c.hold(ctx, name, token, ttl, work); started {
+				return err
+			}
+		}
+		// A pause or an outage can end the place in line, or a grant that was not yet renewed.
+		if !errors.Is(err, ErrLost) || time.Since(waitUntil) > c.config.Timeout {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// acquire returns the token of a grant that has only the short lease of a waiter.
+func (c *Client) acquire(ctx context.Context, name string, waitUntil time.Time) (uint64, error) {
+	var reply struct {
+		Session string
+		Token   uint64 `json:",string"`
+	}
+	params := Params{"owner": c.config.Owner, "ttl_ms": waiterLease.Milliseconds(), "poll_ms": 0}
+	params["wait_ms"] = max(0, time.Until(waitUntil).Milliseconds())
+	// This request is not interrupted, because its response is needed to withdraw it.
+	detached := context.WithoutCancel(ctx)
+	err := c.Do(detached, Request{Route: "lock/acquire", Name: name, Params: params}, &reply)
+	for err == nil && reply.Token == 0 {
+		poll := Request{Route: "lock/ticket", Name: reply.Session, wait: pollWait}
+		poll.Params = Params{"wait_ms": pollWait.Milliseconds()}
+		poll.persistUntil = waitUntil.Add(pollWait + c.config.Timeout)
+		err = c.Do(ctx, poll, &reply)
+	}
+	if ctx.Err() != nil && reply.Session != "" {
+		cancel := Request{Route: "lock/cancel", Name: reply.Session}
+		return 0, errors.Join(ctx.Err(), c.Do(detached, cancel, nil))
+	}
+	return reply.Token, err
+}
+
+func (c *Client) hold(ctx context.Context, name string, token uint64, ttl time.Duration,
+	work func(context.Context, uint64) error) (started bool, err error) {
+	defer func() {
+		release := Request{Route: "lock/release", Name: name, Params: Params{"token": fmt.Sprint(token)}}
+		if failure := c.Do(context.WithoutCancel(ctx), release, nil); errors.Is(failure, ErrLost) {
+			err = errors.Join(err, failure)
+		} else if failure != nil {
+			log.Printf("%v; the lock %s stays held until its lease ends", failure, name)
+		}
+	}()
+	renewal := Request{Route: "lock/renew", Name: name}
+	renewal.Params = Params{"token": fmt.Sprint(token), "ttl_ms": ttl.Milliseconds()}
+	return c.keep(ctx, renewal, ttl, func(ctx context.Context) error { return work(ctx, token) })
+}
+
+// keep renews a lease while work runs, and cancels the work before the lease can end.
+func (c *Client) keep(ctx context.Context, renewal Request, ttl time.Duration,
+	work func(context.Context) error) (started bool, err error) {
+	// After a wait, it is unknown when the lease began. A renewal starts it at a known time.
+	renewal.attemptTimeout = min(attemptTimeout, ttl/4)
+	renewed, err := c.do(ctx, renewal, nil)
+	if err != nil {
+		return false, err
+	}
+	workCtx, cancelWork := context.WithCancelCause(ctx)
+	defer cancelWork(nil)
+	// Renewals outlast ctx, because cancelled work needs its lease until it has returned.
+	renewCtx, stopRenewing := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopRenewing()
+	go func() {
+		var err error
+		for err == nil && sleep(renewCtx, time.Until(renewed.Add(ttl/3))) {
+			renewal.persistUntil = renewed.Add(ttl - ttl/10) // the rest is the work's time to stop
+			if renewed, err = c.do(renewCtx, renewal, nil); err != nil {
+				cancelWork(fmt.Errorf("%w: %w", ErrLost, err))
+			}
+		}
+	}()
+	err = work(workCtx)
+	if cause := context.Cause(workCtx); errors.Is(cause, ErrLost) {
+		err = errors.Join(cause, err)
+	}
+	return true, err
+}
+
+// Job is a job to push, or one that a handler receives.
+type Job struct {
+	ID      string            `json:"id"` // by default, a random one
+	Payload []byte            `json:"payload_base64"`
+	Headers map[string]string `json:"headers,omitempty"`
+	Attempt int               `json:"attempt,omitempty"` // set on delivery, counted from 1
+}
+
+type insideJob struct{}
+
+// Push adds a job and returns its id, even with an error. If the outcome is unknown, push again
+// with that id. With a handler's context, the job is a follow-up, which a full cluster accepts.
+func (c *Client) Push(ctx context.Context, queue string, job Job) (string, error) {
+	job.ID, job.Attempt = cmp.Or(job.ID, newID()), 0
+	job.Payload = append([]byte{}, job.Payload...) // nil would be encoded as null
+	ctx, cancel := context.WithTimeout(ctx, dedupWindow)
+	defer cancel()
+	push := Request{Route: "queue/push-batch", Name: queue, Params: Params{"jobs": []Job{job}}}
+	return job.ID, c.Do(ctx, push, nil)
+}
+
+// Handler runs a job. An error or a panic is a failed attempt, and nil acknowledges the job.
+// Its context ends when the lease is lost or the worker is cancelled.
+type Handler func(ctx context.Context, job Job) error
+
+// WorkOptions are the options of Work.
+type WorkOptions struct {
+	Lease time.Duration   // how long a job outlives a dead worker; by default, 30 s
+	Drain bool            // return when no job is ready
+	Stop  <-chan struct{} // close it to return after the running job
+}
+
+type delivery struct {
+	Job
+	Text    string `json:"payload"` // replaces payload_base64 if the payload is UTF-8
+	Receipt string
+}
+
+// Work runs the jobs of a queue one at a time, and waits out outages. Cancelling ctx interrupts
+// the running job, which returns to the queue without losing an attempt.
+func (c *Client) Work(ctx context.Context, queue string, options WorkOptions, handler Handler) error {
+	lease := cmp.Or(options.Lease, defaultLease)
+	pop := Request{Route: "queue/pop", Name: queue, Key: newID(), wait: pollWait}
+	pop.Params = Params{"owner": c.config.Owner, "lease_ms": lease.Milliseconds(), "wait_ms": pollWait.Milliseconds()}
+	stopped := func() bool { return isClosed(options.Stop) || ctx.Err() != nil }
+	for !stopped() {
+		var reply struct{ Items []delivery }
+		// A pop is not interrupted, and a failed one keeps its key, so that no job is left leased.
+		if err := c.Do(context.WithoutCancel(ctx), pop, &reply); err != nil {
+			var failure *Error
+			if !errors.As(err, &failure) || !failure.Retryable {
+				return err
+			}
+			log.Printf("%v; retrying", err)
+			sleep(ctx, time.Second)
+			continue
+		}
+		pop.Key = newID()
+		if len(reply.Items) > 0 {
+			c.process(ctx, queue, reply.Items[0], lease, stopped(), handler)
+		} else if options.Drain && c.isDrained(ctx, queue) {
+			break
+		}
+	}
+	return ctx.Err()
+}
+
+// isDrained asks for the counts, because a pop is also empty while a limit holds jobs back.
+func (c *Client) isDrained(ctx context.Context, queue string) bool {
+	var stats struct {
+		Ready  int
+		Paused any
+	}
+	var failure *Error
+	err := c.Do(ctx, Request{Method: http.MethodGet, Route: "queue/stats", Name: queue}, &stats)
+	if errors.As(err, &failure) {
+		return failure.Code == "not_found"
+	}
+	return err == nil && (stats.Ready == 0 || stats.Paused != nil)
+}
+
+func (c *Client) process(ctx context.Context, queue string, job delivery, lease time.Duration,
+	stopped bool, handler Handler) {
+	job.Payload = append(job.Payload, job.Text...)
+	report := Request{Route: "queue/release", Name: queue, Params: Params{"receipt": job.Receipt}}
+	if !stopped {
+		renewal := Request{Route: "queue/extend", Name: queue}
+		renewal.Params = Params{"receipt": job.Receipt, "lease_ms": lease.Milliseconds()}
+		var failure error
+		started, _ := c.keep(ctx, renewal, lease, func(ctx context.Context) error {
+			failure = run(context.WithValue(ctx, insideJob{}, true), handler, job.Job)
+			return failure
+		})
+		if started && failure == nil {
+			report.Route = "queue/ack"
+		} else if started && ctx.Err() == nil {
+			report.Route, report.Params["error"] = "queue/nack", fmt.Sprintf("%.4096v", failure)
+		}
+	}
+	report.persistUntil = time.Now().Add(max(lease, c.config.Timeout))
+	err := c.Do(ctx, report, nil)
+	if err != nil && ctx.Err() != nil {
+		report.persistUntil = time.Time{} // a cancelled worker reports too, but waits out no outage
+		err = c.Do(context.WithoutCancel(ctx), report, nil)
+	}
+	if err != nil {
+		log.Printf("%v; the job %s may run again", err, job.ID)
+	}
+}
+
+// run uses a goroutine, so that runtime.Goexit ends only the handler.
+func run(ctx context.Context, handler Handler, job Job) error {
+	result := make(chan error)
+	go func() {
+		err := errors.New("the handler exited without returning")
+		defer func() {
+			if value := recover(); value != nil {
+				err = fmt.Errorf("panic: %v", value)
+			}
+			result <- err
+		}()
+		err = handler(ctx, job)
+	}()
+	return <-result
+}
+
+// Params are the parameters of a request.
+type Params map[string]any
+
+// Request is a request to /v1/ROUTE/NAME.
+type Request struct {
+	Method, Route, Name string // the method is POST by default
+	Params              Params // sent as JSON
+	Key                 string // the idempotency key; by default, a random one
+
+	wait           time.Duration // how long the node may hold the request
+	attemptTimeout time.Duration
+	persistUntil   time.Time // replaces the timeout, and applies even if all nodes are down
+}
+
+// Do sends a request to one node after another, always with the same idempotency key.
+// It decodes the response into reply, unless that is nil.
+func (c *Client) Do(ctx context.Context, request Request, reply any) error {
+	_, err := c.do(ctx, request, reply)
+	return err
+}
+
+// do also returns when the last attempt was sent, which is when a renewed lease begins.
+func (c *Client) do(ctx context.Context, request Request, reply any) (time.Time, error) {
+	request.Key = cmp.Or(request.Key, newID())
+	deadline := cmp.Or(request.persistUntil, time.Now().Add(request.wait+c.config.Timeout))
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	nodes, uncertain, refusals := len(c.config.Nodes), false, 0
+	for attempt, node := 0, int(c.current.Load()); ; attempt++ {
+		// Each round allows more time, in case the nodes are slow rather than frozen.
+		limit := cmp.Or(request.attemptTimeout, attemptTimeout) * time.Duration(1+attempt/max(nodes, 3))
+		sent := time.Now()
+		failure, refused := c.send(ctx, c.config.Nodes[node], request, request.wait+limit, reply)
+		if failure == nil {
+			return sent, nil
+		}
+		if uncertain && failure.Outcome == "none" {
+			failure.Outcome = "unknown"
+		}
+		uncertain = failure.Outcome == "unknown"
+		if !failure.Retryable || failure.Code == "queue_full" || failure.Code == "memory_full" {
+			return sent, failure
+		}
+		node = (node + 1) % nodes
+		c.current.Store(int64(node))
+		if !refused {
+			refusals = 0
+		} else if refusals++; refusals >= nodes && request.persistUntil.IsZero() {
+			return sent, failure
+		}
+		if !sleep(ctx, 100*time.Millisecond) {
+			return sent, fmt.Errorf("%w (%w)", failure, ctx.Err())
+		}
+	}
+}
+
+// send makes one attempt. It is refused if the connection fails before the attempt times out.
+func (c *Client) send(ctx context.Context, node string, request Request, limit time.Duration,
+	reply any) (failure *Error, refused bool) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	var connected atomic.Bool
+	trace := httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
+	httpRequest, err := c.encode(httptrace.WithClientTrace(ctx, &trace), node, request)
+	if err != nil {
+		return &Error{Code: "invalid_argument", Detail: err.Error(), Outcome: "none"}, false
+	}
+	failure = &Error{Code: "unavailable", Outcome: "unknown", Retryable: true}
+	response, err := c.http.Do(httpRequest)
+	if err != nil {
+		failure.Detail = err.Error()
+		if !connected.Load() {
+			failure.Outcome = "none"
+		}
+		return failure, !connected.Load() && ctx.Err() == nil
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	failure.Status, failure.Detail = response.StatusCode, node+": "+response.Status
+	if err != nil {
+		failure.Detail = err.Error()
+	} else if response.StatusCode >= 300 {
+		failure.Retryable = response.StatusCode >= 500
+		_ = json.Unmarshal(body, failure) // an error of a proxy is not JSON, and keeps the defaults
+	} else if reply == nil || json.Unmarshal(body, reply) == nil {
+		return nil, false
+	}
+	return failure, false
+}
+
+func (c *Client) encode(ctx context.Context, node string, request Request) (*http.Request, error) {
+	var body bytes.Buffer
+	if request.Params != nil {
+		if err := json.NewEncoder(&body).Encode(request.Params); err != nil {
+			return nil, err
+		}
+	}
+	address := "http://" + node + "/v1/" + request.Route + "/" + url.PathEscape(request.Name)
+	encoded, err := http.NewRequestWithContext(ctx, cmp.Or(request.Method, http.MethodPost), address, &body)
+	if err != nil {
+		return nil, err
+	}
+	if c.config.Token != "" || len(c.config.CA) > 0 {
+		encoded.URL.Scheme = "https"
+	}
+	if encoded.Method != http.MethodGet {
+		encoded.Header.Set("Idempotency-Key", request.Key)
+	}
+	if c.config.Token != "" {
+		encoded.Header.Set("Authorization", "Bearer "+c.config.Token)
+	}
+	if ctx.Value(insideJob{}) != nil {
+		encoded.Header.Set("Dsync-Follow-Up", "true")
+	}
+	return encoded, nil
+}
+
+func newID() string { return fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64()) }
+
+// sleep returns false if the context ends first.
+func sleep(ctx context.Context, duration time.Duration) bool {
+	select {
+	case <-ctx.Done():
+	case <-time.After(duration):
+	}
+	return ctx.Err() == nil
+}
+
+func isClosed(channel <-chan struct{}) bool {
+	select {
+	case <-channel:
+		return true
+	default:
+		return false
+	}
+}

@@ -1,0 +1,3 @@
+module example.com/dsync
+
+go 1.22

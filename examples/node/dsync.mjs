@@ -1,0 +1,422 @@
+// Holds locks, pushes jobs and runs workers over the HTTP API of dsync.
+// Copy this file into your project. It needs Node 20 and no packages. All times are in milliseconds.
+
+import { AsyncLocalStorage } from "node:async_hooks";
+import { Buffer } from "node:buffer";
+import { randomUUID } from "node:crypto";
+// Unlike fetch, these modules accept a CA, and do not normalize a name such as "..".
+import http from "node:http";
+import https from "node:https";
+import { hostname } from "node:os";
+import process from "node:process";
+import { setTimeout as delay } from "node:timers/promises";
+import { format } from "node:util";
+
+const ATTEMPT_TIMEOUT = 2_000; // a frozen node accepts connections, but never responds
+const POLL_WAIT = 1_000; // short, so that a failed node is noticed in time
+const WAITER_LEASE = 10_000; // how long a dead waiter can delay the others
+const DEFAULT_LEASE = 30_000;
+const DEDUP_WINDOW = 120_000; // a later retry of a push could duplicate a finished job
+
+/**
+ * @typedef {object} Job
+ * @property {string} id
+ * @property {Buffer} payload
+ * @property {Record<string, string>} headers
+ * @property {number} attempt Counted from 1.
+ *
+ * @typedef {(job: Job, signal: AbortSignal) => unknown} Handler
+ *
+ * @typedef {Omit<Job, "payload"> & {receipt: string, payload?: string, payload_base64?: string}} Delivery
+ *
+ * @typedef {object} Request A request to /v1/ROUTE/NAME.
+ * @property {string} route
+ * @property {string} name
+ * @property {string} [method] By default, POST.
+ * @property {Record<string, unknown>} [params] Sent as JSON.
+ * @property {string} [key] The idempotency key; by default, a random one.
+ * @property {AbortSignal} [signal]
+ * @property {number} [wait] How long the node may hold the request.
+ * @property {number} [timeout] Replaces the client's timeout.
+ * @property {number} [attemptTimeout]
+ * @property {boolean} [persist] Keep trying even if all nodes are down.
+ */
+
+/** A failed request, or a lost lease. */
+export class DsyncError extends Error {
+  name = "DsyncError";
+  /** Set by `push`. @type {string | undefined} */
+  jobId;
+
+  /** @param {{detail: string, status?: number, code?: string, outcome?: string, retryable?: boolean}} problem */
+  constructor({ detail, status = 0, code = "unavailable", outcome = "unknown", retryable = true }) {
+    super(detail);
+    /** 0 if no node responded. */
+    this.status = status;
+    this.code = code;
+    /** Whether the request took effect: "none", "done" or "unknown". */
+    this.outcome = outcome;
+    this.retryable = retryable;
+    /** Somebody else held the lock until the wait ended. */
+    this.notAcquired = status === 423;
+    /** The lock or job was taken away, or could not be renewed in time. */
+    this.lost = ["conflict", "session_expired", "stale_receipt"].includes(code);
+  }
+}
+
+/** @type {AsyncLocalStorage<boolean>} */
+const insideJob = new AsyncLocalStorage();
+
+export class Client {
+  #nodes;
+  #token;
+  #ca;
+  #owner;
+  #timeout;
+  /** The index of the node that is tried first. */
+  #current = 0;
+
+  /**
+   * With a token or a CA, the client uses TLS.
+   * @param {object} config
+   * @param {string[]} config.nodes host:port of every node, or of a load balancer.
+   * @param {string} [config.token] From `dsctl token create`.
+   * @param {string} [config.ca] From `dsctl ca`; by default, Node's certificates.
+   * @param {string} [config.owner] The name that others see.
+   * @param {number} [config.timeout] For a request with all its retries.
+   */
+  constructor({ nodes, token, ca, owner = `${hostname()}:${process.pid}`, timeout = 15_000 }) {
+    if (nodes.length === 0) throw new TypeError("nodes is empty");
+    this.#nodes = nodes.map((node) => new URL(`${token || ca ? "https" : "http"}://${node}`));
+    this.#token = token;
+    this.#ca = ca;
+    this.#owner = owner;
+    this.#timeout = timeout;
+  }
+
+  /**
+   * Acquires a lock, renews it while `work` runs, and releases it. The work gets the fencing token,
+   * and must stop when its signal aborts. If the lock was lost, this rejects with a `lost` error.
+   * @template T
+   * @param {string} name
+   * @param {object} options
+   * @param {number} [options.ttl] How long the lock outlives a dead holder.
+   * @param {number} [options.wait] How long to wait for another holder, at most 24 h.
+   * @param {AbortSignal} [options.signal] Cancels the wait, and is passed on to the work.
+   * @param {(token: bigint, signal: AbortSignal) => T | Promise<T>} work
+   * @returns {Promise<T>}
+   */
+  async withLock(name, { ttl = DEFAULT_LEASE, wait = 0, signal }, work) {
+    const waitUntil = performance.now() + wait;
+    for (;;) {
+      let started = false;
+      try {
+        const token = await this.#acquire(name, waitUntil, signal);
+        const renewal = { route: "lock/renew", name, params: { token, ttl_ms: ttl }, signal };
+        return await this.#keep(renewal, ttl, (signal) => {
+          started = true;
+          return work(BigInt(token), signal);
+        }).finally(() => this.#release(name, token));
+      } catch (error) {
+        // A pause or an outage can end the place in line, or a grant that was not yet renewed.
+        if (started || !isLost(error) || performance.now() > waitUntil + this.#timeout) throw error;
+      }
+    }
+  }
+
+  /**
+   * Returns the token of a grant that has only the short lease of a waiter.
+   * @param {string} name
+   * @param {number} waitUntil
+   * @param {AbortSignal} [signal]
+   * @returns {Promise<string>}
+   */
+  async #acquire(name, waitUntil, signal) {
+    signal?.throwIfAborted();
+    const left = () => Math.max(0, Math.round(waitUntil - performance.now()));
+    const params = { owner: this.#owner, ttl_ms: WAITER_LEASE, wait_ms: left(), poll_ms: 0 };
+    // This request is not interrupted, because its response is needed to withdraw it.
+    let { session, token } = await this.request({ route: "lock/acquire", name, params });
+    const poll = { route: "lock/ticket", name: session, params: { wait_ms: POLL_WAIT }, wait: POLL_WAIT };
+    try {
+      while (!token) {
+        ({ token } = await this.request({ ...poll, signal, persist: true, timeout: left() + this.#timeout }));
+      }
+    } catch (error) {
+      if (!signal?.aborted) throw error;
+    }
+    if (signal?.aborted) {
+      await this.request({ route: "lock/cancel", name: session }).catch(warn("the wait ends with its lease"));
+      throw signal.reason;
+    }
+    return token;
+  }
+
+  /**
+   * @param {string} name
+   * @param {string} token
+   */
+  async #release(name, token) {
+    try {
+      await this.request({ route: "lock/release", name, params: { token } });
+    } catch (error) {
+      if (isLost(error)) throw error;
+      warn(`the lock ${name} stays held until its lease ends`)(error);
+    }
+  }
+
+  /**
+   * Renews a lease while `work` runs, and aborts the work before the lease can end.
+   * @template T
+   * @param {Request} request The renewal. Its signal is passed on to the work.
+   * @param {number} ttl
+   * @param {(signal: AbortSignal) => T | Promise<T>} work
+   * @returns {Promise<T>}
+   */
+  async #keep({ signal, ...request }, ttl, work) {
+    const renewal = { ...request, attemptTimeout: Math.min(ATTEMPT_TIMEOUT, ttl / 4) };
+    // After a wait, it is unknown when the lease began. A renewal starts it at a known time.
+    let { sent } = await this.#retry({ ...renewal, signal });
+    signal?.throwIfAborted();
+    const left = () => sent + 0.9 * ttl - performance.now(); // the rest is the work's time to stop
+    const lost = new DsyncError({ detail: "the lease was lost", code: "session_expired", retryable: false });
+    const working = childController(signal);
+    // Renewals outlast the signal, because aborted work needs its lease until it has returned.
+    const renewing = new AbortController();
+    const renew = async () => {
+      while (await sleep(sent + ttl / 3 - performance.now(), renewing.signal)) {
+        ({ sent } = await this.#retry({ ...renewal, signal: renewing.signal, persist: true, timeout: left() }));
+      }
+    };
+    renew().catch((cause) => {
+      if (renewing.signal.aborted) return;
+      lost.cause = cause;
+      working.abort(lost);
+    });
+    try {
+      const result = await work(working.signal);
+      // Work that blocks the event loop also delays the timer that would have aborted it.
+      if (lost.cause || left() <= 0) throw lost;
+      return result;
+    } catch (error) {
+      throw lost.cause ? lost : error;
+    } finally {
+      renewing.abort();
+      working.detach();
+    }
+  }
+
+  /**
+   * Adds a job and returns its id. If the outcome is unknown, push again with the error's `jobId`.
+   * Inside a handler, the job is a follow-up, which a full cluster accepts.
+   * @param {string} queue
+   * @param {string | Uint8Array} payload
+   * @param {{id?: string, headers?: Record<string, string>, signal?: AbortSignal}} [options]
+   */
+  async push(queue, payload, { id = randomUUID(), headers, signal } = {}) {
+    const params = { jobs: [{ id, headers, payload_base64: Buffer.from(payload).toString("base64") }] };
+    const timeout = Math.min(this.#timeout, DEDUP_WINDOW);
+    try {
+      await this.request({ route: "queue/push-batch", name: queue, params, signal, timeout });
+      return id;
+    } catch (error) {
+      if (error instanceof DsyncError) error.jobId = id;
+      throw error;
+    }
+  }
+
+  /**
+   * Runs the jobs of a queue one at a time, and waits out outages. A job is acknowledged when its
+   * handler resolves, and has failed if it throws. The handler's signal aborts if the lease is lost.
+   * @param {string} queue
+   * @param {object} options
+   * @param {number} [options.lease] How long a job outlives a dead worker.
+   * @param {boolean} [options.drain] Return when no job is ready.
+   * @param {AbortSignal} [options.stop] Return after the running job.
+   * @param {AbortSignal} [options.signal] Also interrupt that job, and give it back without losing an attempt.
+   * @param {Handler} handler
+   */
+  async work(queue, { lease = DEFAULT_LEASE, drain = false, stop, signal }, handler) {
+    const params = { owner: this.#owner, lease_ms: lease, wait_ms: POLL_WAIT };
+    const stopped = () => stop?.aborted || signal?.aborted;
+    let key = randomUUID();
+    while (!stopped()) {
+      try {
+        // A pop is not interrupted, and a failed one keeps its key, so that no job is left leased.
+        const { items } = await this.request({ route: "queue/pop", name: queue, params, key, wait: POLL_WAIT });
+        key = randomUUID();
+        if (items.length > 0) await this.#process(queue, items[0], lease, stopped() ? null : handler, signal);
+        else if (drain && (await this.#isDrained(queue))) return;
+      } catch (error) {
+        if (!(error instanceof DsyncError && error.retryable)) throw error;
+        warn("retrying")(error);
+        await sleep(1_000, signal);
+      }
+    }
+  }
+
+  /**
+   * Asks for the counts, because a pop is also empty while a limit holds jobs back.
+   * @param {string} queue
+   */
+  async #isDrained(queue) {
+    try {
+      const { ready, paused } = await this.request({ method: "GET", route: "queue/stats", name: queue });
+      return ready === 0 || paused !== null;
+    } catch (error) {
+      if (error instanceof DsyncError && error.code === "not_found") return true;
+      throw error;
+    }
+  }
+
+  /**
+   * @param {string} queue
+   * @param {Delivery} delivery
+   * @param {number} lease
+   * @param {Handler | null} handler Without one, the job is given back.
+   * @param {AbortSignal} [signal]
+   */
+  async #process(queue, { id, headers, attempt, receipt, ...body }, lease, handler, signal) {
+    const payload = Buffer.from(body.payload ?? body.payload_base64 ?? "", body.payload ? "utf8" : "base64");
+    /** @type {Request} */
+    const report = { route: "queue/release", name: queue, params: { receipt } };
+    if (handler) {
+      const renewal = { route: "queue/extend", name: queue, params: { receipt, lease_ms: lease }, signal };
+      await this.#keep(renewal, lease, async (jobSignal) => {
+        try {
+          await insideJob.run(true, () => handler({ id, payload, headers, attempt }, jobSignal));
+          report.route = "queue/ack";
+        } catch (error) {
+          if (signal?.aborted) return;
+          report.route = "queue/nack";
+          // The round trip through UTF-8 replaces lone surrogates, which a node refuses.
+          report.params = { receipt, error: Buffer.from(format(error).slice(0, 4096)).toString() };
+        }
+      }).catch(warn(`the job ${id} was interrupted`));
+    }
+    await this.request({ ...report, signal, persist: true, timeout: Math.max(lease, this.#timeout) })
+      // An aborted worker reports too, but waits out no outage.
+      .catch((error) => (signal?.aborted ? this.request(report) : Promise.reject(error)))
+      .catch(warn(`the job ${id} may run again`));
+  }
+
+  /**
+   * Sends a request to one node after another, always with the same idempotency key.
+   * @param {Request} request
+   * @returns {Promise<any>} The JSON of the response.
+   */
+  async request(request) {
+    return (await this.#retry(request)).reply;
+  }
+
+  /**
+   * Also returns when the last attempt was sent, which is when a renewed lease begins.
+   * @param {Request} request
+   */
+  async #retry({ key = randomUUID(), wait = 0, timeout = this.#timeout, ...request }) {
+    const deadline = performance.now() + wait + timeout;
+    const count = this.#nodes.length;
+    let failure = new DsyncError({ detail: "the request timed out", outcome: "none" });
+    let refusals = 0;
+    for (let attempt = 0, node = this.#current; performance.now() < deadline; attempt++) {
+      request.signal?.throwIfAborted();
+      // Each round allows more time, in case the nodes are slow rather than frozen.
+      const limit = (request.attemptTimeout ?? ATTEMPT_TIMEOUT) * (1 + Math.floor(attempt / Math.max(count, 3)));
+      const sent = performance.now();
+      const result = await this.#send(node, { ...request, key }, Math.min(wait + limit, deadline - sent));
+      if (!result.failure) return { reply: result.reply, sent };
+      request.signal?.throwIfAborted();
+      if (failure.outcome === "unknown" && result.failure.outcome === "none") result.failure.outcome = "unknown";
+      failure = result.failure;
+      if (!failure.retryable || ["queue_full", "memory_full"].includes(failure.code)) break;
+      node = (node + 1) % count;
+      this.#current = node;
+      refusals = result.refused ? refusals + 1 : 0;
+      if (refusals >= count && !request.persist) break;
+      await sleep(Math.min(100, deadline - performance.now()), request.signal);
+    }
+    throw failure;
+  }
+
+  /**
+   * Makes one attempt. It is refused if the connection fails before the attempt times out.
+   * @param {number} node
+   * @param {Request & {key: string}} request
+   * @param {number} limit
+   * @returns {Promise<{reply?: unknown, failure?: DsyncError, refused?: boolean}>}
+   */
+  async #send(node, { method = "POST", route, name, params, key, signal }, limit) {
+    const url = /** @type {URL} */ (this.#nodes[node]);
+    const secure = url.protocol === "https:";
+    const path = `/v1/${route}/${encodeURIComponent(name)}`;
+    const body = JSON.stringify(params);
+    /** @type {Record<string, string>} */
+    const headers = method === "GET" ? {} : { "Idempotency-Key": key };
+    if (this.#token) headers.Authorization = `Bearer ${this.#token}`;
+    if (insideJob.getStore()) headers["Dsync-Follow-Up"] = "true";
+    const attempt = childController(signal);
+    const options = { method, path, headers, ca: this.#ca, signal: attempt.signal };
+    const outgoing = (secure ? https : http).request(url, options);
+    const timer = setTimeout(attempt.abort, limit);
+    let connected = outgoing.reusedSocket;
+    outgoing.on("socket", (socket) => {
+      if (!socket.connecting) connected = true;
+      else socket.once(secure ? "secureConnect" : "connect", () => (connected = true));
+    });
+    try {
+      /** @type {import("node:http").IncomingMessage} */
+      const response = await new Promise((resolve, reject) => {
+        outgoing.on("response", resolve).on("error", reject).end(body);
+      });
+      let text = "";
+      for await (const chunk of response.setEncoding("utf8")) text += chunk;
+      const status = response.statusCode ?? 0;
+      if (status < 300) return { reply: JSON.parse(text) };
+      // An error of a proxy is not JSON, and its outcome is unknown.
+      const problem = response.headers["content-type"]?.includes("json") ? JSON.parse(text) : {};
+      const detail = `${url.host}: status ${status}`;
+      return { failure: new DsyncError({ detail, retryable: status >= 500, ...problem, status }) };
+    } catch (error) {
+      const detail = `${url.host}: ${attempt.signal.aborted ? "no response in time" : error}`;
+      const failure = new DsyncError({ detail, outcome: connected ? "unknown" : "none" });
+      return { failure, refused: !connected && !attempt.signal.aborted };
+    } finally {
+      clearTimeout(timer);
+      attempt.detach();
+    }
+  }
+}
+
+/** @param {unknown} error */
+function isLost(error) {
+  return error instanceof DsyncError && error.lost;
+}
+
+/** @param {string} consequence */
+function warn(consequence) {
+  return (/** @type {unknown} */ error) => console.warn(`${error}; ${consequence}`);
+}
+
+/**
+ * Returns false if the signal aborts first.
+ * @param {number} time
+ * @param {AbortSignal} [signal]
+ */
+function sleep(time, signal) {
+  return delay(Math.max(0, time), true, { signal }).catch(() => false);
+}
+
+/**
+ * Returns a controller that also aborts with its parent, until it is detached.
+ * @param {AbortSignal} [parent]
+ */
+function childController(parent) {
+  const controller = new AbortController();
+  const follow = () => controller.abort(parent?.reason);
+  parent?.addEventListener("abort", follow);
+  return {
+    signal: controller.signal,
+    abort: controller.abort.bind(controller),
+    detach: () => parent?.removeEventListener("abort", follow),
+  };
+}
