@@ -10,6 +10,7 @@ each_requirement() {
   local scenarios='contract [^ ]*::'
   local networks="$scenarios|process (node::networks::|raft::slow_disks::.*large_packets|node::three_machines::(plain|a_member|the_end)|docs::kubernetes::|docs::manual_start::|http::bursts::(a|silent)|cli::shell_doubts::without_a_cluster)"
   local libraries='resp libraries::the_libraries_of_python' tls_clients='process http::closed::usual_clients'
+  local copied_clients='process http::(quick|closed)::go_and_node'
   local rails='resp libraries::(rails|redis_rb)_'
 
   $visit 'process (node::lifecycle::the_advice_after_a_start_as_root|cli::shell_owners::a_command_of_another_user)' need_root
@@ -40,13 +41,14 @@ each_requirement() {
   $visit "$scenarios|$libraries|resp libraries::django" need_python redis-clients
   $visit "$libraries" need_python redis-py5
   $visit 'soak |process http::sqs::' need_python sqs-clients
-  $visit "$libraries|$tls_clients|process http::quick::node" need_program node nodejs
+  $visit "$libraries|$tls_clients" need_program node nodejs
+  $visit "$scenarios|$copied_clients" need_conda node20
+  $visit "$scenarios|$copied_clients" need_go
   $visit "$libraries" need_packages node-redis test -d /usr/share/nodejs/redis
   $visit "$rails" need_packages 'ruby ruby-activesupport ruby-redis' ruby -e 'gem "activesupport"; gem "redis"'
   # The package php would bring a web server.
   $visit "$rails" need_packages 'php-cli php-nrk-predis' php -r 'require "Predis/autoload.php";'
   $visit 'process http::(closed|quick)::java' need_program javac default-jdk-headless
-  $visit 'process http::quick::go' need_program go golang-go
   $visit 'process http::page::' need_program chromium-headless-shell 'chromium-headless-shell fonts-dejavu-core'
 }
 
@@ -114,6 +116,16 @@ need_python() {
   else
     tests/scripts/servers "$1" >/dev/null
   fi
+}
+
+# Usage: need_conda NAME      NAME is for tests/scripts/servers.
+need_conda() {
+  if has_program micromamba; then tests/scripts/servers "$1" >/dev/null; else echo "needs micromamba to install $1"; fi
+}
+
+# Building the driver also fills Go's build cache, so that no test compiles the standard library.
+need_go() {
+  if has_program micromamba; then tests/scripts/go-driver driver >/dev/null; else echo "needs micromamba to install go"; fi
 }
 
 # Meets a requirement of a whole suite, or ends the current step as skipped. Usage: require SUITE CHECK…

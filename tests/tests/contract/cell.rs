@@ -58,8 +58,7 @@ pub(crate) struct Options {
 pub(crate) async fn play(scenario: &Scenario, network: &Namespace) {
     let remote = network.remote(scenario.way == Way::Addresses).await;
     let world = Mutex::new((World::start(scenario).await, 0));
-    let clients: Vec<Client> =
-        Client::ALL.into_iter().filter(|client| client.plays(scenario)).collect();
+    let clients = Client::selected(scenario);
     let stage = &Stage { world, asked: RefCell::new(vec![0; clients.len()]), remote };
     let cells = clients.into_iter().enumerate().map(|(place, client)| async move {
         let cell = Cell::new(scenario, stage, place, client).await;

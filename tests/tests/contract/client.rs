@@ -6,6 +6,7 @@ use std::process::Command;
 use std::sync::LazyLock;
 
 use dsync_core::node::Role;
+use dsync_tests::process::binaries::installed_by;
 use dsync_tests::source::root;
 
 use crate::scenario::Scenario;
@@ -18,6 +19,10 @@ pub(crate) enum Client {
     Python,
     /// The same package's `AsyncClient`.
     Asyncio,
+    /// The file to copy in `examples/go`.
+    Go,
+    /// The file to copy in `examples/node`.
+    Node,
     /// redis-py.
     Redis,
 }
@@ -42,8 +47,16 @@ pub(crate) enum Feature {
 }
 
 impl Client {
-    pub(crate) const ALL: [Self; 6] =
-        [Self::Rust, Self::Dsctl, Self::Curl, Self::Python, Self::Asyncio, Self::Redis];
+    pub(crate) const ALL: [Self; 8] = [
+        Self::Rust,
+        Self::Dsctl,
+        Self::Curl,
+        Self::Python,
+        Self::Asyncio,
+        Self::Go,
+        Self::Node,
+        Self::Redis,
+    ];
 
     pub(crate) const fn name(self) -> &'static str {
         match self {
@@ -52,13 +65,15 @@ impl Client {
             Self::Curl => "curl",
             Self::Python => "Python",
             Self::Asyncio => "asyncio",
+            Self::Go => "Go",
+            Self::Node => "Node",
             Self::Redis => "Redis",
         }
     }
 
     /// The others speak dsync's own protocol or that of Redis, and pass a load balancer in TCP mode.
     pub(crate) const fn speaks_http(self) -> bool {
-        matches!(self, Self::Curl | Self::Python | Self::Asyncio)
+        matches!(self, Self::Curl | Self::Python | Self::Asyncio | Self::Go | Self::Node)
     }
 
     /// The program of its driver, and its first argument.
@@ -70,8 +85,15 @@ impl Client {
             Self::Curl => ("bash".into(), file("curl.sh")),
             Self::Python => ("python3".into(), file("python.py")),
             Self::Asyncio => ("python3".into(), file("python_asyncio.py")),
+            Self::Go => (GO_DRIVER.clone().into(), "drive".into()),
+            Self::Node => (NODE.clone().into(), file("node/driver.mjs")),
             Self::Redis => (PYTHON_WITH_REDIS.clone().into(), file("redis_py.py")),
         }
+    }
+
+    /// Installs or builds what its driver needs, while the machine's own network can be reached.
+    pub(crate) fn install(self) {
+        drop(self.driver());
     }
 
     /// The scenarios on cache nodes are those of the Redis protocol, which has no others.
@@ -81,6 +103,17 @@ impl Client {
 
     pub(crate) fn plays(self, scenario: &Scenario) -> bool {
         self.is_meant_by(scenario) && self.exemption(scenario).is_none()
+    }
+
+    /// The clients that play a scenario in this run.
+    pub(crate) fn selected(scenario: &Scenario) -> Vec<Self> {
+        let named = |name: &str| {
+            let client = Self::ALL.into_iter().find(|client| client.name() == name);
+            client.unwrap_or_else(|| panic!("DSYNC_CONTRACT_CLIENTS: there is no client {name}"))
+        };
+        let wanted = std::env::var("DSYNC_CONTRACT_CLIENTS")
+            .map_or_else(|_| Self::ALL.to_vec(), |names| names.split(',').map(named).collect());
+        wanted.into_iter().filter(|client| client.plays(scenario)).collect()
     }
 
     /// Why a whole rule cannot apply to it.
@@ -95,7 +128,7 @@ impl Client {
 
     /// Why a scenario cannot apply to it.
     pub(crate) fn exemption(self, scenario: &Scenario) -> Option<&'static str> {
-        use Client::{Asyncio, Curl, Dsctl, Python, Rust};
+        use Client::{Asyncio, Curl, Dsctl, Go, Node, Python, Rust};
         match (scenario.needs?, self) {
             (Feature::OwnIdentity, Rust | Python | Asyncio) => {
                 Some("it chooses each identity itself")
@@ -103,19 +136,26 @@ impl Client {
             (Feature::Errors, Dsctl | Curl) => Some("its errors are text"),
             (Feature::Children, Rust) => Some("safe Rust cannot fork"),
             (Feature::Children, Asyncio) => Some("an event loop cannot be forked"),
-            (Feature::Handles | Feature::HandlesAfterLoss, Dsctl | Curl) => {
+            (Feature::Children, Go | Node) => Some("its runtime cannot fork"),
+            (Feature::Handles | Feature::HandlesAfterLoss, Dsctl | Curl | Go | Node) => {
                 Some("it has no objects to share or drop")
             }
             (Feature::HandlesAfterLoss, Asyncio) => Some("a loss ends its block at once"),
             (Feature::Futures, Dsctl | Curl) => Some("its handlers are commands"),
+            (Feature::Futures, Go) => Some("its handlers are synchronous"),
             (Feature::Grace, Dsctl | Curl) => Some("the second signal is its only time limit"),
             _ => None,
         }
     }
 }
 
+static GO_DRIVER: LazyLock<PathBuf> =
+    LazyLock::new(|| installed_by("go-driver", "driver").join("driver"));
+
+static NODE: LazyLock<PathBuf> = LazyLock::new(|| installed_by("servers", "node20").join("node"));
+
 /// It is installed at its first use, which needs the machine's own network.
-pub(crate) static PYTHON_WITH_REDIS: LazyLock<PathBuf> = LazyLock::new(|| {
+static PYTHON_WITH_REDIS: LazyLock<PathBuf> = LazyLock::new(|| {
     let output =
         Command::new(root().join("tests/scripts/servers")).arg("redis-clients").output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -88,6 +88,7 @@ fn of_locks() -> Vec<Scenario> {
         rule!(7, Lock, waits::a_waiter_is_killed).by(Nginx),
         rule!(7, Lock, waits::a_waiter_is_paused),
         rule!(7, Lock, waits::the_asked_lease_begins_with_the_grant).at(Late),
+        rule!(7, Lock, waits::a_wait_is_longer_than_the_lease).sample(),
         rule!(8, Lock, grants::a_wait_is_cancelled),
         rule!(8, Lock, grants::a_wait_is_cancelled).by(BareHaproxy),
         rule!(8, Lock, grants::a_wait_is_cancelled_at_its_grant).proxied().sample(),

@@ -7,6 +7,7 @@
 //! | variable | effect |
 //! |---|---|
 //! | `DSYNC_CONTRACT=all` | all scenarios, and not only the sample |
+//! | `DSYNC_CONTRACT_CLIENTS=Go,Node` | only these columns of the table |
 //! | `DSYNC_TEST_PROGRAMS=FOLDER` | another `dsd` and `dsctl`, such as those of a release |
 //! | `DSYNC_TEST_PYTHON=FOLDER` | another Python client: the folder that has `dsync_client` |
 //!
@@ -32,8 +33,6 @@ mod scenario;
 mod table;
 mod world;
 
-use std::sync::LazyLock;
-
 use client::Client;
 use dsync_tests::process::namespace::Namespace;
 use scenario::Scenario;
@@ -56,6 +55,7 @@ fn main() {
     };
     let all = std::env::var("DSYNC_CONTRACT").is_ok_and(|which| which == "all");
     let scenarios = list::scenarios().into_iter().filter(|scenario| all || scenario.in_sample);
+    let scenarios = scenarios.filter(|scenario| !Client::selected(scenario).is_empty());
     let tests = scenarios.map(|scenario| (scenario.title(), Some(scenario)));
     let tests = tests.chain([(TABLE.to_owned(), None)]);
     for (name, scenario) in tests.filter(|(name, _)| is_chosen(name)) {
@@ -69,9 +69,7 @@ fn main() {
 }
 
 fn run(scenario: &Scenario) {
-    if Client::Redis.plays(scenario) {
-        LazyLock::force(&client::PYTHON_WITH_REDIS);
-    }
+    Client::selected(scenario).into_iter().for_each(Client::install);
     if let Some(network) = Namespace::enter(&scenario.title()) {
         runtime().block_on(cell::play(scenario, &network));
     }

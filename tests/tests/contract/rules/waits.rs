@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use super::{LONG, holds_and_releases, pass, waiter};
+use super::{LONG, holds_and_releases, pass, releases, waiter};
 use crate::cell::{Cell, Options};
 use crate::observer::{text, until};
 
@@ -72,4 +72,18 @@ pub(crate) async fn the_asked_lease_begins_with_the_grant(cell: &Cell<'_>) {
     driver.signal(Signal::STOP);
     let left = async || cell.observer.lock(cell.name).await["holders"][0]["expires_in_ms"].as_u64();
     until("the asked lease", left, |left| *left > Some(585_000)).await;
+}
+
+/// A client that counted the lease from its request would give up the lock as soon as it got it.
+pub(crate) async fn a_wait_is_longer_than_the_lease(cell: &Cell<'_>) {
+    let blocking = cell.observer.take(cell.name).await;
+    let standby = cell.start(&["hold", cell.name, "9", LONG]).await;
+    cell.observer.await_waiters(cell.name, &[cell.name]).await;
+    pass(13).await;
+    cell.observer.release(cell.name, &blocking).await;
+    let token = standby.expect("held").await;
+    // Until the first regular renewal is past.
+    pass(4).await;
+    standby.expect_silence();
+    releases(cell, &standby, cell.name, &token).await;
 }

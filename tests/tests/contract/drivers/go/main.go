@@ -1,0 +1,189 @@
+// The driver of the Go client. ../mod.rs describes what it reads and prints.
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"os/signal"
+	"runtime"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"example.com/dsync"
+)
+
+var (
+	client     *dsync.Client
+	steps      = make(chan string)
+	background = context.Background()
+)
+
+func number(text string) int {
+	value, err := strconv.Atoi(text)
+	if err != nil {
+		log.Fatal(err)
+	}
+	return value
+}
+
+func seconds(text string) time.Duration { return time.Duration(number(text)) * time.Second }
+
+// report prints the event for an error, or success if there is none.
+func report(err error, success string) {
+	var failure *dsync.Error
+	switch {
+	case err == nil:
+		fmt.Println(success)
+	case errors.Is(err, dsync.ErrNotAcquired):
+		fmt.Println("refused")
+	case errors.Is(err, dsync.ErrLost):
+		fmt.Printf("lost %q\n", err)
+	case errors.As(err, &failure):
+		fmt.Printf("failed %s %q\n", failure.Outcome, err)
+	default:
+		log.Print(err)
+	}
+}
+
+func hold(name string, options dsync.LockOptions) {
+	ctx, stop := signal.NotifyContext(background, os.Interrupt)
+	defer stop()
+	err := client.WithLock(ctx, name, options, func(ctx context.Context, token uint64) error {
+		fmt.Println("held", token)
+		for {
+			select {
+			case <-ctx.Done():
+				report(context.Cause(ctx), "")
+				return ctx.Err()
+			case step := <-steps:
+				if step != "check" {
+					return nil
+				}
+			}
+		}
+	})
+	report(err, "released")
+	for step := range steps {
+		var failure *dsync.Error
+		if step == "copy" && errors.As(fmt.Errorf("wrapped: %w", err), &failure) {
+			if copied := *failure; errors.Is(&copied, dsync.ErrNotAcquired) && copied.Error() == err.Error() {
+				fmt.Println("copied")
+			}
+		}
+	}
+}
+
+func push(queue string, job dsync.Job) {
+	for again := true; again; _, again = <-steps {
+		var err error
+		job.ID, err = client.Push(background, queue, job)
+		report(err, "pushed")
+	}
+}
+
+func batch(queue string, count int) {
+	jobs := make([]dsync.Params, count)
+	for index := range jobs {
+		jobs[index] = dsync.Params{"payload": "ok"}
+	}
+	var reply struct{ Failed int }
+	request := dsync.Request{Route: "queue/push-batch", Name: queue, Params: dsync.Params{"jobs": jobs}}
+	if err := client.Do(background, request, &reply); reply.Failed > 0 {
+		report(err, "partly")
+	} else {
+		report(err, "pushed")
+	}
+}
+
+func reuse(kind, name string) {
+	for _, which := range []string{"first", "second"} {
+		request := dsync.Request{Route: "lock/acquire", Name: name + "-" + which, Key: "key-of-" + name}
+		if kind == "job" {
+			request.Route, request.Name, request.Params = "queue/push", name, dsync.Params{"which": which}
+		}
+		report(client.Do(background, request, nil), "done")
+	}
+}
+
+func handle(ctx context.Context, job dsync.Job) error {
+	fmt.Println("started")
+	switch string(job.Payload) {
+	case "gate":
+		for _, err := os.Stat("gate"); err != nil; _, err = os.Stat("gate") {
+			if ctx.Err() != nil {
+				return ctx.Err()
+			}
+			time.Sleep(50 * time.Millisecond)
+		}
+	case "fail":
+		return errors.New(strings.Repeat("é☃", 100) + "\xff\xfe\x00\n+&%zz" + strings.Repeat("é☃", 2000))
+	case "crash":
+		panic("crash")
+	case "quit":
+		runtime.Goexit()
+	}
+	fmt.Println("ended")
+	return nil
+}
+
+func work(step, queue string, lease time.Duration) {
+	ctx, cancel := context.WithCancel(background)
+	defer cancel()
+	stop, signals := make(chan struct{}), make(chan os.Signal, 2)
+	signal.Notify(signals, syscall.SIGTERM)
+	go func() {
+		<-signals
+		close(stop)
+		if step == "hurry" {
+			time.AfterFunc(time.Second, cancel)
+		}
+		<-signals
+		cancel()
+	}()
+	options := dsync.WorkOptions{Lease: lease, Drain: step == "drain", Stop: stop}
+	if err := client.Work(ctx, queue, options, handle); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func main() {
+	config := dsync.Config{Nodes: strings.Split(os.Getenv("NODES"), ","), Owner: os.Getenv("OWNER")}
+	if timeout := os.Getenv("TIMEOUT"); timeout != "" {
+		config.Timeout = seconds(timeout)
+	}
+	var err error
+	if client, err = dsync.New(config); err != nil {
+		log.Fatal(err)
+	}
+	go func() {
+		for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+			steps <- lines.Text()
+		}
+		close(steps)
+	}()
+	fmt.Println("ready")
+	<-steps
+	// The first argument is `drive`, as for the driver of Rust.
+	switch step, name, more := os.Args[2], os.Args[3], os.Args[4:]; step {
+	case "hold":
+		hold(name, dsync.LockOptions{TTL: seconds(more[0]), Wait: seconds(more[1])})
+	case "push":
+		job := dsync.Job{Payload: []byte(more[0])}
+		if len(more) > 1 {
+			job.ID = more[1]
+		}
+		push(name, job)
+	case "batch":
+		batch(name, number(more[0]))
+	case "reuse":
+		reuse(name, more[0])
+	default:
+		work(step, name, seconds(more[0]))
+	}
+}

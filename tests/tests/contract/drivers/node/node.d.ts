@@ -1,0 +1,83 @@
+// The parts of Node's API that the Node client, its demo and its driver use. The usual package of
+// these types comes only from npm, which the lints do not need otherwise. Web APIs come from "dom".
+
+declare module "node:async_hooks" {
+  export class AsyncLocalStorage<T> {
+    run<R>(store: T, callback: () => R): R;
+    getStore(): T | undefined;
+  }
+}
+
+declare module "node:buffer" {
+  export interface Buffer extends Uint8Array {
+    toString(encoding?: "utf8" | "base64"): string;
+  }
+  export const Buffer: { from(data: string | Uint8Array, encoding?: "utf8" | "base64"): Buffer };
+}
+
+declare module "node:crypto" {
+  export function randomUUID(): string;
+}
+
+declare module "node:fs" {
+  export function existsSync(path: string): boolean;
+}
+
+declare module "node:http" {
+  interface Socket {
+    readonly connecting: boolean;
+    once(event: "connect" | "secureConnect", listener: () => void): this;
+  }
+  export interface IncomingMessage extends AsyncIterable<string> {
+    statusCode?: number;
+    headers: Record<string, string | undefined>;
+    setEncoding(encoding: "utf8"): this;
+  }
+  interface ClientRequest {
+    readonly reusedSocket: boolean;
+    on(event: "socket", listener: (socket: Socket) => void): this;
+    on(event: "response", listener: (response: IncomingMessage) => void): this;
+    on(event: "error", listener: (error: Error) => void): this;
+    end(body?: string): this;
+  }
+  interface RequestOptions {
+    method?: string;
+    path?: string;
+    headers?: Record<string, string>;
+    ca?: string;
+    signal?: AbortSignal;
+  }
+  const http: { request(url: URL, options: RequestOptions): ClientRequest };
+  export default http;
+}
+
+declare module "node:https" {
+  export { default } from "node:http";
+}
+
+declare module "node:os" {
+  export function hostname(): string;
+}
+
+declare module "node:process" {
+  const process: {
+    readonly pid: number;
+    argv: string[];
+    env: Record<string, string | undefined>;
+    stdin: { destroy(): void };
+    on(signal: "SIGINT" | "SIGTERM", listener: () => void): void;
+  };
+  export default process;
+}
+
+declare module "node:readline" {
+  export function createInterface(options: { input: object }): AsyncIterable<string, undefined>;
+}
+
+declare module "node:timers/promises" {
+  export function setTimeout<T>(delay: number, value: T, options?: { signal?: AbortSignal }): Promise<T>;
+}
+
+declare module "node:util" {
+  export function format(value: unknown): string;
+}
