@@ -8,7 +8,7 @@ use dsync::secure::ClusterSecret;
 use dsync_core::access::Right;
 use dsync_tests::process::local::wait_until;
 use dsync_tests::process::web::ask;
-use dsync_tests::process::{Access, Cluster, Plan, dsctl};
+use dsync_tests::process::{Access, Cluster, Plan, dsctl, machines};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -77,6 +77,26 @@ async fn usual_clients_verify_the_nodes() {
     // It sends a password only after it was asked for one.
     let options = ["-qO-", "--ca-certificate", file, "--user", "x", "--password", token, &url];
     assert!(said("wget", &options, &[]).contains("LockList"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn go_and_node_verify_the_nodes() {
+    let cluster = machines::start(1, &closed_plan("").lines).await;
+    let authority = cluster.dsctl(&["ca"]).await.expect(0).stdout.clone();
+    let token = secret().token(Right::Writer);
+    for mut demo in super::quick::demos(&cluster.nodes[0].listen) {
+        let mut run = |token: &str, authority: &str| {
+            let output = demo.env("DSYNC_TOKEN", token).env("CA_PEM", authority).output().unwrap();
+            let said = [output.stdout, output.stderr].concat();
+            (output.status.success(), String::from_utf8_lossy(&said).into_owned())
+        };
+        let (done, said) = run(token.expose(), &authority);
+        assert!(done && said.contains("hello ann"), "{said}");
+        let (done, said) = run(token.expose(), "");
+        assert!(!done && said.contains("certificate"), "without the CA: {said}");
+        let (done, said) = run("", &authority);
+        assert!(!done && said.contains("token"), "without the token: {said}");
+    }
 }
 
 /// Java has trust stores of its own.

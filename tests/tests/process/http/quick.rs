@@ -1,11 +1,16 @@
 //! The quick starts of docs/clients/http.md, as they stand there.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::fs;
+use std::collections::BTreeSet;
+use std::io::{self, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::process::Command;
+use std::sync::Arc;
+use std::{fs, thread};
 
 use dsync_tests::process::{Dev, binaries};
 use dsync_tests::source::root;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 /// An id with all characters that mean something in an address, in JSON or to a shell.
@@ -77,19 +82,71 @@ fn python() {
 }
 
 #[test]
-fn node() {
-    let said = run("Node", "js", "quick.mjs", "node", &[]);
-    assert!(said.contains("hello ann"), "{said}");
-}
-
-#[test]
 fn java() {
     let said = run("Java", "java", "Quick.java", "java", &[]);
     assert!(said.contains("token"), "{said}");
 }
 
+/// Returns the commands that run the demos of the Go and Node clients against these addresses.
+pub(super) fn demos(addresses: &str) -> [Command; 2] {
+    let code = block("Go and Node", "sh").replace("localhost:8001", addresses);
+    let (go, node) = code.split_once('\n').unwrap();
+    [(go, "go"), (node, "node20")].map(|(line, package)| {
+        let (program, arguments) = line.split_once(' ').unwrap();
+        let mut command = Command::new(binaries::installed_by("servers", package).join(program));
+        command.args(arguments.split(' ')).current_dir(root());
+        command
+    })
+}
+
+/// Relays connections to a node. Returns its own address, and all that clients send through it.
+fn recording_relay(node: String) -> (String, Arc<Mutex<Vec<u8>>>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let recording = Arc::<Mutex<Vec<u8>>>::default();
+    let shared = Arc::clone(&recording);
+    thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let mut node = TcpStream::connect(&node).unwrap();
+            let (mut from, mut to) = (node.try_clone().unwrap(), client.try_clone().unwrap());
+            thread::spawn(move || io::copy(&mut from, &mut to));
+            let recording = Arc::clone(&shared);
+            thread::spawn(move || {
+                let mut buffer = [0; 4096];
+                while let Ok(length @ 1..) = client.read(&mut buffer) {
+                    let bytes = buffer.get(..length).unwrap();
+                    recording.lock().extend(bytes);
+                    node.write_all(bytes).unwrap();
+                }
+            });
+        }
+    });
+    (address, recording)
+}
+
 #[test]
-fn go() {
-    let said = run("Go", "go", "quick.go", "go", &["run"]);
-    assert!(said.contains("token"), "{said}");
+fn go_and_node() {
+    let dev = Dev::start();
+    let (address, recording) = recording_relay(dev.lock.clone());
+    for mut demo in demos(&address) {
+        let mut push = Command::new("sh");
+        push.args(["-c", r#"printf 'binary\377' | "$0" -e "$1" queue push greetings -"#]);
+        assert!(push.arg(binaries::dsctl()).arg(&dev.lock).output().unwrap().status.success());
+
+        let output = demo.output().unwrap();
+        let said = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success(), "{demo:?}: {output:?}");
+        for line in ["fencing token", "binary\u{fffd}", "hello ann"] {
+            assert!(said.contains(line), "{demo:?}: {said}");
+        }
+
+        // Only the pushes of the handler are follow-ups.
+        let sent = String::from_utf8(std::mem::take(&mut *recording.lock())).unwrap();
+        let pushes: BTreeSet<_> = sent
+            .split("POST /v1/")
+            .filter_map(|request| request.strip_prefix("queue/push-batch/")?.split_once(' '))
+            .map(|(queue, rest)| (queue, rest.contains("Dsync-Follow-Up: true")))
+            .collect();
+        assert_eq!(pushes, [("greeted", true), ("greetings", false)].into(), "{demo:?}");
+    }
 }
