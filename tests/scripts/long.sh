@@ -1,6 +1,6 @@
 # The parts of `tests/run --long`.
 
-parts=(api releases properties promises seldom mutants redis7 valkey redis8 doors contract doctor losses containers memory backlog systemd kubernetes peers sim1 sim2 sim3 sim4 members soak deployment{1,2,3})
+parts=(api releases properties promises seldom mutants redis7 valkey redis8 doors generated macos contract doctor losses containers memory backlog systemd kubernetes peers sim1 sim2 sim3 sim4 members soak deployment{1,2,3})
 
 with_server() {
   local folder
@@ -41,6 +41,20 @@ backlog() {
   # The last release whose jobs reserved no memory for their failure.
   release=$(tests/scripts/release f438843)
   RELEASED_DSD=$release/dsd NODE_MIB=512 suite frameworks -s -k 'test_full_cluster or test_small_backlog'
+}
+
+generated() {
+  require generated need_micromamba
+  require generated need_program java default-jre-headless
+  require generated need_packages golang-gopkg-validator.v2-dev test -d /usr/share/gocode/src/gopkg.in/validator.v2
+  require generated need_python openapi-generator
+  suite openapi/generate "${CARGO_TARGET_DIR:-target}/release"
+}
+
+macos() {
+  require macos need_micromamba
+  require macos need_python zigbuild
+  suite macos
 }
 
 redis_suites() {
@@ -127,7 +141,7 @@ part() {
     memory) tests/suites/rigs/memory.py "${CARGO_TARGET_DIR:-target}/release" ;;
     kubernetes) rig kubernetes ;;
     deployment?) deployment "${1#deployment}" ;;
-    properties | doors | losses | backlog | containers | systemd | peers | soak) "$1" ;;
+    properties | doors | generated | macos | losses | backlog | containers | systemd | peers | soak) "$1" ;;
   esac
 }
 

@@ -63,8 +63,6 @@ has_program() { PATH=$PATH:/usr/sbin:/sbin command -v "$1" >/dev/null; }
 
 need_root() { ((EUID == 0)) || echo "needs root"; }
 
-need_micromamba() { has_program micromamba || echo "needs micromamba"; }
-
 need_mount() { unshare --mount mount -t tmpfs none /tmp 2>/dev/null || echo "needs permission to mount a file system"; }
 
 need_namespaces() {

@@ -82,8 +82,13 @@ impl Responses {
     /// One of several documents, whose `kind` tells them apart. `title` names the type in generated
     /// clients.
     pub(super) fn one_of<A: Answer>(&mut self, status: u16, title: &str) {
-        let discriminator = json!({"title": title, "discriminator": {"propertyName": "kind"}});
-        let schema = joined(self.reference(A::schemas), discriminator);
+        // Without an explicit mapping, the generator for TypeScript writes an empty type.
+        let kinds = A::schemas(&mut self.generator).into_iter();
+        let mapping: Map<String, Value> =
+            kinds.map(|(kind, _)| (kind.to_owned(), json!(format!("#{SCHEMAS}/{kind}")))).collect();
+        let discriminator = json!({"propertyName": "kind", "mapping": mapping});
+        let union = self.reference(A::schemas);
+        let schema = joined(union, json!({"title": title, "discriminator": discriminator}));
         self.add(status, "application/json", &schema);
     }
 
