@@ -39,7 +39,7 @@ pub struct Caller {
 
 /// Executes requests on behalf of one caller. Each request is authorised, counted, and answered
 /// even if its handler panics.
-pub(crate) trait NodeAccess: Send + Sync {
+pub(crate) trait AuthorizedHandler: Send + Sync {
     /// Returns the authenticated caller.
     fn caller(&self) -> &Caller;
 
@@ -101,11 +101,11 @@ pub(crate) trait Authenticator: Send + Sync {
     ///
     /// # Errors
     /// Returns a refusal to send to the caller if the token is missing or invalid.
-    fn admit(&self, token: Option<&str>) -> Result<Arc<dyn NodeAccess>, Refusal>;
+    fn admit(&self, token: Option<&str>) -> Result<Arc<dyn AuthorizedHandler>, Refusal>;
 
     /// Returns unrestricted access, for readiness probes and the web page's background sampling.
     /// The gateway must decide which parts of the replies a client may see.
-    fn for_probe(&self) -> Arc<dyn NodeAccess>;
+    fn for_probe(&self) -> Arc<dyn AuthorizedHandler>;
 
     /// Waits until the caller's token is revoked or expires.
     fn invalidated(&self, caller: &Caller) -> BoxFuture<'static, ()>;

@@ -17,7 +17,7 @@ pub(crate) mod web_token;
 
 pub(crate) use self::limits::{ADMIN_CONNECTIONS, OWN_DESCRIPTORS};
 pub use access::Caller;
-pub(crate) use access::{Authenticator, NodeAccess};
+pub(crate) use access::{Authenticator, AuthorizedHandler};
 pub use counters::{CounterSnapshot, Counters};
 pub(crate) use counters::{Gauge, count};
 pub use identity::Identity;

@@ -12,14 +12,14 @@ use dsync_core::{Code, Effect};
 use futures::future::join;
 use tokio::time::Instant;
 
-use super::{NodeService, RunningRole, environment};
+use super::{RoleService, RunningRole, environment};
 use crate::raft::{RaftNode, backup};
 use crate::roles::leader::no_leader;
 use crate::security::Security;
 use crate::store::redis::RedisLink;
 use crate::telemetry::LogFilter;
 
-impl NodeService {
+impl RoleService {
     pub(super) async fn serve_admin(
         &self,
         head: &RequestHeader,

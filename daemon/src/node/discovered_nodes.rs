@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use dsync_core::config::Store;
 
-use super::{NodeService, RunningRole};
+use super::{RoleService, RunningRole};
 use crate::roles::queue::QueueRole;
 
 /// A node that was heard this long ago may still run.
 const LATELY_MS: u64 = 10_000;
 
-impl NodeService {
+impl RoleService {
     /// Their addresses, including this node and nodes that fell silent recently.
     pub(super) fn beside(&self) -> BTreeSet<String> {
         let mut all = match &self.parts().role {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use dsync_core::raft::disk_space::Space;
 
-use super::NodeService;
+use super::RoleService;
 use crate::raft::storage::fs::{Fs as _, RealFs, inode_shortage_hint};
 use crate::raft::storage::log::holds_log;
 use crate::task::disk_probe::DiskProbe;
@@ -21,7 +21,7 @@ pub(super) struct DiskFacts {
     pub(super) inode_hint: Option<&'static str>,
 }
 
-impl NodeService {
+impl RoleService {
     pub(super) async fn disk_facts(&self) -> DiskFacts {
         static FACTS: DiskProbe<DiskFacts> = DiskProbe::new();
         let parts = self.parts();

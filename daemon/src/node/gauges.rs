@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::environment::resident_memory;
-use crate::node::{NodeService, Parts, RunningRole};
+use crate::node::{Parts, RoleService, RunningRole};
 use crate::raft::{EngineStats, Leadership};
 use crate::telemetry::{HeldBack, Plane, RaftState, TurnedAway, wall_ms};
 
@@ -17,7 +17,7 @@ const EVERY: Duration = Duration::from_secs(1);
 /// Timeout for collecting the metrics of all queues.
 const QUEUE_METRICS_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl NodeService {
+impl RoleService {
     /// Records the time of a backup if `reply`, which starts at `offset`, is its last piece.
     pub(super) fn record_backup_if_complete(&self, offset: u64, reply: &AdminReply) {
         if let AdminReply::Snapshot { total, data, .. } = reply
@@ -30,7 +30,7 @@ impl NodeService {
 
 /// Watches a node until it stops.
 pub async fn watch(
-    service: NodeService,
+    service: RoleService,
     mut leadership: watch::Receiver<Leadership>,
     stop: CancellationToken,
 ) {
@@ -55,7 +55,7 @@ pub async fn watch(
 
 /// Computes the queue and lock metrics on each scrape, so that they cost nothing on a node that is
 /// not scraped.
-pub async fn update_metrics_on_each_scrape(service: NodeService) {
+pub async fn update_metrics_on_each_scrape(service: RoleService) {
     let Parts { role, telemetry, security, me, .. } = service.parts();
     let (metrics, mut scrapes) =
         (&telemetry.metrics.work, telemetry.metrics.work.subscribe_to_scrapes());
@@ -82,7 +82,7 @@ pub async fn update_metrics_on_each_scrape(service: NodeService) {
     }
 }
 
-async fn update_process_metrics(service: &NodeService, start_time: u64) {
+async fn update_process_metrics(service: &RoleService, start_time: u64) {
     let (parts, space) = (service.parts(), service.disk_facts().await.space);
     let process = &parts.telemetry.metrics.process;
     process.resident_memory.set(resident_memory());
@@ -119,7 +119,7 @@ fn update_connection_metrics(parts: &Parts) {
     }
 }
 
-async fn refresh(service: &NodeService, now: &Leadership) {
+async fn refresh(service: &RoleService, now: &Leadership) {
     let parts = service.parts();
     let metrics = &parts.telemetry.metrics;
     drop(service.lasting_problems());

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dsync_core::node::Hello;
 use dsync_core::raft::formation::PeerAnswer;
 
-use super::{NodeService, info};
+use super::{RoleService, info};
 use crate::raft::RaftGroup;
 
 /// Maximum number of nodes per role that are greeted only because other nodes reported them.
@@ -13,7 +13,7 @@ const REPORTED_NODES_MAX: usize = 16;
 /// Maximum number of consecutive extra rounds for greeting newly reported nodes.
 const EXTRA_ROUNDS_MAX: usize = 2;
 
-impl NodeService {
+impl RoleService {
     /// Greets all nodes, and then acts on their answers.
     pub async fn greet_round(&self) {
         let parts = &*self.parts;

@@ -17,12 +17,12 @@ use tokio::time::Instant;
 
 use super::hidden::{Listing as _, reserved, reserved_key, without_probes};
 use super::refused::Reply;
-use super::{NodeService, RunningRole};
+use super::{RoleService, RunningRole};
 use crate::roles::cache::{CacheRole, CacheState, Hit};
 use crate::server::{Call, NodeHandler, PeerHandler};
 use crate::telemetry::Outcome;
 
-impl NodeService {
+impl RoleService {
     async fn handle_queue_request(
         &self,
         call: &Call,
@@ -79,7 +79,7 @@ impl NodeService {
     }
 }
 
-impl NodeHandler for NodeService {
+impl NodeHandler for RoleService {
     async fn lock(
         &self,
         call: Call,
@@ -246,7 +246,7 @@ fn vouch(call: &Call, node: &str, role: Role) -> Result<(), CausedFault> {
     Err(CausedFault::new(Code::Denied, text))
 }
 
-impl PeerHandler for NodeService {
+impl PeerHandler for RoleService {
     async fn hello(&self, call: Call, from: Hello) -> Result<Hello, CausedFault> {
         from.check()?;
         vouch(&call, from.node.as_str(), from.role)?;

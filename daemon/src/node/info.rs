@@ -7,7 +7,7 @@ use dsync::preamble::Plane as HailPlane;
 use dsync_core::config::Key;
 use dsync_core::released_texts::pending_upgrade_message;
 
-use super::NodeService;
+use super::RoleService;
 use crate::cluster::directory::OwnGreeting;
 use crate::security;
 
@@ -24,7 +24,7 @@ pub(super) fn guesses_address(settings: &[Setting]) -> bool {
     advertise.is_some_and(|setting| setting.source == "default")
 }
 
-impl NodeService {
+impl RoleService {
     /// Checks whether this node can reach an address.
     pub(super) async fn dial_check(&self, address: &str) -> DialReport {
         let hail = OwnGreeting::new(&self.parts.me.config.node_id).hail(HailPlane::Client);

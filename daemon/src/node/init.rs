@@ -10,7 +10,7 @@ use dsync_core::raft::founding::{self, Founders};
 use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 
-use super::NodeService;
+use super::RoleService;
 use crate::roles::leader::answer_by;
 use crate::task::join_few;
 
@@ -20,7 +20,7 @@ const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// that list the node in `JOIN` time to contact it first.
 const FOUNDER_UPTIME_MIN: Duration = Duration::from_millis(3_500);
 
-impl NodeService {
+impl RoleService {
     /// Asks the first founding member of each role to create that role's cluster.
     pub(super) async fn init(&self, until: Instant) -> Result<AdminReply, CausedFault> {
         let (_, plan) = self.choose_founding_members().await?;

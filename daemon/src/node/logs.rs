@@ -6,10 +6,10 @@ use dsync::api::{AdminReply, AdminRequest, LOGS_WAIT_MAX_MS, LogPage, NodeAnswer
 use dsync_core::error::CausedFault;
 use tokio::time::Instant;
 
-use super::NodeService;
+use super::RoleService;
 use crate::telemetry::LogFilter;
 
-impl NodeService {
+impl RoleService {
     /// Returns log lines of this node; waits for the first one.
     pub(super) async fn logs(&self, filter: LogFilter, wait_ms: u64, until: Instant) -> LogPage {
         let me = &self.parts.me;

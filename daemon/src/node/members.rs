@@ -10,7 +10,7 @@ use dsync_core::raft::admission::{NAME_PEERS, NO_PEERS};
 use dsync_core::raft::change::MemberRequest;
 use dsync_core::raft::formation::PeerAnswer;
 
-use super::NodeService;
+use super::RoleService;
 use crate::raft::Wanted;
 use crate::task::join_few;
 
@@ -19,7 +19,7 @@ const NODES_MAX: usize = 16;
 /// Maximum number of removed members in a report.
 const REMOVED_MAX: usize = 32;
 
-impl NodeService {
+impl RoleService {
     /// Answers a request about the members, at the leader.
     pub(super) async fn change_members(
         &self,

@@ -53,7 +53,7 @@ mod upgrade;
 
 pub use self::info::CATCHING_UP;
 pub use self::other_roles::ServedFile;
-pub use self::roles::Roles;
+pub use self::roles::RoleDispatcher;
 pub use self::storage::Storage;
 
 /// The data of this process about itself.
@@ -148,11 +148,11 @@ pub struct Parts {
 
 /// The service that all connections use. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct NodeService {
+pub struct RoleService {
     parts: Arc<Parts>,
 }
 
-impl NodeService {
+impl RoleService {
     /// Creates a node from its components.
     pub fn new(parts: Parts) -> Self {
         Self { parts: Arc::new(parts) }

@@ -14,7 +14,7 @@ use dsync_core::{Code, Effect};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::NodeService;
+use super::RoleService;
 use crate::cluster::directory::Nodes;
 use crate::raft::storage::fs::{Fs, read_all, replace};
 use crate::task::join_few;
@@ -50,7 +50,7 @@ impl ServedFile {
     }
 }
 
-impl NodeService {
+impl RoleService {
     /// Returns the roles that this process does not have.
     pub(super) fn other_roles(&self) -> impl Iterator<Item = Role> {
         let config = &self.parts.me.config;

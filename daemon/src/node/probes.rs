@@ -20,7 +20,7 @@ use dsync_core::node::Role;
 use dsync_core::queue::{self, Backoff, JobId, NewJob, Pushed};
 use tokio::time::Instant;
 
-use super::NodeService;
+use super::RoleService;
 use crate::roles::cache::CacheRole;
 
 /// Maximum time of a probe.
@@ -36,13 +36,13 @@ const LEFTOVERS: u32 = 64;
 
 /// One probe.
 struct Probe<'a> {
-    node: &'a NodeService,
+    node: &'a RoleService,
     name: Name,
     begun: Instant,
     until: Instant,
 }
 
-impl NodeService {
+impl RoleService {
     /// Uses a role through this node.
     pub(super) async fn probe(&self, role: Role, within: Duration) -> Result<(), CausedFault> {
         let (begun, within) = (Instant::now(), within.min(LONGEST));

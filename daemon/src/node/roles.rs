@@ -15,43 +15,43 @@ use dsync_core::error::CausedFault;
 use dsync_core::node::{Hello, Role};
 use tokio::time::Instant;
 
-use super::{NodeService, Parts};
+use super::{Parts, RoleService};
 use crate::roles::cache::{CacheState, Hit};
 use crate::server::{Call, NodeHandler, PeerHandler};
 use crate::task::join_few;
 
 /// The handler of all connections. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Roles(Arc<(NodeService, Vec<NodeService>)>);
+pub struct RoleDispatcher(Arc<(RoleService, Vec<RoleService>)>);
 
-impl Roles {
+impl RoleDispatcher {
     /// Creates the dispatcher. `first` also handles the requests that are for no particular role.
-    pub fn new(first: NodeService, others: Vec<NodeService>) -> Self {
+    pub fn new(first: RoleService, others: Vec<RoleService>) -> Self {
         Self(Arc::new((first, others)))
     }
 
     /// Returns the service for `role`. If no role is given or this process does not run it, returns
     /// the first service in the list.
-    pub fn service_for(&self, role: impl Into<Option<Role>>) -> &NodeService {
+    pub fn service_for(&self, role: impl Into<Option<Role>>) -> &RoleService {
         let ((first, others), role) = (&*self.0, role.into());
         others.iter().find(|one| Some(one.parts.me.config.role) == role).unwrap_or(first)
     }
 
     /// Returns the services of all roles in this process.
-    pub fn all(&self) -> impl Iterator<Item = &NodeService> {
+    pub fn all(&self) -> impl Iterator<Item = &RoleService> {
         std::iter::once(&self.0.0).chain(&self.0.1)
     }
 
     /// Returns the combined status of all roles. The process is serving only if every role is.
     async fn info(&self) -> NodeInfo {
         let mut info = self.service_for(None).info().await;
-        for other in join_few(self.0.1.iter().map(NodeService::info)).await {
+        for other in join_few(self.0.1.iter().map(RoleService::info)).await {
             info.merge_role_info(other);
         }
         info
     }
 
-    /// Founds the cluster of each role that uses Raft. Roles that already have one are ignored if
+    /// Founds the cluster of each role that uses Raft. RoleDispatcher that already have one are ignored if
     /// another role succeeds, so that a second run can complete a partial one.
     async fn init(&self, until: Instant) -> Result<AdminReply, CausedFault> {
         let on_raft = self.all().filter(|one| one.parts.storage.raft().is_some());
@@ -106,7 +106,7 @@ impl Roles {
     }
 }
 
-impl NodeHandler for Roles {
+impl NodeHandler for RoleDispatcher {
     fn lock(
         &self,
         call: Call,
@@ -192,7 +192,7 @@ impl NodeHandler for Roles {
     }
 }
 
-impl PeerHandler for Roles {
+impl PeerHandler for RoleDispatcher {
     fn hello(&self, call: Call, from: Hello) -> impl Future<Output = Result<Hello, CausedFault>> {
         self.service_for(call.caller.role).hello(call, from)
     }

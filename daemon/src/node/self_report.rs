@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::disk::DiskFacts;
 use super::environment::{resident_memory, supervisor};
-use super::{NodeService, RunningRole};
+use super::{RoleService, RunningRole};
 use crate::roles::cache::CacheRole;
 use crate::task::join_few;
 
@@ -31,7 +31,7 @@ const MORE_FILES: &str = "raise its limit of open files (ulimit -Hn, LimitNOFILE
 #[derive(Debug, Default)]
 pub struct ProblemAges(Mutex<VecMap<String, Instant>>);
 
-impl NodeService {
+impl RoleService {
     /// The problems of its group and its store, with their ages. Call it regularly, so that these are right.
     pub(super) fn lasting_problems(&self) -> Vec<Problem> {
         let parts = self.parts();

@@ -5,12 +5,12 @@ use std::time::Duration;
 use dsync::api::{AdminRequest, RequestHeader};
 use tokio::time::Instant;
 
-use super::NodeService;
+use super::RoleService;
 
 /// A stop waits this long for the entry that carries the time.
 const NOTED_WITHIN: Duration = Duration::from_millis(500);
 
-impl NodeService {
+impl RoleService {
     /// Asks the leader to log the cluster time, so that leases are not extended by the idle time if
     /// the other nodes stop too. A follower also does this: the quorum may be lost when it stops.
     ///

@@ -7,13 +7,13 @@ use dsync::api::AdminReply;
 use dsync_core::error::{Cause, CausedFault};
 use dsync_core::format::Format;
 
-use super::NodeService;
+use super::RoleService;
 use crate::raft::RaftNode;
 
 /// How long a request for the upgrade status waits for a fresh round of greetings.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(400);
 
-impl NodeService {
+impl RoleService {
     /// True if that member of this node's role has announced the format or a later one.
     pub(super) fn has_announced(&self, member: &RaftNode, format: Format) -> bool {
         let parts = self.parts();

@@ -19,9 +19,9 @@ use super::connect::note_refusal;
 use super::handler::NodeHandler;
 use super::log_throttle::LogThrottle;
 use super::placement::Placement;
-use super::serve::{NodeService, Scope};
+use super::serve::{ClientService, Scope};
 use crate::inbound::memory::Accounts;
-use crate::inbound::{Authenticator, Caller, Counters, Identity, NodeAccess, count};
+use crate::inbound::{Authenticator, AuthorizedHandler, Caller, Counters, Identity, count};
 use crate::roles::cache::{CacheState, Hit, TOGETHER};
 use crate::security::{Admission, Security};
 
@@ -42,7 +42,7 @@ fn estimate_multi_key_memory(request: &CacheRequest) -> usize {
     keys.min(TOGETHER).saturating_sub(1) * EACH
 }
 
-impl<N: NodeHandler> NodeAccess for NodeService<N> {
+impl<N: NodeHandler> AuthorizedHandler for ClientService<N> {
     fn caller(&self) -> &Caller {
         &self.scope.caller
     }
@@ -139,13 +139,13 @@ pub(super) struct NodeAuthenticator<N> {
     pub(super) memory: Accounts,
     pub(super) placement: Placement,
     /// What everybody gets, if everybody is let in.
-    pub(super) open: OnceLock<Arc<dyn NodeAccess>>,
+    pub(super) open: OnceLock<Arc<dyn AuthorizedHandler>>,
     /// Records the connection's token once, because HTTP sends it with every request.
     pub(super) first_token: Once,
 }
 
 impl<N: NodeHandler> NodeAuthenticator<N> {
-    fn access(&self, admission: Admission) -> Arc<dyn NodeAccess> {
+    fn access(&self, admission: Admission) -> Arc<dyn AuthorizedHandler> {
         let caller = Caller {
             id: self.protocol.to_owned(),
             version: String::new(),
@@ -165,12 +165,12 @@ impl<N: NodeHandler> NodeAuthenticator<N> {
             conversions: Arc::default(),
             placement: self.placement.clone(),
         };
-        Arc::new(NodeService { handler: self.handler.clone(), scope })
+        Arc::new(ClientService { handler: self.handler.clone(), scope })
     }
 }
 
 impl<N: NodeHandler> Authenticator for NodeAuthenticator<N> {
-    fn admit(&self, token: Option<&str>) -> Result<Arc<dyn NodeAccess>, Refusal> {
+    fn admit(&self, token: Option<&str>) -> Result<Arc<dyn AuthorizedHandler>, Refusal> {
         let Some(security) = &self.security else {
             let open = self.open.get_or_init(|| self.access(Admission::OPEN));
             return Ok(Arc::clone(open));
@@ -181,7 +181,7 @@ impl<N: NodeHandler> Authenticator for NodeAuthenticator<N> {
         Ok(self.access(admission))
     }
 
-    fn for_probe(&self) -> Arc<dyn NodeAccess> {
+    fn for_probe(&self) -> Arc<dyn AuthorizedHandler> {
         self.access(Admission::OPEN)
     }
 

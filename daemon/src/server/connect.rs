@@ -29,7 +29,7 @@ use super::handler::{NodeHandler, PeerHandler};
 use super::log_throttle::LogThrottle;
 use super::placement::Placement;
 use super::rejected_connections;
-use super::serve::{NodeService, PeerService, Scope};
+use super::serve::{ClientService, PeerService, Scope};
 use super::visitors::{self, HttpConnection, RespConnection};
 use crate::gateways::{http, resp};
 use crate::inbound::handshake_slots::Slot;
@@ -127,7 +127,7 @@ async fn stay<N: NodeHandler, P: PeerHandler>(
             () = token_invalidated(shared, &caller) => {}
             ended = talk(shared, link, &scope) => return ended,
         }
-        let service = NodeService { handler: shared.handlers.node.clone(), scope: scope.clone() };
+        let service = ClientService { handler: shared.handlers.node.clone(), scope: scope.clone() };
         Box::pin(service.cancel_lock_conversions()).await;
         Ok(())
     });
@@ -412,7 +412,7 @@ async fn serve_plane<N: NodeHandler, P: PeerHandler>(
     };
     match caller.plane {
         Plane::Client | Plane::Forward => {
-            let service = NodeService { handler: shared.handlers.node.clone(), scope };
+            let service = ClientService { handler: shared.handlers.node.clone(), scope };
             link.serve_client(&service, handshake_slots, &busy, &shared.stop).await
         }
         Plane::Peer | Plane::Bulk => {

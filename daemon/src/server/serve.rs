@@ -40,7 +40,7 @@ use crate::inbound::refusals::{LONGER_LEASE_HINT, Mistake, Named, is_refusal};
 use crate::inbound::replies::{
     UNCOUNTED_BYTES_MAX, call_within_reply_memory_budget, out_of_memory_fault,
 };
-use crate::inbound::{Caller, Counters, Gauge, Identity, NodeAccess, count};
+use crate::inbound::{AuthorizedHandler, Caller, Counters, Gauge, Identity, count};
 use crate::telemetry::ADMIN;
 
 /// Number of lock conversions remembered per connection. `dsctl` only runs one at a time.
@@ -285,12 +285,12 @@ impl Drop for CountDrop<'_> {
 }
 
 /// Serves requests of clients.
-pub(super) struct NodeService<N> {
+pub(super) struct ClientService<N> {
     pub(super) handler: N,
     pub(super) scope: Scope,
 }
 
-impl<N: NodeHandler> NodeService<N> {
+impl<N: NodeHandler> ClientService<N> {
     /// Cancels the waiting lock conversions of a caller whose access token is no longer valid.
     /// Completed conversions are not undone.
     pub(super) async fn cancel_lock_conversions(&self) {
@@ -306,7 +306,7 @@ impl<N: NodeHandler> NodeService<N> {
     }
 }
 
-impl<N: NodeHandler> Service<NodeRequest, NodeResponse> for NodeService<N> {
+impl<N: NodeHandler> Service<NodeRequest, NodeResponse> for ClientService<N> {
     fn answer(
         &self,
         until: Instant,

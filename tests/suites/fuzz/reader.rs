@@ -10,7 +10,10 @@ static MEMORY: Meter = Meter;
 
 static TARGET: LazyLock<&Target> = LazyLock::new(|| {
     let name = std::env::var("DSYNC_FUZZ").expect("DSYNC_FUZZ names a reader");
-    TARGETS.iter().find(|target| target.name == name).expect("tests/suites/fuzz/run lists the readers")
+    TARGETS
+        .iter()
+        .find(|target| target.name == name)
+        .expect("tests/suites/fuzz/run lists the readers")
 });
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {

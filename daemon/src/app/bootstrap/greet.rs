@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::node::NodeService;
+use crate::node::RoleService;
 
 /// Interval of greetings while the cluster is being formed.
 const FORMING: Duration = Duration::from_millis(250);
@@ -15,7 +15,7 @@ const WARNING: Duration = Duration::from_millis(500);
 /// The shortest interval, while nodes may be connected to different servers of Redis.
 const IN_DOUBT: Duration = Duration::from_millis(150);
 
-pub(super) async fn keep_greeting(service: NodeService, stop: CancellationToken) {
+pub(super) async fn keep_greeting(service: RoleService, stop: CancellationToken) {
     while !stop.is_cancelled() {
         let redis = service.parts().storage.redis().map(|link| (link, link.data_id()));
         service.greet_round().await;

@@ -24,7 +24,7 @@ use crate::cluster::forward::Forwarder;
 use crate::cluster::greeting::Greeter;
 use crate::node::environment::{RedisProbeCache, is_container};
 use crate::node::self_report::ProblemAges;
-use crate::node::{LocalNode, NodeService, Parts, RunningRole, ServedFile, Storage};
+use crate::node::{LocalNode, Parts, RoleService, RunningRole, ServedFile, Storage};
 use crate::raft::scrub;
 use crate::raft::storage::fs::Fs;
 use crate::raft::storage::identity::Identity;
@@ -266,7 +266,7 @@ async fn build(
     host: &Host,
     stop: &CancellationToken,
     counters: Arc<Counters>,
-) -> Result<(NodeService, watch::Receiver<Leadership>), CannotStart> {
+) -> Result<(RoleService, watch::Receiver<Leadership>), CannotStart> {
     let name = Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::invalid)?;
     other_store::warn(&config, &*host.fs, &telemetry.recent);
     let (common, started) = start_role(config, telemetry, host, stop).await?;
@@ -297,7 +297,7 @@ async fn build(
         security: host.security.clone(),
         stop: stop.clone(),
     };
-    Ok((NodeService::new(parts), started.leadership))
+    Ok((RoleService::new(parts), started.leadership))
 }
 
 async fn start_role(

@@ -22,7 +22,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{CannotStart, Host, build, greet};
 use crate::app::shutdown_notice::ShutdownNotice;
 use crate::app::threads::DedicatedRuntime;
-use crate::node::{NodeService, Roles, RunningRole, gauges};
+use crate::node::{RoleDispatcher, RoleService, RunningRole, gauges};
 use crate::raft::storage::log::WriterKind;
 use crate::raft::{Leadership, RaftGroup};
 use crate::server::{Counters, Handlers, Identity, RoleThread, Server};
@@ -62,7 +62,7 @@ struct Shared {
 /// One role of a running node.
 #[derive(Debug)]
 struct StartedRole {
-    service: NodeService,
+    service: RoleService,
     leadership: watch::Receiver<Leadership>,
     /// The role's dedicated runtime. `None` if the process has only one role, which then runs on
     /// the runtime that started the node.
@@ -144,7 +144,7 @@ impl RunningNode {
             mixed: self.mixed.as_ref().map(|runtime| runtime.handle.clone()),
         };
         let others = self.others.iter().map(|role| role.service.clone()).collect();
-        let roles = Roles::new(self.first.service.clone(), others);
+        let roles = RoleDispatcher::new(self.first.service.clone(), others);
         let handlers = Handlers { node: roles.clone(), peer: roles };
         self.server.spawn(server.run(handlers, self.shared.stop.clone()).in_current_span());
         self.server.close();
@@ -166,7 +166,7 @@ impl RunningNode {
     }
 
     /// Returns the service of the node's role, or of the lock role if the node runs all roles.
-    pub fn service(&self) -> &NodeService {
+    pub fn service(&self) -> &RoleService {
         &self.first.service
     }
 

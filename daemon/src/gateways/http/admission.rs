@@ -14,7 +14,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::problem::{Problem, Result};
 use super::slow_client::Progress;
 use super::{HttpState, abandoned, request};
-use crate::gateways::node::Node;
+use crate::gateways::node::ScopedClient;
 use crate::inbound::origin::{self, OriginError};
 use crate::inbound::web_token::token;
 
@@ -63,7 +63,7 @@ pub(super) fn is_trusted(state: &HttpState, headers: &HeaderMap) -> bool {
 
 /// An authenticated request whose body has been received.
 pub(super) struct AdmittedRequest {
-    pub(super) node: Node,
+    pub(super) node: ScopedClient,
     pub(super) body: Bytes,
     is_read: bool,
     _space: Option<OwnedSemaphorePermit>,
@@ -94,7 +94,7 @@ impl AdmittedRequest {
             return Err(abandoned());
         }
         let (authenticator, stop) = (Arc::clone(&state.authenticator), state.stop.clone());
-        let node = Node {
+        let node = ScopedClient {
             access,
             authenticator,
             stop,

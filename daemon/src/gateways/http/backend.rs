@@ -17,12 +17,12 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::gateways::node::scope::NameScope;
-use crate::gateways::node::{ANSWER_TIMEOUT, Dispatch, Node};
+use crate::gateways::node::{ANSWER_TIMEOUT, Dispatch, ScopedClient};
 
 /// The backend of one HTTP request.
 #[derive(Clone)]
-pub(super) struct NodeBackend {
-    pub(super) node: Node,
+pub(super) struct HttpBackend {
+    pub(super) node: ScopedClient,
     /// Id of the request.
     pub(super) id: u128,
     /// The id follows from the caller's `Idempotency-Key`, so the caller may retry.
@@ -37,8 +37,8 @@ pub(super) struct NodeBackend {
     served_by: Arc<Mutex<String>>,
 }
 
-impl NodeBackend {
-    pub(super) fn new(node: Node, id: u128) -> Self {
+impl HttpBackend {
+    pub(super) fn new(node: ScopedClient, id: u128) -> Self {
         let until = Instant::now() + ANSWER_TIMEOUT;
         Self {
             node,
@@ -94,7 +94,7 @@ impl NodeBackend {
 }
 
 #[async_trait]
-impl Backend for NodeBackend {
+impl Backend for HttpBackend {
     async fn lock(&self, request: LockRequest) -> Result<Served<LockReply>> {
         self.send(request, self.id).await
     }

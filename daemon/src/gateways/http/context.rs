@@ -10,7 +10,7 @@ use http::HeaderMap;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Sampler;
-use super::backend::NodeBackend;
+use super::backend::HttpBackend;
 use super::reply::Reply;
 
 /// Maximum wait of one request: many proxies end those of 30 s.
@@ -18,7 +18,7 @@ pub(super) const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// One request of a caller that was let in.
 pub(super) struct Context {
-    pub(super) backend: NodeBackend,
+    pub(super) backend: HttpBackend,
     pub(super) given: Given,
     pub(super) headers: HeaderMap,
     /// Permits for requests that wait, of all connections.

@@ -13,7 +13,7 @@ use dsync_ops::{Error, Operation as _, Result};
 use http::StatusCode;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::backend::NodeBackend;
+use super::backend::HttpBackend;
 use super::context::{Context, WAIT_MAX};
 use super::openapi::Responses;
 use super::reply::Reply;
@@ -93,7 +93,7 @@ async fn pop(mut context: Context) -> Result<Reply> {
 }
 
 /// Returns the jobs of a pop whose response did not arrive.
-pub(super) async fn give_back(backend: NodeBackend, queue: Name) {
+pub(super) async fn give_back(backend: HttpBackend, queue: Name) {
     let send = || async {
         let backend = backend.clone().renewed();
         let reply = execute(&backend, &queue, Command::abandon(backend.id)).await;

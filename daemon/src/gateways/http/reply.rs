@@ -20,7 +20,7 @@ use serde_json::Value;
 use super::json_body::JsonBody;
 use super::problem::{Problem, Result};
 use super::rollback::Rollback;
-use crate::gateways::node::Node;
+use crate::gateways::node::ScopedClient;
 use crate::inbound::memory::Share;
 use crate::inbound::origin::forbid_cross_site_embedding;
 
@@ -130,7 +130,7 @@ impl Reply {
     /// Ties the reply to its caller: the body holds the memory that the request reserved, and a
     /// large body or event stream is cut off when the caller's token becomes invalid.
     #[must_use]
-    pub(super) fn attach_memory_and_token_guards(mut self, node: &Node) -> Self {
+    pub(super) fn attach_memory_and_token_guards(mut self, node: &ScopedClient) -> Self {
         self.content = match self.content {
             Content::Events(all) => {
                 Content::Events(all.take_until(node.token_invalidated()).boxed())

@@ -19,7 +19,7 @@ use ring::digest;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::admission::{AdmittedRequest, Audience, check_origin};
-use super::backend::NodeBackend;
+use super::backend::HttpBackend;
 use super::context::Context;
 use super::problem::{Problem, Result};
 use super::refusals::RequestSummary;
@@ -115,7 +115,7 @@ async fn answer(
     check_conditions(endpoint, &head.headers)?;
     let query = head.uri.query().unwrap_or_default();
     let given = Given::of_request(endpoint.specs, name, query, &admitted.body)?;
-    let (field, backend) = (given.field()?, NodeBackend::new(admitted.node.clone(), *id));
+    let (field, backend) = (given.field()?, HttpBackend::new(admitted.node.clone(), *id));
     let (waits, sampler) = (Arc::clone(&state.waits), Arc::clone(&state.sampler));
     let mut context = Context { backend, given, headers: head.headers, waits, sampler };
     context.backend.is_follow_up = context

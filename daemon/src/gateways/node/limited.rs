@@ -16,7 +16,7 @@ use dsync_ops::Served;
 use tokio::time::Instant;
 
 use super::scope::{self, NameScope};
-use super::{Dispatch, Node, own_sessions, redaction};
+use super::{Dispatch, ScopedClient, own_sessions, redaction};
 use crate::inbound::replies::Budgeted;
 
 /// The result of a request.
@@ -27,7 +27,7 @@ type FindPage<Reply, T> = fn(&mut Reply) -> Option<(&mut Vec<T>, &mut bool)>;
 
 /// One request of a limited token, on its way.
 pub(in crate::gateways) struct Limited<'a> {
-    pub(super) node: &'a Node,
+    pub(super) node: &'a ScopedClient,
     pub(super) prefixes: &'a [String],
     pub(super) head: &'a RequestHeader,
     pub(super) until: Instant,

@@ -1,6 +1,6 @@
 //! The node, with the rights of one caller: sends requests, and retries them while that is safe.
 //!
-//! Every request of every gateway passes [`Node::ask`], which keeps a token with a prefix within it: [`limited`].
+//! Every request of every gateway passes [`ScopedClient::ask`], which keeps a token with a prefix within it: [`limited`].
 
 mod limited;
 mod own_sessions;
@@ -27,7 +27,7 @@ use self::limited::{Confined, Limited};
 use self::scope::NameScope;
 use crate::inbound::memory::Share;
 use crate::inbound::replies::call_within_reply_memory_budget;
-use crate::inbound::{Authenticator, NodeAccess};
+use crate::inbound::{Authenticator, AuthorizedHandler};
 
 /// Time limit of a request, not counting its `wait`.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,7 +43,7 @@ pub(super) trait Dispatch: Confined {
     /// Calls the handler of its service.
     fn ask(
         self,
-        node: &dyn NodeAccess,
+        node: &dyn AuthorizedHandler,
         until: Instant,
         head: RequestHeader,
     ) -> BoxFuture<'_, NodeAnswer<Self::Reply>>;
@@ -54,7 +54,7 @@ macro_rules! dispatch {
         impl Dispatch for $request {
             fn ask(
                 self,
-                node: &dyn NodeAccess,
+                node: &dyn AuthorizedHandler,
                 until: Instant,
                 head: RequestHeader,
             ) -> BoxFuture<'_, NodeAnswer<$reply>> {
@@ -73,8 +73,8 @@ dispatch! {
 
 /// The node's handlers, with the caller's rights.
 #[derive(Clone)]
-pub(super) struct Node {
-    pub(super) access: Arc<dyn NodeAccess>,
+pub(super) struct ScopedClient {
+    pub(super) access: Arc<dyn AuthorizedHandler>,
     pub(super) authenticator: Arc<dyn Authenticator>,
     /// The memory reservation for replies to this caller. `None` for the Redis gateway, which
     /// accounts for its replies itself, and for the web page's background sampler.
@@ -83,7 +83,7 @@ pub(super) struct Node {
     pub(super) stop: CancellationToken,
 }
 
-impl Node {
+impl ScopedClient {
     /// Returns a future that completes when the caller's token is revoked or expires.
     pub(super) fn token_invalidated(&self) -> BoxFuture<'static, ()> {
         self.authenticator.invalidated(self.access.caller())

@@ -22,7 +22,7 @@ use tokio_util::sync::WaitForCancellationFuture;
 use super::RespState;
 use super::session::Session;
 use super::wire::{OWN_BYTES, Wire};
-use crate::gateways::node::Node;
+use crate::gateways::node::ScopedClient;
 use crate::inbound::memory::{PATIENCE, Share};
 
 /// Maximum time between the first and the last byte of a command, as in dsync's own protocol.
@@ -103,9 +103,9 @@ pub(crate) async fn serve(stream: Stream, head: BytesMut, state: RespState) -> i
 }
 
 /// Waits until the token from the latest `AUTH` is revoked or expires.
-async fn token_invalidated(mut callers: watch::Receiver<Option<Node>>) {
+async fn token_invalidated(mut callers: watch::Receiver<Option<ScopedClient>>) {
     loop {
-        let ended = callers.borrow_and_update().as_ref().map(Node::token_invalidated);
+        let ended = callers.borrow_and_update().as_ref().map(ScopedClient::token_invalidated);
         tokio::select! {
             biased;
             Ok(()) = callers.changed() => {}

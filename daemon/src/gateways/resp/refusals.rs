@@ -6,7 +6,7 @@ use dsync_core::resp::reply::Reply;
 use dsync_core::resp::table;
 use dsync_core::work::refusals::Refused;
 
-use crate::gateways::node::Node;
+use crate::gateways::node::ScopedClient;
 use crate::inbound::Authenticator;
 
 /// Commands whose refusal is not recorded, because libraries and exporters work without them.
@@ -21,7 +21,7 @@ pub(super) const VALUE_SIZE_FIX: &str = "change the client to store smaller or c
 
 pub(super) fn record_refusal(
     authenticator: &dyn Authenticator,
-    node: Option<&Node>,
+    node: Option<&ScopedClient>,
     code: Code,
     asked: &str,
     why: &str,
@@ -34,7 +34,7 @@ pub(super) fn record_refusal(
 /// Records a refusal of the command `name`, if `reply` is an error that the doctor should report.
 pub(super) fn record_if_refused(
     authenticator: &dyn Authenticator,
-    node: Option<&Node>,
+    node: Option<&ScopedClient>,
     name: &[u8],
     reply: &Reply,
 ) {

@@ -20,9 +20,9 @@ use super::sentinel::Sentinel;
 use super::store::{Caller, Store};
 use super::transaction::Transaction;
 use super::{RespState, now_us};
-use crate::gateways::node::Node;
+use crate::gateways::node::ScopedClient;
 use crate::gateways::node::scope::NameScope;
-use crate::inbound::NodeAccess;
+use crate::inbound::AuthorizedHandler;
 use crate::inbound::memory::Share;
 use crate::roles::cache::Hit;
 
@@ -37,7 +37,7 @@ pub(super) struct Session {
     pub(super) state: RespState,
     pub(super) client: Client,
     /// The node with the client's rights; `None` before `AUTH` at a closed one.
-    pub(super) node: Option<Node>,
+    pub(super) node: Option<ScopedClient>,
     /// The connection ends after the replies so far.
     pub(super) ends: bool,
     pub(super) transaction: Transaction,
@@ -45,7 +45,7 @@ pub(super) struct Session {
     pub(super) reply_memory: Share,
     /// Publishes the authenticated caller, so that the connection can close when the caller's token
     /// becomes invalid.
-    caller: watch::Sender<Option<Node>>,
+    caller: watch::Sender<Option<ScopedClient>>,
     pub(super) gone: CancellationToken,
     /// A version that the cache had reached while the client was still there.
     known_version: u64,
@@ -62,7 +62,7 @@ fn not_authenticated() -> Reply {
 impl Session {
     pub(super) fn new(
         state: RespState,
-        caller: watch::Sender<Option<Node>>,
+        caller: watch::Sender<Option<ScopedClient>>,
         gone: CancellationToken,
     ) -> Self {
         let mut session = Self {
@@ -88,10 +88,11 @@ impl Session {
         self.set_access(self.state.authenticator.admit(None).ok());
     }
 
-    fn set_access(&mut self, access: Option<Arc<dyn NodeAccess>>) {
+    fn set_access(&mut self, access: Option<Arc<dyn AuthorizedHandler>>) {
         let (authenticator, stop) =
             (Arc::clone(&self.state.authenticator), self.state.stop.clone());
-        self.node = access.map(|access| Node { access, authenticator, stop, reply_memory: None });
+        self.node =
+            access.map(|access| ScopedClient { access, authenticator, stop, reply_memory: None });
         self.caller.send_replace(self.node.clone());
     }
 

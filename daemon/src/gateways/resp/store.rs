@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::common::Common;
 use super::now_us;
-use crate::gateways::node::{ANSWER_TIMEOUT, Node};
+use crate::gateways::node::{ANSWER_TIMEOUT, ScopedClient};
 use crate::inbound::memory::{PATIENCE, REPLIES_MAX, Share};
 use crate::roles::cache::CacheState;
 
@@ -73,7 +73,7 @@ impl Caller<'_> {
 /// The cache, with the rights of one client.
 #[derive(Clone, Copy)]
 pub(super) struct Store<'a> {
-    pub(super) node: &'a Node,
+    pub(super) node: &'a ScopedClient,
     pub(super) common: &'a Common,
     /// The memory reserved for the replies produced so far.
     pub(super) reply_memory: &'a Share,

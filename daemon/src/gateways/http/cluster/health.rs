@@ -20,7 +20,7 @@ use dsync_ops::{Answer as _, Backend as _, Error, Result, Served};
 use tokio::time::Instant;
 
 use super::Health;
-use crate::gateways::http::backend::NodeBackend;
+use crate::gateways::http::backend::HttpBackend;
 use crate::gateways::http::context::Context;
 use crate::gateways::http::reply::Reply;
 use crate::task::join_few;
@@ -56,7 +56,7 @@ pub(super) async fn health(context: Context) -> Result<Reply> {
 }
 
 /// What each of these nodes says of itself. Unlike a survey, it keeps two nodes with one name: that is a finding.
-async fn node_infos(backend: &NodeBackend, known: Vec<NodeRef>) -> Vec<NodeReply<NodeInfo>> {
+async fn node_infos(backend: &HttpBackend, known: Vec<NodeRef>) -> Vec<NodeReply<NodeInfo>> {
     let ask = |known: NodeRef| async move {
         let route = backend.route_to(&known);
         let served = backend.admin_within(&route, AdminRequest::NodeInfo, survey::EACH).await;
@@ -100,7 +100,7 @@ fn met<'a>(served: &'a [NodeReply<NodeInfo>], by: &str) -> Vec<(&'a NodeRef, &'a
 }
 
 /// How a node is reached from this one.
-async fn reach(backend: &NodeBackend, one: &NodeReply<NodeInfo>, by: &str) -> DialResult {
+async fn reach(backend: &HttpBackend, one: &NodeReply<NodeInfo>, by: &str) -> DialResult {
     let NodeRef { node, role, address } = one.known.clone();
     let dial = match &one.answer {
         Ok(info) => {
@@ -128,7 +128,7 @@ async fn reach(backend: &NodeBackend, one: &NodeReply<NodeInfo>, by: &str) -> Di
 
 /// A node that has answered, as the shared collector uses it.
 struct Member<'a> {
-    backend: &'a NodeBackend,
+    backend: &'a HttpBackend,
     known: &'a NodeRef,
     info: &'a NodeInfo,
 }

@@ -5,7 +5,7 @@ use std::sync::Once;
 use dsync_core::lock::{SessionView, owner_id};
 use dsync_core::name::Name;
 
-use crate::gateways::http::backend::NodeBackend;
+use crate::gateways::http::backend::HttpBackend;
 use crate::gateways::http::context::Context;
 use crate::gateways::node::BY_HTTP;
 
@@ -13,13 +13,13 @@ use crate::gateways::node::BY_HTTP;
 const FORWARDED: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
 
 /// The description of the sessions of a caller. By it a limited token finds its own.
-pub(super) fn meta(backend: &NodeBackend) -> String {
+pub(super) fn meta(backend: &HttpBackend) -> String {
     backend.node.session_meta()
 }
 
 /// True if the routes of tickets may use this session. Those of other clients are renewed and closed by
 /// these; a limited token does not see those of other tokens, which may be for other names.
-pub(super) fn may_use(backend: &NodeBackend, session: &SessionView) -> bool {
+pub(super) fn may_use(backend: &HttpBackend, session: &SessionView) -> bool {
     if backend.is_limited() {
         session.meta == meta(backend)
     } else {
@@ -29,7 +29,7 @@ pub(super) fn may_use(backend: &NodeBackend, session: &SessionView) -> bool {
 
 /// The owner that a caller means by an `id`: the one that `dsctl --id` means. A limited token has owners of
 /// its own, so that it cannot enter the grants of others, nor make them wait.
-pub(super) fn owner(backend: &NodeBackend, id: &Name) -> u128 {
+pub(super) fn owner(backend: &HttpBackend, id: &Name) -> u128 {
     if backend.is_limited() {
         // No name has a line break.
         return owner_id(&format!("{}\n{id}", meta(backend)));

@@ -10,7 +10,7 @@ use dsync_ops::{Error, Result, Route};
 
 use super::refusal;
 use super::waiting::{NodeWaiter, WaitGuard};
-use crate::gateways::http::backend::NodeBackend;
+use crate::gateways::http::backend::HttpBackend;
 use crate::gateways::http::context::{Context, WAIT_MAX};
 use crate::gateways::http::reply::Reply;
 use crate::gateways::http::route::{Endpoint, OwnEndpoint};
@@ -59,7 +59,7 @@ fn mark_outcome_unknown(mut error: Error) -> Error {
 }
 
 /// Waits for the decision, and keeps the session of the grant alive.
-async fn wait_for_conversion(backend: &NodeBackend, verb: &Convert) -> Result<Outcome> {
+async fn wait_for_conversion(backend: &HttpBackend, verb: &Convert) -> Result<Outcome> {
     let waiter = NodeWaiter::new(backend);
     let mut pending = WaitGuard::new(backend, waiter.blocking_wait_limits(verb.wait));
     let _rollback = pending.token_invalidation_guard();

@@ -18,7 +18,7 @@ use crate::gateways::http::openapi::Responses;
 use crate::gateways::http::reply::Reply;
 use crate::gateways::http::route::{Endpoint, OwnEndpoint};
 use crate::gateways::node::scope::NameScope;
-use crate::gateways::node::{ANSWER_TIMEOUT, Node};
+use crate::gateways::node::{ANSWER_TIMEOUT, ScopedClient};
 
 /// The last event that a client has seen.
 const LAST: HeaderName = HeaderName::from_static("last-event-id");
@@ -52,7 +52,7 @@ impl Cursor {
 }
 
 struct Watch {
-    node: Node,
+    node: ScopedClient,
     head: RequestHeader,
     prefix: String,
     /// Where to continue; index 0: from now on.

@@ -11,7 +11,7 @@ use dsync_ops::{Either, Error, Long, Result, Route};
 use super::acquire::{Session, reply, responses};
 use super::waiting::{NodeWaiter, session_lease};
 use super::{caller, refusal};
-use crate::gateways::http::backend::NodeBackend;
+use crate::gateways::http::backend::HttpBackend;
 use crate::gateways::http::context::{Context, WAIT_MAX};
 use crate::gateways::http::reply::Reply;
 use crate::gateways::http::route::{Endpoint, OwnEndpoint};
@@ -26,7 +26,7 @@ impl OwnEndpoint for Ticket {
 }
 
 /// The session of a ticket; `None`: it has ended.
-async fn own(backend: &NodeBackend, id: SessionId, what: &str) -> Result<Option<SessionView>> {
+async fn own(backend: &HttpBackend, id: SessionId, what: &str) -> Result<Option<SessionView>> {
     match session(backend, id).await? {
         Some(view) if caller::may_use(backend, &view) => Ok(Some(view)),
         // A limited token does not learn which sessions exist.
@@ -37,7 +37,7 @@ async fn own(backend: &NodeBackend, id: SessionId, what: &str) -> Result<Option<
 }
 
 /// Why a ticket has ended: with its only request, its session is over too.
-async fn end_of(backend: &NodeBackend, id: SessionId, what: &str) -> Result<Error> {
+async fn end_of(backend: &HttpBackend, id: SessionId, what: &str) -> Result<Error> {
     let error = match decided(backend, only_request(id)).await? {
         Some(outcome) if backend.is_limited() => refusal::without_names(&outcome, what),
         Some(Outcome::Granted(_) | Outcome::Taken { .. }) | None => None,

@@ -12,7 +12,7 @@ use dsync_ops::{Backend as _, Error, Result};
 use futures::FutureExt as _;
 use tokio::time::Instant;
 
-use crate::gateways::http::backend::NodeBackend;
+use crate::gateways::http::backend::HttpBackend;
 use crate::gateways::http::rollback::Rollback;
 use crate::gateways::node::ANSWER_TIMEOUT;
 
@@ -25,12 +25,12 @@ const CLOCK_OFFSET: Duration = Duration::from_millis(DAY_MS);
 
 /// A [`Waiter`] that sends its lock requests through this node.
 pub(super) struct NodeWaiter<'a> {
-    backend: &'a NodeBackend,
+    backend: &'a HttpBackend,
     started: Instant,
 }
 
 impl<'a> NodeWaiter<'a> {
-    pub(super) fn new(backend: &'a NodeBackend) -> Self {
+    pub(super) fn new(backend: &'a HttpBackend) -> Self {
         Self { backend, started: Instant::now() }
     }
 
@@ -84,13 +84,13 @@ pub(super) fn session_lease(session: &SessionView, requested_at: Duration) -> Le
 /// A guard that withdraws a new lock request when dropped, which happens if the request fails or
 /// its caller disconnects. A request with an idempotency key is not withdrawn.
 pub(super) struct WaitGuard<'a> {
-    backend: &'a NodeBackend,
+    backend: &'a HttpBackend,
     pub(super) wait: Wait,
     is_armed: bool,
 }
 
 impl<'a> WaitGuard<'a> {
-    pub(super) fn new(backend: &'a NodeBackend, limits: Limits) -> Self {
+    pub(super) fn new(backend: &'a HttpBackend, limits: Limits) -> Self {
         let wait = Wait::new(RequestKey::Detached(backend.id), limits);
         // Do not withdraw a request with an idempotency key: its caller may retry and get the same
         // grant. Without a retry, the short lease expires.
@@ -124,7 +124,7 @@ impl Drop for WaitGuard<'_> {
     }
 }
 
-async fn withdraw_request_best_effort(backend: NodeBackend, withdrawal: Withdrawal) {
+async fn withdraw_request_best_effort(backend: HttpBackend, withdrawal: Withdrawal) {
     if let Err(error) = withdraw(&Locks(&backend.renewed()), withdrawal).await {
         tracing::debug!(
             "cannot withdraw a lock request; it will expire with its lease: {}",

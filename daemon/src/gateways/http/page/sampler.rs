@@ -16,8 +16,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::gateways::http::backend::NodeBackend;
-use crate::gateways::node::Node;
+use crate::gateways::http::backend::HttpBackend;
+use crate::gateways::node::ScopedClient;
 use crate::inbound::Authenticator;
 use crate::task::spawn;
 
@@ -70,14 +70,19 @@ impl Sampler {
         self.started.call_once(|| {
             // Not with a caller's token, which may be limited, or be revoked.
             let access = authenticator.for_probe();
-            spawn(Arc::clone(self).run(Node { access, authenticator, reply_memory: None, stop }));
+            spawn(Arc::clone(self).run(ScopedClient {
+                access,
+                authenticator,
+                reply_memory: None,
+                stop,
+            }));
         });
     }
 
     /// Reads what was found, with the time on the clock of the history. Starts the task if necessary.
     pub(super) async fn read<T>(
         self: &Arc<Self>,
-        caller: &Node,
+        caller: &ScopedClient,
         read: impl FnOnce(&Found, u64) -> T,
     ) -> T {
         let (was_open, mut found) = (self.is_page_open(), self.found.subscribe());
@@ -96,7 +101,7 @@ impl Sampler {
         human::millis(self.begun.elapsed())
     }
 
-    async fn run(self: Arc<Self>, node: Node) {
+    async fn run(self: Arc<Self>, node: ScopedClient) {
         let counting = async {
             loop {
                 if !self.is_page_open() {
@@ -128,7 +133,7 @@ impl Sampler {
 }
 
 /// The counts of all queues, sorted by name.
-async fn count(node: &Node) -> Result<Vec<Stats>> {
+async fn count(node: &ScopedClient) -> Result<Vec<Stats>> {
     let read = |result| {
         if let QueryResult::Queues { items, more } = result { Some((items, more)) } else { None }
     };
@@ -136,7 +141,7 @@ async fn count(node: &Node) -> Result<Vec<Stats>> {
     loop {
         let after = all.last().map(|stats| stats.queue.clone());
         let page = Query::Queues { prefix: String::new(), after, limit: PAGE };
-        let backend = NodeBackend::new(node.clone(), rand::random::<u128>().max(1));
+        let backend = HttpBackend::new(node.clone(), rand::random::<u128>().max(1));
         let (items, more) = query(&backend, page, read).await?.found;
         let is_last = !more || items.is_empty();
         all.extend(items);

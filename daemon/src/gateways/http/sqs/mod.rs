@@ -34,7 +34,7 @@ use tokio::time::Instant;
 use self::error::{Kind, Result};
 use super::HttpState;
 use super::admission::AdmittedRequest;
-use super::backend::NodeBackend;
+use super::backend::HttpBackend;
 use super::json_body::JsonBody;
 use super::reply::Reply;
 use super::slow_client::Progress;
@@ -61,7 +61,7 @@ pub(crate) struct LastAttributes(Mutex<Option<(Name, Instant, Settings)>>);
 /// One request of a caller that was let in.
 struct Call<'a> {
     state: &'a HttpState,
-    backend: NodeBackend,
+    backend: HttpBackend,
     head: &'a Parts,
     body: &'a [u8],
 }
@@ -170,7 +170,7 @@ async fn admit(
     let access_token = key.or_else(|| token(&head.headers));
     let admitted =
         AdmittedRequest::receive(state, progress, head, access_token, body, BODY_MAX).await?;
-    let backend = NodeBackend::new(admitted.node.clone(), id);
+    let backend = HttpBackend::new(admitted.node.clone(), id);
     let reply = admitted
         .run_while_authorized(act(Call { state, backend, head, body: &admitted.body }))
         .await??;
