@@ -9,14 +9,13 @@ use dsync::api::{
     QueueReply, QueueRequest, RequestHeader,
 };
 use dsync::preamble::{Plane, Refusal};
-use dsync_core::cache::op::Key;
 use dsync_core::node::Role;
 use dsync_core::work::refusals::Refused;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::roles::cache::{CacheState, Hit};
 use crate::security::Admission;
+use crate::server::LocalCache;
 
 /// The client or node at the other end of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,21 +77,11 @@ pub(crate) trait AuthorizedHandler: Send + Sync {
     /// Writes an audit log entry for an action that does not correspond to a single request.
     fn audit(&self, action: &str);
 
-    /// Reads a key if this node has a current copy; see `NodeHandler::hit`. No rights are checked
-    /// here, so the gateway must check the key against the token's prefixes.
-    fn hit(&self, key: &str) -> Option<Hit>;
+    /// Returns the cache of this node, for reads that need no request.
+    fn local_cache(&self) -> &dyn LocalCache;
 
-    /// Counts reads that [`hit`](Self::hit) has answered.
+    /// Counts reads that [`LocalCache::hit`] has answered, as requests of this caller.
     fn count_hits(&self, hits: u64);
-
-    /// Counts a cache command that the gateway rejected as invalid.
-    fn count_refusal(&self);
-
-    /// Asks the other nodes for the key at which a `SCAN` cursor stopped.
-    fn find_key_for_scan_cursor(&self, cursor: u64) -> BoxFuture<'_, Option<Key>>;
-
-    /// Returns the state of the cache, or `None` if this is not a cache node.
-    fn cache_state(&self) -> Option<CacheState>;
 }
 
 /// Authenticates the callers on one connection, each of which may present a different token.

@@ -12,6 +12,7 @@ use dsync_core::error::CausedFault;
 use dsync_core::node::{Hello, Role};
 use dsync_core::spec::RequestKind;
 use dsync_core::{Code, Effect, queue};
+use futures::future::BoxFuture;
 use futures::future::join;
 use tokio::time::Instant;
 
@@ -19,7 +20,7 @@ use super::hidden::{Listing as _, reserved, reserved_key, without_probes};
 use super::refused::Reply;
 use super::{RoleService, RunningRole};
 use crate::roles::cache::{CacheRole, CacheState, Hit};
-use crate::server::{Call, NodeHandler, PeerHandler};
+use crate::server::{Call, LocalCache, NodeHandler, PeerHandler};
 use crate::telemetry::Outcome;
 
 impl RoleService {
@@ -168,26 +169,8 @@ impl NodeHandler for RoleService {
         Some(answer)
     }
 
-    fn hit(&self, key: &str) -> Option<Hit> {
-        if let RunningRole::Cache(role) = &self.parts.role { role.hit(key) } else { None }
-    }
-
-    fn count_hits(&self, hits: u64) {
-        let get = CacheRequest::Get { keys: Vec::new(), max_stale_ms: None };
-        self.parts.telemetry.metrics.untimed_requests(get.spec().kind, Outcome(Ok(())), hits);
-    }
-
-    fn count_refusal(&self) {
-        let kind = CacheRequest::Do { changes: Vec::new() }.spec().kind;
-        self.parts.telemetry.metrics.untimed_requests(kind, Outcome(Err(Code::InvalidArgument)), 1);
-    }
-
-    async fn find_key_for_scan_cursor(&self, cursor: u64) -> Option<Key> {
-        super::scan_cursors::find(&self.parts, cursor).await
-    }
-
-    fn cache_state(&self) -> Option<CacheState> {
-        self.parts.role.cache().map(CacheRole::state)
+    fn local_cache(&self) -> &dyn LocalCache {
+        self
     }
 
     async fn admin(
@@ -244,6 +227,30 @@ fn vouch(call: &Call, node: &str, role: Role) -> Result<(), CausedFault> {
     }
     let text = format!("the certificate of {member} is not valid for the {role} node {node}");
     Err(CausedFault::new(Code::Denied, text))
+}
+
+impl LocalCache for RoleService {
+    fn hit(&self, key: &str) -> Option<Hit> {
+        if let RunningRole::Cache(role) = &self.parts.role { role.hit(key) } else { None }
+    }
+
+    fn count_hits(&self, hits: u64) {
+        let get = CacheRequest::Get { keys: Vec::new(), max_stale_ms: None };
+        self.parts.telemetry.metrics.untimed_requests(get.spec().kind, Outcome(Ok(())), hits);
+    }
+
+    fn count_refusal(&self) {
+        let kind = CacheRequest::Do { changes: Vec::new() }.spec().kind;
+        self.parts.telemetry.metrics.untimed_requests(kind, Outcome(Err(Code::InvalidArgument)), 1);
+    }
+
+    fn find_key_for_scan_cursor(&self, cursor: u64) -> BoxFuture<'_, Option<Key>> {
+        Box::pin(super::scan_cursors::find(&self.parts, cursor))
+    }
+
+    fn state(&self) -> Option<CacheState> {
+        self.parts.role.cache().map(CacheRole::state)
+    }
 }
 
 impl PeerHandler for RoleService {

@@ -9,15 +9,13 @@ use dsync::api::{
 };
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
 use dsync_core::Code;
-use dsync_core::cache::op::Key;
 use dsync_core::doctor::ExitReport;
 use dsync_core::error::CausedFault;
 use dsync_core::node::{Hello, Role};
 use tokio::time::Instant;
 
 use super::{Parts, RoleService};
-use crate::roles::cache::{CacheState, Hit};
-use crate::server::{Call, NodeHandler, PeerHandler};
+use crate::server::{Call, LocalCache, NodeHandler, PeerHandler};
 use crate::task::join_few;
 
 /// The handler of all connections. Cheap to clone.
@@ -171,24 +169,8 @@ impl NodeHandler for RoleDispatcher {
         self.service_for(Role::Cache).cache_at_once(head, request)
     }
 
-    fn hit(&self, key: &str) -> Option<Hit> {
-        self.service_for(Role::Cache).hit(key)
-    }
-
-    fn count_hits(&self, hits: u64) {
-        self.service_for(Role::Cache).count_hits(hits);
-    }
-
-    fn count_refusal(&self) {
-        self.service_for(Role::Cache).count_refusal();
-    }
-
-    async fn find_key_for_scan_cursor(&self, cursor: u64) -> Option<Key> {
-        self.service_for(Role::Cache).find_key_for_scan_cursor(cursor).await
-    }
-
-    fn cache_state(&self) -> Option<CacheState> {
-        self.service_for(Role::Cache).cache_state()
+    fn local_cache(&self) -> &dyn LocalCache {
+        self.service_for(Role::Cache)
     }
 }
 

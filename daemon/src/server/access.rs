@@ -9,7 +9,6 @@ use dsync::api::{
     NodeAnswer, QueueReply, QueueRequest, RequestHeader,
 };
 use dsync::preamble::{Plane, Refusal};
-use dsync_core::cache::op::Key;
 use dsync_core::node::Role;
 use dsync_core::work::refusals::Refused;
 use futures::future::BoxFuture;
@@ -22,7 +21,8 @@ use super::placement::Placement;
 use super::serve::{ClientService, Scope};
 use crate::inbound::memory::Accounts;
 use crate::inbound::{Authenticator, AuthorizedHandler, Caller, Counters, Identity, count};
-use crate::roles::cache::{CacheState, Hit, TOGETHER};
+use crate::roles::cache::TOGETHER;
+use crate::server::LocalCache;
 use crate::security::{Admission, Security};
 
 /// Estimates the extra memory needed to process the keys of `request` concurrently.
@@ -101,25 +101,13 @@ impl<N: NodeHandler> AuthorizedHandler for ClientService<N> {
         self.scope.audit(action, None);
     }
 
-    fn hit(&self, key: &str) -> Option<Hit> {
-        self.handler.hit(key)
+    fn local_cache(&self) -> &dyn LocalCache {
+        self.handler.local_cache()
     }
 
     fn count_hits(&self, hits: u64) {
         self.scope.counters.requests.fetch_add(hits, Ordering::Relaxed);
-        self.handler.count_hits(hits);
-    }
-
-    fn count_refusal(&self) {
-        self.handler.count_refusal();
-    }
-
-    fn find_key_for_scan_cursor(&self, cursor: u64) -> BoxFuture<'_, Option<Key>> {
-        Box::pin(self.handler.find_key_for_scan_cursor(cursor))
-    }
-
-    fn cache_state(&self) -> Option<CacheState> {
-        self.handler.cache_state()
+        self.local_cache().count_hits(hits);
     }
 }
 

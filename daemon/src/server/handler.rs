@@ -18,6 +18,7 @@ use dsync_core::cache::op::Key;
 use dsync_core::doctor::ExitReport;
 use dsync_core::error::CausedFault;
 use dsync_core::node::Hello;
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::inbound::Caller;
@@ -86,7 +87,16 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
         None
     }
 
-    /// Reads a key of the cache, if this node has a current copy. That is not counted as a request.
+    /// Returns what the Redis gateway uses of this node's cache besides requests.
+    fn local_cache(&self) -> &dyn LocalCache {
+        &()
+    }
+}
+
+/// Direct access to the cache of this node. The defaults are those of a node without a cache.
+pub trait LocalCache: Send + Sync {
+    /// Reads a key if this node has a current copy. That is not counted as a request. No rights are
+    /// checked here, so the gateway must check the key against the token's prefixes.
     fn hit(&self, _key: &str) -> Option<Hit> {
         None
     }
@@ -98,15 +108,17 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
     fn count_refusal(&self) {}
 
     /// Asks the other nodes for the key at which a `SCAN` cursor stopped.
-    fn find_key_for_scan_cursor(&self, _cursor: u64) -> impl Future<Output = Option<Key>> + Send {
-        std::future::ready(None)
+    fn find_key_for_scan_cursor(&self, _cursor: u64) -> BoxFuture<'_, Option<Key>> {
+        Box::pin(std::future::ready(None))
     }
 
     /// Returns the state of the cache, or `None` if this is not a cache node.
-    fn cache_state(&self) -> Option<CacheState> {
+    fn state(&self) -> Option<CacheState> {
         None
     }
 }
+
+impl LocalCache for () {}
 
 /// Answers requests of nodes. The rules of [`NodeHandler`] apply here too.
 pub trait PeerHandler: Clone + Send + Sync + 'static {

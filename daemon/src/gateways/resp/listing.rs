@@ -148,7 +148,9 @@ impl Store<'_> {
     ) -> Result<Reply, Failure> {
         let after = match self.common.cursor(cursor) {
             // Behind a load balancer, a connection pool spreads one scan over several nodes.
-            None if cursor != 0 => self.node.access.find_key_for_scan_cursor(cursor).await,
+            None if cursor != 0 => {
+                self.node.access.local_cache().find_key_for_scan_cursor(cursor).await
+            }
             known => known,
         };
         if cursor != 0 && after.is_none() {

@@ -56,7 +56,7 @@ impl Grouping {
 impl Store<'_> {
     /// Returns whether the cache is known to use the directory.
     pub(super) fn uses_directory(self) -> bool {
-        let state = self.node.access.cache_state();
+        let state = self.node.access.local_cache().state();
         state.map_or_else(|| self.common.has_met_directory(), |state| state.uses_directory)
     }
 

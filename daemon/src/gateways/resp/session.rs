@@ -102,7 +102,10 @@ impl Session {
     }
 
     pub(super) fn is_out_of_cache(&self) -> bool {
-        self.node.as_ref().and_then(|node| node.access.cache_state()?.cannot_serve).is_some()
+        self.node
+            .as_ref()
+            .and_then(|node| node.access.local_cache().state()?.cannot_serve)
+            .is_some()
     }
 
     /// Reads a key, if that needs nothing but the replica or a copy at this node.
@@ -115,7 +118,7 @@ impl Session {
         let key = stored(self.client.db, key).ok()?;
         let name = key.as_str();
         let is_allowed = node.prefixes().is_none_or(|all| NameScope::All(name).is_within(all));
-        is_allowed.then(|| node.access.hit(name))?
+        is_allowed.then(|| node.access.local_cache().hit(name))?
     }
 
     /// Parses a command of `length` bytes into a request. Inside a transaction, most commands are
@@ -184,7 +187,7 @@ impl Session {
         if let (Some(node), Reply::Error(text)) = (&self.node, reply)
             && text.starts_with("ERR")
         {
-            node.access.count_refusal();
+            node.access.local_cache().count_refusal();
         }
     }
 
@@ -257,7 +260,7 @@ impl Session {
     /// Prepares for commands on keys. Returns whether the node cannot serve, in which case it may
     /// have been paused, and does nothing for a client that has left in the meantime.
     pub(super) fn begin_commands(&mut self) -> bool {
-        let state = self.node.as_ref().and_then(|node| node.access.cache_state());
+        let state = self.node.as_ref().and_then(|node| node.access.local_cache().state());
         let is_out = state.is_some_and(|state| state.cannot_serve.is_some());
         if self.gone.is_cancelled() {
             return is_out && !self.has_late_write;
@@ -278,7 +281,7 @@ impl Session {
     pub(super) fn reply_for(&mut self, result: Result<Reply, Failure>) -> Reply {
         result.unwrap_or_else(|failure| {
             let is_cache =
-                self.node.as_ref().is_some_and(|node| node.access.cache_state().is_some());
+                self.node.as_ref().is_some_and(|node| node.access.local_cache().state().is_some());
             self.ends |= failure.is_outage()
                 && !self.gone.is_cancelled()
                 && (!is_cache || self.is_out_of_cache());

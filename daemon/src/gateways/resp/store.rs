@@ -142,7 +142,7 @@ impl Store<'_> {
     }
 
     fn local_cache_state(self) -> Result<Option<CacheState>, Failure> {
-        let state = self.node.access.cache_state();
+        let state = self.node.access.local_cache().state();
         let why = state.and_then(|state| state.cannot_serve);
         why.map_or(Ok(state), |why| Err(Failure::Unavailable(why.to_owned())))
     }
@@ -173,7 +173,7 @@ impl Store<'_> {
         if abandoned::should_finish_without_caller(&edit) && self.caller.is_gone() {
             // The cache finishes this change without its caller, so only allow time for forwarding
             // it to a cache node.
-            let is_cache = self.node.access.cache_state().is_some();
+            let is_cache = self.node.access.local_cache().state().is_some();
             within = if is_cache { Duration::ZERO } else { GLANCE };
             self.caller = Caller::Ignored;
             is_write_dropped = !edit.deletes();
@@ -279,7 +279,7 @@ impl Store<'_> {
         if matches!(step, Step::Get | Step::GetAndExpire(_) | Step::Take) {
             self.common.lookups.add([*reply != Reply::Nil, *reply == Reply::Nil]);
         } else if matches!(step, Step::TooLong(_)) {
-            self.node.access.count_refusal();
+            self.node.access.local_cache().count_refusal();
             let Reply::Error(why) = reply else { return };
             super::refusals::record_refusal(
                 &*self.node.authenticator,
@@ -400,7 +400,7 @@ impl Store<'_> {
         if !of_key.steps.iter().all(|step| *step == Step::Get) {
             return None;
         }
-        let reply = Reply::value(self.node.access.hit(key.as_str())?.0);
+        let reply = Reply::value(self.node.access.local_cache().hit(key.as_str())?.0);
         try_grow(self.reply_memory, reply.bytes()).then_some(())?;
         self.node.access.count_hits(1);
         self.record_step_stats(&Step::Get, &reply);
