@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use dsd::app::dev::lock_node;
 use dsd::app::run::real_host;
-use dsd::cluster::directory::{Nodes, OwnGreeting};
+use dsd::cluster::directory::{Nodes, OwnHello};
 use dsd::raft::storage::identity::Identity;
 use dsd::raft::storage::log::{LogOptions, LogStore};
 use dsd::raft::storage::snapshot::SnapshotStore;
@@ -139,7 +139,7 @@ async fn start(dir: &Path, format: Format) -> Node {
     let snapshots = SnapshotStore::open(Arc::clone(&host.fs), &dir.join("snapshots"));
     let transport = Transport::new(
         Arc::clone(&host.net),
-        OwnGreeting::new(id),
+        OwnHello::new(id),
         identity.raft_id(),
         Timers::default(),
         Nodes::new(),

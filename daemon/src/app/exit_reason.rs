@@ -16,7 +16,7 @@ use dsync_ops::doctor::notes;
 
 use crate::app::bootstrap::network_for_role;
 use crate::app::shutdown_notice::ShutdownNotice;
-use crate::cluster::directory::OwnGreeting;
+use crate::cluster::directory::OwnHello;
 use crate::security::Security;
 use crate::task::join_few;
 
@@ -77,8 +77,7 @@ async fn tell(config: &NodeConfig, why: &Explanation) -> Option<()> {
 
 async fn note(config: &NodeConfig, why: &Explanation) -> Option<()> {
     let NodeConfig { node_id, role, advertise, port, .. } = config;
-    let (net, hail): (Net, _) =
-        (Arc::new(TcpNetwork), OwnGreeting::new(node_id).hail(Plane::Client));
+    let (net, hail): (Net, _) = (Arc::new(TcpNetwork), OwnHello::new(node_id).hail(Plane::Client));
     // If a process has the port, these words would be taken for its own when it ends.
     let there = dsync::dial::check(&net, &format!("127.0.0.1:{port}"), &hail, LOOK).await;
     (there.class == DialClass::Refused.as_str()).then_some(())?;

@@ -13,7 +13,7 @@ use dsync_core::name::Name;
 use dsync_core::node::{DirectoryEntry, Role};
 use dsync_core::released_texts::doctor::STOPPED;
 
-use crate::cluster::directory::OwnGreeting;
+use crate::cluster::directory::OwnHello;
 use crate::task::join_few;
 
 /// Timeout, because a supervisor waits for the end of the node.
@@ -64,7 +64,7 @@ impl ShutdownNotice {
     }
 
     async fn send(&self, to: &[String], reason: Explanation, since: Format) {
-        let hail = OwnGreeting::new(self.node.as_str()).hail(Plane::Peer);
+        let hail = OwnHello::new(self.node.as_str()).hail(Plane::Peer);
         let (node, address) = (self.node.to_string(), self.address.clone());
         let exit = ExitReport { node, role: self.role, address, ms_ago: 0, reason };
         let telling = to.iter().map(|address| async {

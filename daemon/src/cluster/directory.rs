@@ -161,12 +161,12 @@ impl Nodes {
 
 /// The greeting that this node sends on new connections.
 #[derive(Debug, Clone)]
-pub struct OwnGreeting {
+pub struct OwnHello {
     node: String,
     version: String,
 }
 
-impl OwnGreeting {
+impl OwnHello {
     /// Creates the greeting of that node.
     pub fn new(node: &str) -> Self {
         Self { node: node.to_owned(), version: crate::version::get().to_owned() }

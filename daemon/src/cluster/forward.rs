@@ -18,7 +18,7 @@ use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::cluster::directory::{Nodes, OwnGreeting};
+use crate::cluster::directory::{Nodes, OwnHello};
 use crate::cluster::shared_connection::SharedConnection;
 use crate::raft::RaftNode;
 
@@ -50,7 +50,7 @@ struct Route {
 #[derive(Debug)]
 pub struct Forwarder {
     net: Net,
-    own_greeting: OwnGreeting,
+    own_hello: OwnHello,
     node: String,
     role: Role,
     address: String,
@@ -60,22 +60,9 @@ pub struct Forwarder {
 
 impl Forwarder {
     /// Forwards requests in the name of this node.
-    pub fn new(
-        net: Net,
-        own_greeting: OwnGreeting,
-        config: &NodeConfig,
-        nodes: Arc<Nodes>,
-    ) -> Self {
+    pub fn new(net: Net, own_hello: OwnHello, config: &NodeConfig, nodes: Arc<Nodes>) -> Self {
         let (node, address) = (config.node_id.clone(), config.advertise.clone());
-        Self {
-            net,
-            own_greeting,
-            node,
-            role: config.role,
-            address,
-            nodes,
-            routes: Mutex::default(),
-        }
+        Self { net, own_hello, node, role: config.role, address, nodes, routes: Mutex::default() }
     }
 
     /// NODE_ID of this node.
@@ -287,7 +274,7 @@ impl Forwarder {
         until: Instant,
     ) -> Result<NodeConnection, CausedFault> {
         let open = |within| async move {
-            let hail = self.own_greeting.hail(Plane::Forward);
+            let hail = self.own_hello.hail(Plane::Forward);
             let opened = NodeConnection::open(&self.net, address, &hail, within).await;
             opened.map_err(|error| error.detail)
         };

@@ -2,6 +2,6 @@
 
 mod departures;
 pub mod directory;
+pub mod discovery;
 pub mod forward;
-pub mod greeting;
 pub(crate) mod shared_connection;

@@ -96,7 +96,7 @@ impl RoleService {
         }
         let config = &self.parts.me.config;
         let configured = config.peers.iter().chain(&config.cluster).any(|a| a == target);
-        (configured || self.parts.greeter.has_attempted_greeting(target))
+        (configured || self.parts.discovery.has_attempted_greeting(target))
             .then(|| target.to_owned())
             .ok_or_else(|| {
                 let known = self.parts.nodes.list();

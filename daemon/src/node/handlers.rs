@@ -257,7 +257,7 @@ impl PeerHandler for RoleService {
     async fn hello(&self, call: Call, from: Hello) -> Result<Hello, CausedFault> {
         from.check()?;
         vouch(&call, from.node.as_str(), from.role)?;
-        self.parts.greeter.heard(&from);
+        self.parts.discovery.heard(&from);
         let me = self.hello_of_mine().await;
         if let Some(link) = self.parts.storage.redis()
             && me.other_store(&from, "").is_some()
@@ -269,7 +269,7 @@ impl PeerHandler for RoleService {
 
     async fn ends(&self, call: Call, exit: ExitReport) -> Result<(), CausedFault> {
         vouch(&call, dsync_core::name::Name::parse("NODE_ID", &exit.node)?.as_str(), exit.role)?;
-        self.parts.greeter.ended(exit);
+        self.parts.discovery.ended(exit);
         Ok(())
     }
 

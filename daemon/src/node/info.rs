@@ -8,7 +8,7 @@ use dsync_core::config::Key;
 use dsync_core::released_texts::pending_upgrade_message;
 
 use super::RoleService;
-use crate::cluster::directory::OwnGreeting;
+use crate::cluster::directory::OwnHello;
 use crate::security;
 
 /// Timeout of a requested connection check.
@@ -27,10 +27,10 @@ pub(super) fn guesses_address(settings: &[Setting]) -> bool {
 impl RoleService {
     /// Checks whether this node can reach an address.
     pub(super) async fn dial_check(&self, address: &str) -> DialReport {
-        let hail = OwnGreeting::new(&self.parts.me.config.node_id).hail(HailPlane::Client);
+        let hail = OwnHello::new(&self.parts.me.config.node_id).hail(HailPlane::Client);
         let mut report = dsync::dial::check(&self.parts.net, address, &hail, DIAL_CHECK).await;
         if report.node.is_none()
-            && let Some(words) = self.parts.greeter.shutdown_reason(address)
+            && let Some(words) = self.parts.discovery.shutdown_reason(address)
         {
             report.detail = format!("{}; {words}", report.detail);
         }
@@ -72,7 +72,7 @@ impl RoleService {
             state: state.to_owned(),
             problems,
             settings,
-            peers: parts.greeter.view(),
+            peers: parts.discovery.view(),
             warnings: parts.telemetry.recent.list(),
             connections: u32::try_from(parts.counters.read().clients).unwrap_or(u32::MAX),
             pid: std::process::id(),

@@ -99,7 +99,7 @@ impl RoleService {
                 .hint("`dsctl cluster status` shows whether the cluster has formed"));
         }
         let answers =
-            join_few(parts.me.config.join.iter().map(|address| parts.greeter.meet(address, &me)))
+            join_few(parts.me.config.join.iter().map(|address| parts.discovery.meet(address, &me)))
                 .await;
         // The nodes in `JOIN` may know of members that are not listed, so greet those too.
         self.greet_untried_addresses().await;

@@ -25,12 +25,12 @@ impl RoleService {
         &self,
         request: MemberRequest,
     ) -> Result<AdminReply, CausedFault> {
-        let (storage, greeter) = (&self.parts.storage, &self.parts.greeter);
+        let (storage, discovery) = (&self.parts.storage, &self.parts.discovery);
         let (me, peers) = match &request {
             // A newcomer may have greeted only a follower so far.
             MemberRequest::Add(_) => self.greet().await,
             MemberRequest::Show | MemberRequest::Remove(_) => {
-                (self.hello_of_mine().await, greeter.answers())
+                (self.hello_of_mine().await, discovery.answers())
             }
         };
         let list = match request {
@@ -76,12 +76,12 @@ impl RoleService {
     async fn greet_new_member(&self, given: &str, me: &Hello) -> Result<PeerAnswer, CausedFault> {
         let (parts, config) = (&*self.parts, &self.parts.me.config);
         if let Some(entry) = parts.nodes.find(given) {
-            return Ok(parts.greeter.meet(&entry.address, me).await);
+            return Ok(parts.discovery.meet(&entry.address, me).await);
         }
         if let Some(address) = Address::parse(given).ok().filter(|_| config.has_join_addresses())
-            && let Ok(hello) = parts.greeter.meet(&address.to_string(), me).await.hello
+            && let Ok(hello) = parts.discovery.meet(&address.to_string(), me).await.hello
         {
-            return Ok(parts.greeter.meet(&hello.address, me).await);
+            return Ok(parts.discovery.meet(&hello.address, me).await);
         }
         let members = parts.storage.member_names();
         let others = parts.nodes.of_role(config.role).into_iter();
@@ -131,7 +131,7 @@ impl RoleService {
                 .ok()
                 .is_none_or(|it| it.role == config.role && it.raft_id != parts.me.raft_id)
         };
-        let founders = parts.greeter.answers_from(config.seeds()).into_iter().filter(may_found);
+        let founders = parts.discovery.answers_from(config.seeds()).into_iter().filter(may_found);
         Some(founders.map(|answer| answer.address).collect())
     }
 

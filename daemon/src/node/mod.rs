@@ -18,8 +18,8 @@ use tokio_util::sync::CancellationToken;
 
 use self::environment::RedisProbeCache;
 use crate::cluster::directory::Nodes;
+use crate::cluster::discovery::Discovery;
 use crate::cluster::forward::Forwarder;
-use crate::cluster::greeting::Greeter;
 use crate::raft::storage::fs::Fs;
 use crate::roles::cache::CacheRole;
 use crate::roles::lock::LockRole;
@@ -31,10 +31,10 @@ use crate::telemetry::Telemetry;
 
 mod admin;
 mod discovered_nodes;
+mod discovery_rounds;
 mod disk;
 pub mod environment;
 pub mod gauges;
-mod greeting_rounds;
 mod handlers;
 mod hidden;
 mod info;
@@ -123,7 +123,7 @@ pub struct Parts {
     /// The file that records which clusters of the other roles this node forwards to.
     pub served: ServedFile,
     /// Greets other nodes.
-    pub greeter: Greeter,
+    pub discovery: Discovery,
     /// Forwards requests.
     pub forwarder: Arc<Forwarder>,
     /// The store that holds the role's state: a Raft group or Redis.

@@ -182,7 +182,7 @@ impl RoleService {
         }
         // Greet the nodes again, so that one that has just stopped does not count as running.
         let (me, heard) = (self.hello_of_mine().await, parts.nodes.running(role));
-        let again = join_few(heard.iter().map(|(one, _)| parts.greeter.meet(&one.address, &me)));
+        let again = join_few(heard.iter().map(|(one, _)| parts.discovery.meet(&one.address, &me)));
         let (answers, _) = tokio::join!(again, self.greet());
         self.greet_untried_addresses().await;
         let (cluster, is_new) = parts.nodes.with_clusters(|all, now| {
@@ -224,7 +224,7 @@ impl RoleService {
                 .nodes
                 .with_clusters(|all, _| all.chosen_cluster_voters(role).cloned().collect());
             let was_tried =
-                voters.iter().all(|address| parts.greeter.has_attempted_greeting(address));
+                voters.iter().all(|address| parts.discovery.has_attempted_greeting(address));
             (!voters.is_empty() && was_tried && parts.nodes.running(role).is_empty()).then(|| {
                 let what = format!(
                     "no {role} node answers this node; the voters were last seen at {}",

@@ -21,7 +21,7 @@ pub(super) async fn find(parts: &Parts, cursor: u64) -> Option<Key> {
     let others = parts.nodes.list().into_iter().filter(|entry| entry.node != parts.me.name);
     let addresses: BTreeSet<String> = others.map(|entry| entry.address).collect();
     let lookup = |address: String| async move {
-        let peer = parts.greeter.connect(&address).await?;
+        let peer = parts.discovery.connect(&address).await?;
         peer.scan_cursor(cursor, LOOKUP_TIMEOUT).await.ok()?.ok()?
     };
     let lookups: FuturesUnordered<_> = addresses.into_iter().map(lookup).collect();

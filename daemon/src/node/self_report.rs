@@ -83,7 +83,7 @@ impl RoleService {
             );
             Problem { since_ms: millis(lasting), ..Problem::warning("DS-HOST-006", what) }
         }));
-        let (problems, exits) = (self.lasting_problems(), parts.greeter.exit_reports());
+        let (problems, exits) = (self.lasting_problems(), parts.discovery.exit_reports());
         NodeReport {
             problems,
             local_problems,
@@ -111,7 +111,7 @@ impl RoleService {
     /// Returns the DNS lookup status and the last connection failure for each peer.
     pub(super) async fn peer_reports(&self) -> Vec<PeerReport> {
         let (parts, until) = (self.parts(), Instant::now() + LOOK);
-        let reports = parts.greeter.view().into_iter().map(|peer| async move {
+        let reports = parts.discovery.view().into_iter().map(|peer| async move {
             let address = peer.address;
             // Resolve the address again, because the last lookup may be as old as the connection.
             drop(tokio::time::timeout_at(until, parts.net.addresses(&address)).await);
@@ -121,7 +121,7 @@ impl RoleService {
                 until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
             let look_up = parts.net.look_up(&address, left).await;
             let failure =
-                parts.greeter.last_dial_failure(&address).map(|class| class.as_str().to_owned());
+                parts.discovery.last_dial_failure(&address).map(|class| class.as_str().to_owned());
             PeerReport { address, failure, look_up }
         });
         join_few(reports).await

@@ -11,7 +11,7 @@ use dsync_core::raft::formation::PeerAnswer;
 use dsync_core::vec_map::VecMap;
 use tokio::sync::watch;
 
-use crate::cluster::greeting::Greeter;
+use crate::cluster::discovery::Discovery;
 use crate::raft::{RaftGroup, RaftNode};
 use crate::store::redis::{RedisLink, RedisStore};
 
@@ -137,7 +137,7 @@ impl Storage {
     }
 
     /// Passes the formats of other nodes to the store, after a round of greetings.
-    pub async fn advance_redis_format_upgrade(&self, heard: &Greeter) {
+    pub async fn advance_redis_format_upgrade(&self, heard: &Discovery) {
         match self {
             Self::Raft(_) => {}
             Self::Redis(store) => Box::pin(store.advance_upgrade(heard)).await,
@@ -148,7 +148,7 @@ impl Storage {
     ///
     /// # Errors
     /// Fails if the node uses Redis and cannot query it.
-    pub async fn upgrade(&self, heard: &Greeter) -> Result<Upgrade, CausedFault> {
+    pub async fn upgrade(&self, heard: &Discovery) -> Result<Upgrade, CausedFault> {
         match self {
             Self::Raft(group) => Ok(group.upgrade(heard)),
             Self::Redis(store) => Box::pin(store.upgrade(heard)).await,

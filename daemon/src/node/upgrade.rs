@@ -18,19 +18,19 @@ impl RoleService {
     pub(super) fn has_announced(&self, member: &RaftNode, format: Format) -> bool {
         let parts = self.parts();
         let role = parts.me.config.role;
-        let heard = parts.greeter.announced(role, &member.node, &member.address);
+        let heard = parts.discovery.announced(role, &member.node, &member.address);
         heard.format.is_some_and(|its| its >= format)
     }
 
     /// The formats that the nodes of this role support.
     pub(super) async fn upgrade(&self) -> Result<AdminReply, CausedFault> {
         let parts = self.parts();
-        let mut upgrade = parts.storage.upgrade(&parts.greeter).await?;
+        let mut upgrade = parts.storage.upgrade(&parts.discovery).await?;
         if upgrade.check().is_err() {
             // A member may have been upgraded since its last greeting. The timeout keeps an
             // unresponsive member from delaying the answer.
             drop(tokio::time::timeout(REFRESH_TIMEOUT, self.greet()).await);
-            upgrade = parts.storage.upgrade(&parts.greeter).await?;
+            upgrade = parts.storage.upgrade(&parts.discovery).await?;
         }
         Ok(AdminReply::Formats(Box::new(upgrade)))
     }
@@ -44,8 +44,8 @@ impl RoleService {
         // version.
         self.greet().await;
         let parts = self.parts();
-        parts.storage.advance_redis_format_upgrade(&parts.greeter).await;
-        let upgrade = parts.storage.upgrade(&parts.greeter).await?;
+        parts.storage.advance_redis_format_upgrade(&parts.discovery).await;
+        let upgrade = parts.storage.upgrade(&parts.discovery).await?;
         upgrade.check()?;
         if !upgrade.is_finished() {
             let raised = parts.storage.set_format(upgrade.latest, within).await;

@@ -31,7 +31,7 @@ use super::state::machine::Machine;
 use super::state::replica::{Kind, encode};
 use super::storage::identity::Identity;
 use super::types::RaftNode;
-use crate::cluster::greeting::Greeter;
+use crate::cluster::discovery::Discovery;
 
 /// Timeout for closing the log during a stop.
 const CLOSED_WITHIN: Duration = Duration::from_secs(3);
@@ -276,7 +276,7 @@ impl RaftGroup {
     }
 
     /// Returns this node's view of the progress of an upgrade.
-    pub fn upgrade(&self, heard: &Greeter) -> Upgrade {
+    pub fn upgrade(&self, heard: &Discovery) -> Upgrade {
         let members = self.members.addresses();
         let members = members.iter().map(|(node, at)| heard.announced(self.role, node, at));
         Upgrade {

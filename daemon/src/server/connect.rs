@@ -24,8 +24,8 @@ use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 use super::accept::Shared;
-use super::greeting::{self, Hail, HandshakeResult};
 use super::handler::{NodeHandler, PeerHandler};
+use super::handshake::{self, Hail, HandshakeResult};
 use super::log_throttle::LogThrottle;
 use super::placement::Placement;
 use super::rejected_connections;
@@ -190,26 +190,26 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
         Ok((Some(mut stream), HandshakeResult::Hail(hail, leftover))) => {
             match admit_and_reserve_slot(shared, &stream, &hail) {
                 Ok((admission, slot_permit)) => {
-                    greeting::welcome(&mut stream, shared.identity_of(hail.role)).await.ok()?;
+                    handshake::welcome(&mut stream, shared.identity_of(hail.role)).await.ok()?;
                     let rpc = RpcConnection { stream, hail, admission, leftover, slot_permit };
                     return Some(Accepted::Greeted(Box::new(rpc)));
                 }
                 Err(refusal) => {
-                    greeting::refuse_busy(&mut stream, refusal.encode().as_bytes()).await;
+                    handshake::refuse_busy(&mut stream, refusal.encode().as_bytes()).await;
                     refusal
                 }
             }
         }
         Ok((Some(mut stream), HandshakeResult::Http(_))) if !shared.limits.http => {
             let refusal = Refusal::new("http", "this node does not answer HTTP: it has HTTP=false");
-            greeting::refuse_busy(&mut stream, &http::refuse(&refusal, false)).await;
+            handshake::refuse_busy(&mut stream, &http::refuse(&refusal, false)).await;
             refusal
         }
         Ok((Some(mut stream), HandshakeResult::Http(head))) => {
             match reserve_slot(shared, Plane::Client) {
                 // If its probes failed, a full node would be restarted, or lose the clients that it has.
                 Err(refusal) if shared.stop.is_cancelled() || !http::is_probe(&head) => {
-                    greeting::refuse_busy(&mut stream, &http::refuse(&refusal, true)).await;
+                    handshake::refuse_busy(&mut stream, &http::refuse(&refusal, true)).await;
                     refusal
                 }
                 reserved => {
@@ -225,7 +225,7 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
                     return Some(Accepted::Resp(connection));
                 }
                 Err(refusal) => {
-                    greeting::refuse_busy(&mut stream, &resp::refuse_busy(&refusal)).await;
+                    handshake::refuse_busy(&mut stream, &resp::refuse_busy(&refusal)).await;
                     refusal
                 }
             }
@@ -266,10 +266,10 @@ async fn receive<N, P>(
 ) -> Result<(Option<Stream>, HandshakeResult), Elapsed> {
     let (limit, mut head) = (shared.limits.greet, BytesMut::new());
     if let Some(lock) = &shared.lock {
-        let Some(head) = timeout(limit, greeting::first_bytes(&mut stream)).await? else {
+        let Some(head) = timeout(limit, handshake::first_bytes(&mut stream)).await? else {
             return Ok((None, HandshakeResult::Gone));
         };
-        let handshake = Box::pin(lock.turns.run(greeting::unlock(&lock.acceptor, head, stream)));
+        let handshake = Box::pin(lock.turns.run(handshake::unlock(&lock.acceptor, head, stream)));
         stream = match timeout(limit, handshake).await? {
             Ok(stream) => stream,
             Err(handshake) => return Ok((None, handshake)),
@@ -279,11 +279,11 @@ async fn receive<N, P>(
         }
     } else if shared.limits.resp && shared.identity_of(Some(Role::Cache)).role == Role::Cache {
         // Some Redis clients say nothing until their first command, and take a closed connection for a failure.
-        head = greeting::first_bytes(&mut stream).await.unwrap_or_default();
+        head = handshake::first_bytes(&mut stream).await.unwrap_or_default();
     }
     let (node, answers_resp) = (shared.identity.node.as_str(), shared.limits.resp);
     let handshake =
-        timeout(limit, greeting::receive(&mut stream, head, node, answers_resp)).await?;
+        timeout(limit, handshake::receive(&mut stream, head, node, answers_resp)).await?;
     Ok((Some(stream), handshake))
 }
 

@@ -32,8 +32,8 @@
 mod accept;
 mod access;
 mod connect;
-mod greeting;
 mod handler;
+mod handshake;
 mod log_throttle;
 mod placement;
 mod rejected_connections;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dsd::app::dev::lock_node;
 use dsd::app::run::real_host;
-use dsd::cluster::directory::{Nodes, OwnGreeting};
+use dsd::cluster::directory::{Nodes, OwnHello};
 use dsd::cluster::forward::Forwarder;
 use dsd::raft::storage::identity::Identity;
 use dsd::raft::storage::log::{LogOptions, LogStore};
@@ -53,10 +53,10 @@ async fn start(dir: &Path) -> Node {
     let log =
         LogStore::open(Arc::clone(&host.fs), &dir.join("log"), LogOptions::default()).unwrap();
     let snapshots = SnapshotStore::open(Arc::clone(&host.fs), &dir.join("snapshots")).unwrap();
-    let (nodes, own_greeting, metrics) = (Nodes::new(), OwnGreeting::new(id), Metrics::new());
+    let (nodes, own_hello, metrics) = (Nodes::new(), OwnHello::new(id), Metrics::new());
     let transport = Transport::new(
         Arc::clone(&host.net),
-        own_greeting.clone(),
+        own_hello.clone(),
         identity.raft_id(),
         Timers::default(),
         Arc::clone(&nodes),
@@ -80,7 +80,7 @@ async fn start(dir: &Path) -> Node {
         directory: Vec::new(),
     };
     let forwarder =
-        Arc::new(Forwarder::new(Arc::clone(&host.net), own_greeting.clone(), &config, nodes));
+        Arc::new(Forwarder::new(Arc::clone(&host.net), own_hello.clone(), &config, nodes));
     let identity = Arc::new(Mutex::new(identity));
     let options =
         EngineOptions { command_max: COMMAND_MAX, snapshot_every: 50, ..EngineOptions::default() };
@@ -94,7 +94,7 @@ async fn start(dir: &Path) -> Node {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let cluster = engine.transport().watch_cluster();
-    let peers = Peers::new(Arc::clone(&host.net), own_greeting, name(id), 1, cluster);
+    let peers = Peers::new(Arc::clone(&host.net), own_hello, name(id), 1, cluster);
     let stop = CancellationToken::new();
     let to_leader = LeaderClient::new(engine.clone(), leadership, forwarder, Role::Cache, stop);
     let budget = KeyBudget { configured: LIMIT, beside_copies: LIMIT };

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{CannotStart, Common, Host, RaftBase, Replicated, Started, on_redis};
 use crate::app::exit;
-use crate::cluster::directory::OwnGreeting;
+use crate::cluster::directory::OwnHello;
 use crate::node::RunningRole;
 use crate::raft::explain_file_error;
 use crate::raft::storage::fs::FsLock;
@@ -104,7 +104,7 @@ pub(super) async fn on_raft(
         let cluster = to_leader.engine().transport().watch_cluster();
         let (node_name, incarnation) = (me.node.clone(), me.incarnation);
         let peers =
-            Peers::new(net, OwnGreeting::new(&config.node_id), node_name, incarnation, cluster);
+            Peers::new(net, OwnHello::new(&config.node_id), node_name, incarnation, cluster);
         let forwarder = Arc::clone(to_leader.forwarder());
         let beside_copies = Share::key_limit_beside_copies(config);
         let budget = KeyBudget { configured: config.cache.memory_bytes, beside_copies };
@@ -134,9 +134,9 @@ pub(super) async fn on_redis(
     let backing = backing.counting_from(config.count_from).limited_to(config.cache.memory_bytes);
     let backing = BackingStore::Redis(backing);
     let (node_name, incarnation) = (me.node.clone(), me.incarnation);
-    let own_greeting = OwnGreeting::new(&config.node_id);
+    let own_hello = OwnHello::new(&config.node_id);
     let peers =
-        Peers::new(Arc::clone(&host.net), own_greeting, node_name, incarnation, cluster.clone());
+        Peers::new(Arc::clone(&host.net), own_hello, node_name, incarnation, cluster.clone());
     let forwarder = Arc::clone(&common.forwarder);
     let stop = stop.child_token();
     let store_mismatch = Arc::<AtomicBool>::default();

@@ -19,9 +19,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::app::exit::{self, Exit};
-use crate::cluster::directory::{Nodes, OwnGreeting};
+use crate::cluster::directory::{Nodes, OwnHello};
+use crate::cluster::discovery::Discovery;
 use crate::cluster::forward::Forwarder;
-use crate::cluster::greeting::Greeter;
 use crate::node::environment::{RedisProbeCache, is_container};
 use crate::node::self_report::ProblemAges;
 use crate::node::{LocalNode, Parts, RoleService, RunningRole, ServedFile, Storage};
@@ -44,7 +44,7 @@ use crate::task::spawn;
 use crate::telemetry::Telemetry;
 
 mod cache;
-mod greet;
+mod discovery;
 mod on_redis;
 mod other_store;
 mod running;
@@ -117,7 +117,7 @@ impl CannotStart {
 struct RaftBase {
     config: NodeConfig,
     nodes: Arc<Nodes>,
-    own_greeting: OwnGreeting,
+    own_hello: OwnHello,
     forwarder: Arc<Forwarder>,
     identity: Arc<Mutex<Identity>>,
     transport: Arc<Transport>,
@@ -154,10 +154,10 @@ impl RaftBase {
         let snapshots = SnapshotStore::open(Arc::clone(&host.fs), &dir.join("snapshots"))
             .map_err(CannotStart::from_data_dir_error)?;
         let nodes = Nodes::new();
-        let own_greeting = OwnGreeting::new(&config.node_id);
+        let own_hello = OwnHello::new(&config.node_id);
         let transport = Transport::new(
             Arc::clone(&host.net),
-            own_greeting.clone(),
+            own_hello.clone(),
             raft_id,
             config.timers,
             Arc::clone(&nodes),
@@ -167,8 +167,8 @@ impl RaftBase {
             transport.set_cluster(cluster);
         }
         let (net, known) = (Arc::clone(&host.net), Arc::clone(&nodes));
-        let forwarder = Arc::new(Forwarder::new(net, own_greeting.clone(), &config, known));
-        Ok(Self { config, nodes, own_greeting, forwarder, identity, transport, log, snapshots })
+        let forwarder = Arc::new(Forwarder::new(net, own_hello.clone(), &config, known));
+        Ok(Self { config, nodes, own_hello, forwarder, identity, transport, log, snapshots })
     }
 }
 
@@ -205,7 +205,7 @@ impl RaftBase {
         stop: &CancellationToken,
         role: impl FnOnce(LeaderClient<M>, &NodeConfig) -> RunningRole,
     ) -> Result<(Common, Started), CannotStart> {
-        let Self { config, nodes, own_greeting, forwarder, identity, transport, log, snapshots } =
+        let Self { config, nodes, own_hello, forwarder, identity, transport, log, snapshots } =
             self;
         let Replicated { machine, command_max, noop } = replicated;
         let (count_from, memory_bytes) = (config.count_from, Share::of(&config).state);
@@ -228,7 +228,7 @@ impl RaftBase {
         );
         let role = role(to_leader, &config);
         let incarnation = identity.lock().incarnation();
-        let common = Common { config, nodes, own_greeting, forwarder, incarnation, raft_id };
+        let common = Common { config, nodes, own_hello, forwarder, incarnation, raft_id };
         Ok((common, Started { role, storage: Storage::Raft(Box::new(raft)), leadership }))
     }
 }
@@ -253,7 +253,7 @@ fn look_after(
 struct Common {
     config: NodeConfig,
     nodes: Arc<Nodes>,
-    own_greeting: OwnGreeting,
+    own_hello: OwnHello,
     forwarder: Arc<Forwarder>,
     incarnation: u64,
     raft_id: u64,
@@ -270,12 +270,12 @@ async fn build(
     let name = Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::invalid)?;
     other_store::warn(&config, &*host.fs, &telemetry.recent);
     let (common, started) = start_role(config, telemetry, host, stop).await?;
-    let Common { config, nodes, own_greeting, forwarder, incarnation, raft_id } = common;
+    let Common { config, nodes, own_hello, forwarder, incarnation, raft_id } = common;
     let parts = Parts {
         served: ServedFile::load(&*host.fs, &config, &nodes),
         net: Arc::clone(&host.net),
         fs: Arc::clone(&host.fs),
-        greeter: Greeter::new(Arc::clone(&host.net), own_greeting, &config, Arc::clone(&nodes)),
+        discovery: Discovery::new(Arc::clone(&host.net), own_hello, &config, Arc::clone(&nodes)),
         storage: started.storage,
         me: LocalNode {
             name,

@@ -12,7 +12,7 @@ use dsync_core::redis::formats::Announcement;
 use tokio_util::sync::CancellationToken;
 
 use super::{CannotStart, Common, Host, Started};
-use crate::cluster::directory::{Nodes, OwnGreeting};
+use crate::cluster::directory::{Nodes, OwnHello};
 use crate::cluster::forward::Forwarder;
 use crate::node::RunningRole;
 use crate::raft::storage::fs::RealFs;
@@ -40,14 +40,14 @@ pub(super) async fn open(
     };
     let store = redis.in_words();
     let nodes = Nodes::new();
-    let own_greeting = OwnGreeting::new(&config.node_id);
+    let own_hello = OwnHello::new(&config.node_id);
     let (net, known) = (Arc::clone(&host.net), Arc::clone(&nodes));
-    let forwarder = Arc::new(Forwarder::new(net, own_greeting.clone(), &config, known));
+    let forwarder = Arc::new(Forwarder::new(net, own_hello.clone(), &config, known));
     let last_used = LastUsed::new(Arc::clone(&host.fs), &config.data_dir);
     let link = RedisLink::open(redis, host.seed, Some(last_used), stop.child_token()).await;
     let link = link.map_err(|error| CannotStart::config(error.explanation()))?;
     let incarnation = host.started_ms;
-    let common = Common { config, nodes, own_greeting, forwarder, incarnation, raft_id: 0 };
+    let common = Common { config, nodes, own_hello, forwarder, incarnation, raft_id: 0 };
     Ok(Opened { common, link, store })
 }
 

@@ -216,7 +216,7 @@ impl RunningNode {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn observed_address(&self) -> String {
-        self.service().parts().greeter.observed_address().await
+        self.service().parts().discovery.observed_address().await
     }
 
     /// Transfers leadership, finishes requests in flight, and stops.
@@ -336,7 +336,7 @@ impl StartedRole {
     fn spawn_background_tasks(&self, until: &CancellationToken) {
         let _runtime = self.runtime.as_ref().map(|runtime| runtime.handle.enter());
         let _span = self.span().entered();
-        spawn(greet::keep_greeting(self.service.clone(), until.clone()));
+        spawn(discovery::keep_greeting(self.service.clone(), until.clone()));
         spawn(until.clone().run_until_cancelled_owned(gauges::update_metrics_on_each_scrape(
             self.service.clone(),
         )));

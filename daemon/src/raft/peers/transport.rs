@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::applied::AppliedByPeers;
 use super::contact::Contact;
 use super::links::Links;
-use crate::cluster::directory::{Nodes, OwnGreeting};
+use crate::cluster::directory::{Nodes, OwnHello};
 use crate::raft::divergence::rollback_detection::PeerReports;
 use crate::raft::leadership::election::Elections;
 use crate::raft::storage::identity::{self, is_same_name};
@@ -34,7 +34,7 @@ type OnTime = Box<dyn Fn(u64, u64) + Send + Sync>;
 /// Access to the peers, shared by all connections.
 pub struct Transport {
     net: Net,
-    own_greeting: OwnGreeting,
+    own_hello: OwnHello,
     raft_id: RaftId,
     timers: Timers,
     nodes: Arc<Nodes>,
@@ -75,16 +75,16 @@ impl Transport {
     /// Creates the transport of one node.
     pub fn new(
         net: Net,
-        own_greeting: OwnGreeting,
+        own_hello: OwnHello,
         raft_id: RaftId,
         timers: Timers,
         nodes: Arc<Nodes>,
         metrics: Arc<Metrics>,
     ) -> Arc<Self> {
-        let elections = Elections::new(own_greeting.node(), metrics);
+        let elections = Elections::new(own_hello.node(), metrics);
         Arc::new(Self {
             net,
-            own_greeting,
+            own_hello,
             raft_id,
             timers,
             nodes,
@@ -193,7 +193,7 @@ impl Transport {
                 |leader| format!("cannot connect to leader {}", self.name_of(leader)),
             );
             tracing::warn!(
-                node = self.own_greeting.node(),
+                node = self.own_hello.node(),
                 "this node {why}: requests go through {by}"
             );
         }
@@ -232,7 +232,7 @@ impl Transport {
         if self.unfollowed.lock().replace((leader, until)).is_none_or(|(of, _)| of != leader) {
             let leader = self.name_of(leader);
             tracing::warn!(
-                node = self.own_greeting.node(),
+                node = self.own_hello.node(),
                 "no node can connect to leader {leader}, although it still reaches this node: \
                  another leader must be elected"
             );
@@ -251,7 +251,7 @@ impl Transport {
         let until = Instant::now() + Duration::from_millis(8 * self.timers.election_max_ms);
         *self.resigned.lock() = Some((term, until));
         tracing::warn!(
-            node = self.own_greeting.node(),
+            node = self.own_hello.node(),
             "the heartbeats of this leader arrive, but its entries do not: another leader must be \
              elected"
         );
@@ -370,7 +370,7 @@ impl Transport {
         within: Duration,
     ) -> Result<PeerConnection, String> {
         let plane = if bulk { Plane::Bulk } else { Plane::Peer };
-        let hail = self.own_greeting.hail(plane);
+        let hail = self.own_hello.hail(plane);
         let wrong_addresses = self.wrong_addresses.lock().get(&id).cloned();
         let known = self.nodes.address_of(&member.node);
         let known = known.filter(|a| *a != member.address && Some(a) != wrong_addresses.as_ref());
@@ -410,7 +410,7 @@ impl Transport {
     pub(crate) fn note_failure(&self, peer: RaftId, node: &RaftNode, why: &str) {
         if self.update_contact(peer, |contact| contact.record_failure(why)) {
             tracing::warn!(
-                node = self.own_greeting.node(),
+                node = self.own_hello.node(),
                 peer = %node.node,
                 address = %node.address,
                 reason = why,

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::RedisLink;
-use crate::cluster::greeting::Greeter;
+use crate::cluster::discovery::Discovery;
 
 /// How long nodes may be at different servers before that is reported: they follow a failover one by one.
 const SETTLE: Duration = Duration::from_millis(1_500);
@@ -156,18 +156,18 @@ impl RedisStore {
 
     /// Updates the store's upgrade state after a round of greetings, and raises the format if the
     /// store upgrades automatically and all nodes are ready.
-    pub async fn advance_upgrade(&self, greeter: &Greeter) {
+    pub async fn advance_upgrade(&self, discovery: &Discovery) {
         if self.link.format() >= Format::LATEST {
             return;
         }
         let Ok(users) = self.link.users().await else { return };
         self.link.forget_outdated(&users).await;
-        let peers = greeter.peers();
+        let peers = discovery.peers();
         self.link.announce_waits(users.waits_for(&peers)).await;
         if !self.link.auto_upgrades() {
             return;
         }
-        let Ok(upgrade) = self.upgrade(greeter).await else { return };
+        let Ok(upgrade) = self.upgrade(discovery).await else { return };
         match first_format(&upgrade.members, &peers) {
             None => {}
             Some(Format::FIRST) => self.link.stop_auto_upgrade().await,
@@ -183,12 +183,12 @@ impl RedisStore {
     ///
     /// # Errors
     /// `Unavailable`: Redis does not answer.
-    pub async fn upgrade(&self, greeter: &Greeter) -> Result<Upgrade, CausedFault> {
+    pub async fn upgrade(&self, discovery: &Discovery) -> Result<Upgrade, CausedFault> {
         let users = self.link.users().await?;
-        let mut mine = users.waits_for(&greeter.peers());
-        mine.push(greeter.node().to_owned());
+        let mut mine = users.waits_for(&discovery.peers());
+        mine.push(discovery.node().to_owned());
         mine.extend(self.behind.lock().iter().cloned());
-        let announced = |role, node: &str, address: &str| greeter.announced(role, node, address);
+        let announced = |role, node: &str, address: &str| discovery.announced(role, node, address);
         let members = users.members((self.role, &mine), announced);
         let (in_force, by_itself) = (self.link.format(), self.link.auto_upgrades());
         Ok(Upgrade { role: self.role, in_force, latest: Format::LATEST, by_itself, members })

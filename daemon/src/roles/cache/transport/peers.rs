@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::cluster::directory::OwnGreeting;
+use crate::cluster::directory::OwnHello;
 use crate::cluster::shared_connection::SharedConnection;
 
 /// Maximum time for one connection attempt.
@@ -42,7 +42,7 @@ pub struct Peers {
 #[derive(Debug)]
 struct Shared {
     net: Net,
-    own_greeting: OwnGreeting,
+    own_hello: OwnHello,
     node: Name,
     incarnation: u64,
     cluster: watch::Receiver<Option<ClusterId>>,
@@ -54,14 +54,14 @@ impl Peers {
     /// Connections of this run of this node, in this cluster or store.
     pub fn new(
         net: Net,
-        own_greeting: OwnGreeting,
+        own_hello: OwnHello,
         node: Name,
         incarnation: u64,
         cluster: watch::Receiver<Option<ClusterId>>,
     ) -> Self {
         let routes = Mutex::default();
         let calls = AtomicU64::new(0);
-        let shared = Shared { net, own_greeting, node, incarnation, cluster, routes, calls };
+        let shared = Shared { net, own_hello, node, incarnation, cluster, routes, calls };
         Self { shared: Arc::new(shared) }
     }
 
@@ -158,7 +158,7 @@ impl Peers {
         }
         let shared = &*self.shared;
         let open = |within| async move {
-            let hail = shared.own_greeting.hail(Plane::Peer);
+            let hail = shared.own_hello.hail(Plane::Peer);
             let opened = PeerConnection::open(&shared.net, address, &hail, within).await;
             opened.map_err(|error| error.detail)
         };

@@ -23,11 +23,11 @@ impl RoleService {
         if info::guesses_address(&parts.me.settings) {
             let config = &parts.me.config;
             let listed = if config.has_join_addresses() {
-                parts.greeter.answers_from(config.seeds())
+                parts.discovery.answers_from(config.seeds())
             } else {
-                parts.greeter.answers()
+                parts.discovery.answers()
             };
-            parts.greeter.learn_address(&me, &listed).await;
+            parts.discovery.learn_address(&me, &listed).await;
         }
         parts.nodes.merge([self.entry_of_mine()]);
         let before = self.other_role_voter_addresses();
@@ -47,10 +47,10 @@ impl RoleService {
         let has_moved =
             parts.storage.voters().get(&me.raft_id).is_some_and(|it| it.address != me.address);
         if has_moved && parts.storage.raft().is_some_and(RaftGroup::leads) {
-            answers.push(Box::pin(parts.greeter.meet(&me.address, &me)).await);
+            answers.push(Box::pin(parts.discovery.meet(&me.address, &me)).await);
         }
         parts.storage.process_greetings(&me, &answers).await;
-        parts.storage.advance_redis_format_upgrade(&parts.greeter).await;
+        parts.storage.advance_redis_format_upgrade(&parts.discovery).await;
     }
 
     /// Synchronises access tokens with the other nodes. In a process with several roles, only one
@@ -60,7 +60,7 @@ impl RoleService {
         if let Some(security) =
             parts.security.as_ref().filter(|_| parts.me.config.runs_process_wide_tasks())
         {
-            security.exchange_tokens(&parts.greeter.connections()).await;
+            security.exchange_tokens(&parts.discovery.connections()).await;
         }
     }
 
@@ -76,7 +76,7 @@ impl RoleService {
                 .extra_addresses_to_greet(&me)
                 .into_iter()
                 .chain(cluster)
-                .all(|address| self.parts.greeter.has_attempted_greeting(&address))
+                .all(|address| self.parts.discovery.has_attempted_greeting(&address))
             {
                 break;
             }
@@ -90,7 +90,7 @@ impl RoleService {
         let (parts, me) = (&*self.parts, self.hello_of_mine().await);
         let members: BTreeSet<String> = parts.storage.member_names().into_iter().collect();
         if let Some((peers, raft)) = self.peers_in_force().zip(parts.storage.raft()) {
-            let (mut gone, roster) = (parts.greeter.follow(peers), raft.roster());
+            let (mut gone, roster) = (parts.discovery.follow(peers), raft.roster());
             // Forget only the former peers that joined the cluster and were then removed. The
             // others may still be running, at a new address or waiting to be added.
             gone.retain(|hello| hello.cluster.is_some() && roster.has_removed_id(hello.raft_id));
@@ -98,7 +98,10 @@ impl RoleService {
             parts.nodes.forget(&gone);
             parts.nodes.hide_stopped_non_members(roster, members.clone(), me.role);
         }
-        parts.greeter.round(&me, &members, self.beside(), self.extra_addresses_to_greet(&me)).await;
+        parts
+            .discovery
+            .round(&me, &members, self.beside(), self.extra_addresses_to_greet(&me))
+            .await;
         // Of the additional nodes, consider only those with this node's role. While this node has
         // no cluster, also ignore those that have none either.
         let matters = |answer: &PeerAnswer| {
@@ -107,8 +110,8 @@ impl RoleService {
                 .as_ref()
                 .is_ok_and(|it| it.role == me.role && (me.initialized || !it.voters.is_empty()))
         };
-        let mut answers = parts.greeter.answers();
-        answers.extend(parts.greeter.seed_answers().into_iter().filter(matters));
+        let mut answers = parts.discovery.answers();
+        answers.extend(parts.discovery.seed_answers().into_iter().filter(matters));
         (me, answers)
     }
 

@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::cluster::departures::{Departures, Shared};
-use crate::cluster::directory::{Nodes, OwnGreeting};
+use crate::cluster::directory::{Nodes, OwnHello};
 use crate::task::join_few;
 
 /// Timeout of one greeting.
@@ -50,14 +50,14 @@ struct GreetingError {
 
 /// The configured nodes with their last answers. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Greeter {
+pub struct Discovery {
     inner: Arc<Inner>,
 }
 
 #[derive(Debug)]
 struct Inner {
     net: Net,
-    own_greeting: OwnGreeting,
+    own_hello: OwnHello,
     /// Role and address of this node.
     me: (Role, String),
     /// Addresses of the peers: PEER_ADDRESSES, or the other members if the node uses `JOIN` or the
@@ -75,17 +75,12 @@ struct Inner {
     called: watch::Sender<Option<String>>,
 }
 
-impl Greeter {
-    /// Creates a greeter for the configured nodes.
-    pub fn new(
-        net: Net,
-        own_greeting: OwnGreeting,
-        config: &NodeConfig,
-        nodes: Arc<Nodes>,
-    ) -> Self {
+impl Discovery {
+    /// Creates a discovery for the configured nodes.
+    pub fn new(net: Net, own_hello: OwnHello, config: &NodeConfig, nodes: Arc<Nodes>) -> Self {
         let inner = Inner {
             net,
-            own_greeting,
+            own_hello,
             me: (config.role, config.advertise.clone()),
             peers: Mutex::new(config.peers.clone()),
             others: config.cluster.clone(),
@@ -225,7 +220,7 @@ impl Greeter {
         if let Some(connection) = open.filter(|open| !open.is_closed()) {
             return Ok(connection);
         }
-        let hail = self.inner.own_greeting.hail(Plane::Peer);
+        let hail = self.inner.own_hello.hail(Plane::Peer);
         PeerConnection::open(&self.inner.net, address, &hail, HELLO_TIMEOUT)
             .await
             // Callers add the address to the message.
@@ -278,7 +273,7 @@ impl Greeter {
     pub async fn observed_address(&self) -> String {
         let mut called = self.inner.called.subscribe();
         let address = called.wait_for(Option::is_some).await.ok().and_then(|one| one.clone());
-        // `None` means that the greeter itself was dropped.
+        // `None` means that the discovery itself was dropped.
         match address {
             Some(address) => address,
             None => std::future::pending().await,
@@ -389,7 +384,7 @@ impl Greeter {
 
     /// NODE_ID of this node.
     pub fn node(&self) -> &str {
-        self.inner.own_greeting.node()
+        self.inner.own_hello.node()
     }
 
     /// The last announced format of each configured peer.
@@ -402,7 +397,7 @@ impl Greeter {
     /// `node` is its NODE_ID, or its address if the name is unknown.
     pub fn announced(&self, role: Role, node: &str, address: &str) -> Member {
         let (my_role, my_address) = &self.inner.me;
-        if role == *my_role && node == self.inner.own_greeting.node() {
+        if role == *my_role && node == self.inner.own_hello.node() {
             return Member {
                 role,
                 node: node.to_owned(),
@@ -482,15 +477,16 @@ mod tests {
             voters: Vec::new(),
             directory: Vec::new(),
         };
-        let own_greeting = OwnGreeting::new(&config.node_id);
-        let greeter = Greeter::new(Arc::new(TcpNetwork), own_greeting, &config, Nodes::new());
-        greeter.round(&me, &BTreeSet::new(), BTreeSet::new(), BTreeSet::new()).await;
-        let answers = greeter.answers();
+        let own_hello = OwnHello::new(&config.node_id);
+        let discovery = Discovery::new(Arc::new(TcpNetwork), own_hello, &config, Nodes::new());
+        discovery.round(&me, &BTreeSet::new(), BTreeSet::new(), BTreeSet::new()).await;
+        let answers = discovery.answers();
         let Decision::Wait(why) = formation::decide(&me, &answers) else { panic!("{answers:?}") };
         let reason = "connection refused: nothing listens there";
         assert!(why.ends_with(&format!("; 127.0.0.1:{free}: {reason}")), "{why}");
         assert_eq!(why.matches(&free.to_string()).count(), 1, "{why}");
-        let seen: Vec<_> = greeter.view().into_iter().filter_map(|view| view.last_error).collect();
+        let seen: Vec<_> =
+            discovery.view().into_iter().filter_map(|view| view.last_error).collect();
         assert_eq!(seen, [reason]);
     }
 }
