@@ -10,10 +10,11 @@ use dsync::api::NodeInfo;
 use dsync::preamble::{ClientHello, Plane};
 use dsync_core::config::installed::NODE_FILE;
 use dsync_core::doctor::{
-    self, About, AddressSource, Check, Dial, DialClass, DialResult, ExitReport, NodeObservation,
+    self, AddressSource, Check, Dial, DialClass, DialResult, ExitReport, NodeObservation,
     Observations, Scope, Unanswered,
 };
 use dsync_core::node::Role;
+use dsync_core::problem::About;
 use dsync_ops::doctor::collect::{self, NodeSamples};
 use dsync_ops::doctor::{notes, observations as seen, work};
 use futures::future::join_all;

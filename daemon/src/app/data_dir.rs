@@ -5,8 +5,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use dsync_core::config::{NodeConfig, Store};
-use dsync_core::doctor::{Condition, Explanation, Fix};
 use dsync_core::node::{ALL_ROLES, Role};
+use dsync_core::problem::{Condition, Explanation, Fix};
 use dsync_core::text::shell_word;
 use dsync_ops::doctor::notes;
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use dsync::net::TcpNetwork;
 use dsync_core::config::{Key, LimitsConfig};
-use dsync_core::doctor::{Condition, Explanation, Fix};
 use dsync_core::logs::NodeEvent;
+use dsync_core::problem::{Condition, Explanation, Fix};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::app::bootstrap::{CannotStart, Host, RunningNode};

@@ -7,10 +7,11 @@ use dsync::PeerConnection;
 use dsync::net::Net;
 use dsync::preamble::Plane;
 use dsync_core::config::NodeConfig;
-use dsync_core::doctor::{Condition, ExitReport, Explanation};
+use dsync_core::doctor::ExitReport;
 use dsync_core::format::{Format, Rule};
 use dsync_core::name::Name;
 use dsync_core::node::{DirectoryEntry, Role};
+use dsync_core::problem::{Condition, Explanation};
 use dsync_core::released_texts::doctor::STOPPED;
 
 use crate::cluster::directory::OwnHello;

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use dsync_core::config::{NodeConfig, Refused};
-use dsync_core::doctor::{Explanation, Fix};
 use dsync_core::node::Role;
+use dsync_core::problem::{Explanation, Fix};
 use dsync_core::released_texts::doctor::NO_ENV_FILE;
 use futures::FutureExt as _;
 

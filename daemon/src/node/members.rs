@@ -3,9 +3,10 @@
 use dsync::api::{AdminReply, Setting};
 use dsync_core::Code;
 use dsync_core::config::Address;
-use dsync_core::doctor::{Condition, ExitReport, Explanation, Fix, PEERS_IN_FORCE, Problem};
+use dsync_core::doctor::{ExitReport, PEERS_IN_FORCE};
 use dsync_core::error::CausedFault;
 use dsync_core::node::Hello;
+use dsync_core::problem::{Condition, Explanation, Fix, Problem};
 use dsync_core::raft::admission::{NAME_PEERS, NO_PEERS};
 use dsync_core::raft::change::MemberRequest;
 use dsync_core::raft::formation::PeerAnswer;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use dsync_core::Code;
-use dsync_core::doctor::Problem;
 use dsync_core::error::CausedFault;
 use dsync_core::format::{Format, Upgrade};
 use dsync_core::node::{ClusterId, Hello, RaftId};
+use dsync_core::problem::Problem;
 use dsync_core::raft::formation::PeerAnswer;
 use dsync_core::vec_map::VecMap;
 use tokio::sync::watch;

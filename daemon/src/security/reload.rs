@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::config::TlsFiles;
-use dsync_core::doctor::Problem;
+use dsync_core::problem::Problem;
 use dsync_ops::human;
 use parking_lot::Mutex;
 

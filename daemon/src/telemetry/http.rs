@@ -4,7 +4,7 @@
 //! not yet open.
 
 use dsync_core::access::{Right, token_creation_hint};
-use dsync_core::doctor::{Explanation, Fix};
+use dsync_core::problem::{Explanation, Fix};
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::config::LogFormat;
-use dsync_core::doctor::Explanation;
+use dsync_core::problem::Explanation;
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::time::Instant;

@@ -27,6 +27,8 @@ pub mod lock;
 pub mod logs;
 #[cfg_attr(promised, doc(hidden))]
 pub mod node;
+#[cfg_attr(promised, doc(hidden))]
+pub mod problem;
 mod protocol;
 pub mod public_api;
 #[cfg_attr(promised, doc(hidden))]

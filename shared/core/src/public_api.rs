@@ -7,12 +7,13 @@ pub use crate::access::{Member, Right};
 /// Use [`RedisObservation`] instead; this is its former name.
 pub use crate::doctor::RedisObservation as RedisSeen;
 pub use crate::doctor::{
-    About, Departure, DialClass as Class, NodeProblem, RedisClass, RedisObservation, SelfReport,
+    Departure, DialClass as Class, NodeProblem, RedisClass, RedisObservation, SelfReport,
 };
 pub use crate::fault::{Code, Effect, Fault};
 pub use crate::format::{Format, Member as Upgrading, Upgrade};
 pub use crate::name::Name;
 pub use crate::node::{ClusterId, DirectoryEntry, RaftId, Role};
+pub use crate::problem::About;
 pub use crate::raft::change::{MemberList, MemberRequest, MemberState, MemberView};
 
 /// Locks.

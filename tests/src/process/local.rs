@@ -17,8 +17,8 @@ use dsync::net::{Net, TcpNetwork};
 use dsync::{CallOptions, Client};
 use dsync_core::config::LimitsConfig;
 use dsync_core::config::NodeConfig;
-use dsync_core::doctor::Explanation;
 use dsync_core::node::Role;
+use dsync_core::problem::Explanation;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 

@@ -1,12 +1,12 @@
 //! Samples of what a node says of itself and of its log, for the golden bytes.
 
 use dsync::api::*;
-use dsync_core::doctor::{About, Departure, NodeProblem, RedisClass, RedisObservation, SelfReport};
-use dsync_core::doctor::{
-    Condition, ExitReport, Explanation, Fix, FixKind, LookUp, NodeReport, PeerReport, Problem,
-};
+use dsync_core::doctor::{Departure, NodeProblem, RedisClass, RedisObservation, SelfReport};
+use dsync_core::doctor::{ExitReport, LookUp, NodeReport, PeerReport};
 use dsync_core::format::{Format, Member, Upgrade};
 use dsync_core::node::{ClusterId, Role};
+use dsync_core::problem::About;
+use dsync_core::problem::{Condition, Explanation, Fix, FixKind, Problem};
 use dsync_core::raft::change::{MemberList, MemberState, MemberView};
 use dsync_tests::variants;
 use dsync_tests::wire::golden::golden;

@@ -8,10 +8,10 @@ use std::sync::atomic::AtomicBool;
 use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::cache::view::Member;
 use dsync_core::config::{CacheConfig, NodeConfig, Store};
-use dsync_core::doctor::{Condition, Explanation, Fix};
 use dsync_core::memory::Share;
 use dsync_core::name::Name;
 use dsync_core::node::Role;
+use dsync_core::problem::{Condition, Explanation, Fix};
 use dsync_core::released_texts::doctor::IN_USE;
 use tokio_util::sync::CancellationToken;
 

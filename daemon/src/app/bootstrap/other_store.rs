@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use dsync_core::config::{NodeConfig, Store};
-use dsync_core::doctor::{Explanation, Fix};
 use dsync_core::node::Role;
+use dsync_core::problem::{Explanation, Fix};
 
 use crate::raft::storage::fs::Fs;
 use crate::raft::storage::log::holds_log;

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use dsync_core::doctor::{Condition, Explanation};
+use dsync_core::problem::{Condition, Explanation};
 use dsync_core::released_texts::doctor::CONTRADICTED;
 
 use crate::raft::engine::Core;

@@ -7,8 +7,8 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use dsync_core::config::Timers;
-use dsync_core::doctor::Explanation;
 use dsync_core::node::RaftId;
+use dsync_core::problem::Explanation;
 use dsync_core::raft::LeaderClock;
 use dsync_core::unique_numbers::CountFrom;
 use dsync_core::vec_map::VecMap;

@@ -6,11 +6,11 @@ use std::time::Duration;
 use dsync::PeerConnection;
 use dsync::peer::{RaftCall, RaftReply};
 use dsync_core::Code;
-use dsync_core::doctor::Problem;
 use dsync_core::error::CausedFault;
 use dsync_core::format::Rule;
 use dsync_core::memory::{LargestUse, MEMORY_IS_FULL, Reclaim, Shortage, Usage, mib};
 use dsync_core::node::RaftId;
+use dsync_core::problem::Problem;
 use dsync_core::vec_map::VecMap;
 
 use super::{Core, ProposeError};

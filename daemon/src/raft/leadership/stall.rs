@@ -9,8 +9,8 @@
 
 use std::time::Duration;
 
-use dsync_core::doctor::Explanation;
 use dsync_core::node::RaftId;
+use dsync_core::problem::Explanation;
 use dsync_core::raft::stall::{LARGE_PACKETS_LOST, Stall};
 use openraft::Instant as _;
 use tokio::time::{Instant, sleep, timeout};

@@ -1,6 +1,6 @@
 //! Problems with which a node keeps running: reported in its status, and so by the doctor.
 
-use dsync_core::doctor::{Explanation, Problem};
+use dsync_core::problem::{Explanation, Problem};
 use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use dsync_core::doctor::{Condition, Explanation, Fix};
+use dsync_core::problem::{Condition, Explanation, Fix};
 use dsync_core::released_texts::doctor::{BELONGS_TO, IN_USE};
 
 use super::fs::REJOIN;

@@ -1,7 +1,7 @@
 //! Handles snapshots on small, full or damaged disks: a node runs without new snapshots as long as
 //! it can.
 
-use dsync_core::doctor::Explanation;
+use dsync_core::problem::Explanation;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::Key;
-use crate::doctor::{Explanation, Fix};
+use crate::problem::{Explanation, Fix};
 use crate::released_texts::doctor::FIX_IN_LIST;
 use crate::text::is_deceptive;
 

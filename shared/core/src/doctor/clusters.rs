@@ -2,10 +2,10 @@
 
 use std::cmp::Reverse;
 
-use super::Fix;
 use super::observations::{NodeObservation, Observations, RaftObservation};
 use super::{Check, list};
 use crate::node::{ClusterId, Role};
+use crate::problem::Fix;
 
 /// The types of nodes that can have a Raft.
 pub(super) const ROLES: [Role; 3] = [Role::Lock, Role::Queue, Role::Cache];

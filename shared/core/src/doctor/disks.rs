@@ -1,9 +1,9 @@
 //! Disks that are slow or full, and nodes that lost their data. Nodes report other problems of their disks themselves.
 
-use super::Fix;
 use super::observations::{NodeObservation, RaftObservation};
 use super::raft::{Group, ms};
 use super::{Check, list};
+use crate::problem::Fix;
 
 /// Flushes that take longer than this are slow.
 pub(super) const SLOW_FLUSH_US: u64 = 100_000;

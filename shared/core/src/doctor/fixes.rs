@@ -3,7 +3,8 @@
 
 use super::docker::{ContainerObservation, oddities};
 use super::observations::Observations;
-use super::{Check, Fix, FixKind, Status, Subject, Supervisor};
+use super::{Check, Status, Subject, Supervisor};
+use crate::problem::{Fix, FixKind};
 
 pub(super) fn complete(observed: &Observations, checks: &mut [Check]) {
     let all = &observed.containers;

@@ -5,17 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::node::Role;
-
-/// What a problem is about, seen from the node that has it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum About {
-    /// The node itself.
-    Node,
-    /// The node's Redis server.
-    Store,
-    /// All nodes that have the same role.
-    Group,
-}
+use crate::problem::About;
 
 /// A problem that a running node reports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

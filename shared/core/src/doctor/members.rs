@@ -1,11 +1,11 @@
 //! Nodes that are not in the cluster of their peers: left out when it formed, renamed, or with a
 //! different advertised address.
 
-use super::Fix;
 use super::dial::DialClass;
 use super::observations::{NodeObservation, Observations};
 use super::raft::Group;
 use super::{Check, list};
+use crate::problem::Fix;
 
 /// All checks of membership.
 pub(super) fn checks(observed: &Observations, group: &Group<'_>, led: bool) -> Vec<Check> {

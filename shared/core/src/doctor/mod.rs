@@ -25,7 +25,6 @@ mod diagnosis;
 mod dial;
 mod disks;
 mod docker;
-mod explanation;
 mod fixes;
 mod host;
 mod installed_file;
@@ -54,6 +53,8 @@ mod tests;
 
 use serde::Serialize;
 
+use crate::problem::Fix;
+
 pub use advice::Absence;
 pub use all_roles::eq_ignoring_roles_and_numbers;
 pub use catalog::{Category, Entry, catalog, entry, parse_check_or_family};
@@ -64,15 +65,13 @@ pub use docker::{
     Build, Compose, ContainerObservation, Copy, DockerObservation, DockerfileObservation, Port,
     Service, Tool, check_containers, check_docker, copies, expanded, is_ignored, locked,
 };
-pub use explanation::{Condition, Explanation, Fix, FixKind};
 pub use host::{HostObservation, Occupied, check_host};
 pub use installed_file::check_installed_file;
-pub use legacy_report::{About, Departure, NodeProblem, SelfReport};
+pub use legacy_report::{Departure, NodeProblem, SelfReport};
 pub use network::LookUp;
 pub use network::is_loopback;
 pub use node_report::{
-    ExitReport, NOT_SERVING, NodeLoad, NodeReport, PeerReport, ProbeReport, ProbeRequest, Problem,
-    Supervisor, UNNAMED,
+    ExitReport, NodeLoad, NodeReport, PeerReport, ProbeReport, ProbeRequest, Supervisor, UNNAMED,
 };
 pub use observations::{
     ClientProbe, ForwardedWrite, NodeObservation, Observations, PEERS_IN_FORCE, ProbeObservation,

@@ -11,11 +11,11 @@ mod peer_lists;
 mod unanswered;
 
 use self::absence::{absent, anybody, is_any_mute};
-use super::Fix;
 use super::dial::{AddressSource, Dial, DialClass, DialResult};
 use super::observations::{NodeObservation, Observations};
 use super::{Check, clusters, list, merge, security};
 use crate::node::Role;
+use crate::problem::Fix;
 use crate::vec_map::VecMap;
 
 pub(super) use self::absence::with_container;

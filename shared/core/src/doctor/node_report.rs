@@ -1,53 +1,17 @@
 //! The reports in which nodes describe their problems, their peers, and why other nodes exited.
 
-use super::explanation::{Condition, Explanation, Fix};
-use super::legacy_report::{About, Departure, NodeProblem, SelfReport};
+use super::legacy_report::{Departure, NodeProblem, SelfReport};
 use super::network::LookUp;
 use crate::error::{Cause, CausedFault};
 use crate::node::Role;
+use crate::problem::{About, Condition, Explanation, Problem};
 use crate::record::Record;
 use crate::redis::errors::{KnownError, RedisFailure};
-use crate::released_texts::doctor::UNIQUE_NODE_ID;
 
-/// The fallback check id for a node that is not serving, used if no specific check applies.
-pub const NOT_SERVING: &str = "DS-NET-014";
 /// The name of a node whose NODE_ID is missing or not valid.
 pub const UNNAMED: &str = "unnamed";
 
-/// A problem that a running node reports.
-#[derive(Debug, Clone, PartialEq, Eq, Record)]
-#[record(reply)]
-pub struct Problem {
-    /// The id of the failing check, such as `DS-RAFT-009`.
-    pub check: String,
-    /// Whether the problem concerns the node, its store or its group.
-    pub about: About,
-    /// `true` for a failure, `false` for a warning.
-    pub is_failure: bool,
-    /// How long the node has had the problem.
-    pub since_ms: u64,
-    /// The description of the problem and its fix.
-    #[record(nested)]
-    pub what: Explanation,
-}
-
 impl Problem {
-    /// Creates a failure that concerns the node itself.
-    pub fn failure(check: &str, what: impl Into<Explanation>) -> Self {
-        let (check, what) = (check.to_owned(), what.into());
-        Self { check, about: About::Node, is_failure: true, since_ms: 0, what }
-    }
-
-    /// Creates a warning that concerns the node itself.
-    pub fn warning(check: &str, what: impl Into<Explanation>) -> Self {
-        Self { is_failure: false, ..Self::failure(check, what) }
-    }
-
-    /// Creates the problem of a node that is waiting for the other nodes of its role.
-    pub fn waiting(what: impl Into<Explanation>) -> Self {
-        Self::failure(NOT_SERVING, what).about(About::Group)
-    }
-
     /// Creates a problem from a Redis failure, with the matching check id and fix.
     pub fn from_redis_failure(failure: &RedisFailure, what: impl Into<Explanation>) -> Self {
         let RedisFailure { kind, server } = failure;
@@ -69,57 +33,6 @@ impl Problem {
             || Self::waiting(message),
             |redis| Self::from_redis_failure(redis, message),
         )
-    }
-
-    /// Creates the problem of a node that uses a different store than other nodes of its role.
-    pub fn other_store(what: Explanation) -> Self {
-        Self::failure("DS-REDIS-013", what).about(About::Group)
-    }
-
-    /// Creates the problem of a node whose NODE_ID is taken by another node on the same store.
-    pub fn name_taken(node: &str, address: &str) -> Self {
-        let what =
-            Explanation::new(format!("NODE_ID {node} is in use by a running node at {address}"));
-        Self::duplicate_node_id(what.advise(format!("give each node a {UNIQUE_NODE_ID}")))
-    }
-
-    /// Creates the problem reported when two running nodes have the same NODE_ID.
-    pub fn duplicate_node_id(what: Explanation) -> Self {
-        Self::failure("DS-NET-006", what).about(About::Group)
-    }
-
-    /// Returns a problem if a certificate has expired or expires soon.
-    ///
-    /// The certificate is valid between `from` and `until`. These and `now` are in seconds; `date`
-    /// is the expiry date to display.
-    pub fn certificate_expiry(
-        which: &str,
-        date: &str,
-        from: u64,
-        until: u64,
-        now: u64,
-    ) -> Option<Self> {
-        // Warn only in the last quarter of the lifetime: short-lived certificates are renewed
-        // automatically, usually when a third is left.
-        let notice = (until.saturating_sub(from) / 4).clamp(600, 14 * 86_400);
-        let is_failure = now > until;
-        let verb = if is_failure { "expired" } else { "expires" };
-        let what = format!("{which} {verb} at {date}");
-        let fix = format!("renew {which}; the node reloads it automatically");
-        (now + notice > until)
-            .then(|| Self { is_failure, ..Self::failure("DS-SEC-004", what).fix(fix) })
-    }
-
-    /// Sets the subject of the problem.
-    #[must_use]
-    pub fn about(self, about: About) -> Self {
-        Self { about, ..self }
-    }
-
-    /// Sets the fix.
-    #[must_use]
-    pub fn fix(self, fix: impl Into<Fix>) -> Self {
-        Self { what: self.what.fix(fix), ..self }
     }
 }
 

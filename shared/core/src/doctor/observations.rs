@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::docker::ContainerObservation;
-use super::{Check, Dial, DialClass, DialResult, ExitReport, LookUp, Problem, Supervisor};
+use super::{Check, Dial, DialClass, DialResult, ExitReport, LookUp, Supervisor};
 use crate::Code;
 use crate::cache::eviction::Usage;
 use crate::error::CausedFault;
 use crate::format::Upgrade;
 use crate::name::Name;
 use crate::node::{ALL_ROLES, ClusterId, Role};
+use crate::problem::Problem;
 use crate::work::Survey;
 
 /// Among the settings of a node: the other members of its Raft group, once one was added or removed.

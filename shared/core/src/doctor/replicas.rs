@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::raft::Group;
-use super::{Check, Condition, list};
+use super::{Check, list};
+use crate::problem::Condition;
 
 const MANUAL: &str = "docs/operate/recovery.md, \"Replicas that differ\"";
 

@@ -1,6 +1,6 @@
 //! Detects crash loops, which are easy to miss because the node looks healthy whenever it is up.
 
-use super::{Explanation, Problem};
+use crate::problem::{Explanation, Problem};
 use crate::text::duration;
 
 /// The number of consecutive restarts that counts as a crash loop. A run longer than `RUN_MAX_MS`

@@ -1,13 +1,13 @@
 //! Access control: missing protection, and callers that are rejected by mistake.
 
 use super::Check;
-use super::Fix;
 use super::dial::{Dial, DialClass};
 use super::network::label;
 use super::observations::{NodeObservation, Observations};
 use crate::access::TOKENS_FAILURE;
 use crate::access::any_token_hint;
 use crate::config::{OLD_REDIS_PASSWORD, is_exposed, is_writable};
+use crate::problem::Fix;
 
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let of = |node| {

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::Fix;
 use super::observations::{NodeObservation, Observations};
 use super::{Check, Status, Subject, list};
 use crate::access::{TOKENS_FAILURE, TOKENS_LISTED, TOKENS_NAMED};
 use crate::config::{Agreement, Key};
 use crate::node::Role;
+use crate::problem::Fix;
 
 /// The settings of a node, or of its file.
 #[derive(Debug, Clone, Copy)]

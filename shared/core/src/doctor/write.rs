@@ -1,11 +1,11 @@
 //! The performance of writes.
 
 use super::Check;
-use super::Fix;
 use super::observations::{
     ForwardedWrite, NodeObservation, Observations, ProbeObservation, RaftObservation,
     WriteObservation,
 };
+use crate::problem::Fix;
 
 /// Writes that take longer than this are slow.
 const SLOW_US: u64 = 500_000;

@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{ClusterId, DIRECTORY_MAX, DirectoryEntry, FORGET_MS, Hello, RaftId, Role};
-use crate::doctor::{About, Condition, Explanation, Problem};
 use crate::fault::{Code, Fault};
+use crate::problem::{About, Condition, Explanation, Problem};
 use crate::raft::admission::VOTERS_MAX;
 use crate::vec_map::VecMap;
 

@@ -1,7 +1,7 @@
 //! Detects nodes of one service that use different stores. Pure.
 
 use super::Hello;
-use crate::doctor::{Explanation, Fix};
+use crate::problem::{Explanation, Fix};
 use crate::released_texts::doctor::OTHER_STORE;
 
 /// Identifies a database in one run of a Redis server; never 0. The number of a store is not enough: a copy

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use crate::Code;
-use crate::doctor::{Explanation, Problem};
 use crate::logs::{mask, mask_tokens};
+use crate::problem::{Explanation, Problem};
 use crate::text::{abridged, duration};
 
 /// The id of the doctor check that reports repeated refusals.

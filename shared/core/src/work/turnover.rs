@@ -1,6 +1,6 @@
 //! Detects when the cache evicts values before they are read.
 
-use crate::doctor::Problem;
+use crate::problem::Problem;
 use crate::text::duration;
 
 /// A cache that evicts its entire contents within this time is too small, unless the keys are read

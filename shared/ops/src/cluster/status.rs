@@ -2,9 +2,9 @@
 
 use clap::Args;
 use dsync::api::{AdminReply, AdminRequest, NodeInfo};
-use dsync_core::doctor::Condition;
 use dsync_core::format::Upgrade;
 use dsync_core::node::Role;
+use dsync_core::problem::Condition;
 use dsync_core::{Code, Fault};
 use futures::future::join_all;
 use schemars::JsonSchema;

@@ -5,7 +5,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use dsync_core::doctor::{Departure, ExitReport, Explanation};
+use dsync_core::doctor::{Departure, ExitReport};
+use dsync_core::problem::Explanation;
 use dsync_core::released_texts::doctor as released;
 use serde::{Deserialize, Serialize};
 
@@ -69,8 +70,8 @@ pub fn read(port: u16) -> Option<ExitReport> {
 
 #[cfg(test)]
 mod tests {
-    use dsync_core::doctor::{Condition, Fix};
     use dsync_core::node::Role;
+    use dsync_core::problem::{Condition, Fix};
 
     use super::*;
 

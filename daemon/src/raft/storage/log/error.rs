@@ -4,7 +4,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use dsync_core::doctor::Explanation;
+use dsync_core::problem::Explanation;
 
 /// Why the log cannot be opened or written.
 #[derive(Debug, thiserror::Error)]

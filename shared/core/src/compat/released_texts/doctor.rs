@@ -5,10 +5,10 @@
 
 use crate::config::Key;
 use crate::doctor::{
-    About, Condition, Departure, DialClass, ExitReport, Explanation, Fix, FixKind, LookUp,
-    NOT_SERVING, NodeProblem, NodeReport, Problem, RedisObservation, SelfReport,
+    Departure, DialClass, ExitReport, LookUp, NodeProblem, NodeReport, RedisObservation, SelfReport,
 };
 use crate::error::CausedFault;
+use crate::problem::{About, Condition, Explanation, Fix, FixKind, NOT_SERVING, Problem};
 use crate::redis::errors::KnownError;
 
 /// The separator between the problem and its fix in a message.

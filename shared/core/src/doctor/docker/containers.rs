@@ -4,9 +4,10 @@ use crate::released_texts::doctor::parse_exit_reason_from_log;
 use std::collections::BTreeMap;
 
 use super::super::network::is_loopback;
-use super::super::{Check, Explanation, list};
+use super::super::{Check, list};
 use super::compose::{Compose, NETWORK};
 use super::oddities;
+use crate::problem::Explanation;
 
 /// Number of restarts above which a container is reported.
 const RESTARTS: u64 = 3;

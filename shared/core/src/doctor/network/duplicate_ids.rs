@@ -1,9 +1,9 @@
 //! Names that two nodes use as their NODE_ID.
 
 use super::super::Check;
-use super::super::Fix;
 use super::super::dial::{AddressSource, DialResult};
 use super::super::observations::Observations;
+use crate::problem::Fix;
 
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let mut found = Vec::new();

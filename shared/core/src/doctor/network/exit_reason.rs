@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::observations::{NodeObservation, Observations};
-use super::super::{Check, Condition, ExitReport, Fix, UNNAMED, list, replicas};
+use super::super::{Check, ExitReport, UNNAMED, list, replicas};
 use super::{duplicate_ids, who};
 use crate::config::spelt;
+use crate::problem::{Condition, Fix};
 use crate::released_texts::doctor::parse_exit_reason_from_log;
 
 /// The time between two questions to a node, by which the ages in its answers may differ.

@@ -1,10 +1,10 @@
 //! Broken connections between nodes: firewalls, routes, cables.
 
 use super::super::Check;
-use super::super::Fix;
 use super::super::dial::{Dial, DialClass};
 use super::super::observations::{NodeObservation, Observations};
 use super::is_loopback;
+use crate::problem::Fix;
 
 /// A running node that `node` cannot reach at that address.
 pub(super) fn closed(

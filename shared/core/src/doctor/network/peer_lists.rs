@@ -1,6 +1,5 @@
 //! Compares PEER_ADDRESSES with the running nodes.
 
-use super::super::Fix;
 use super::super::config::agreement::{Difference, Members, differences};
 use super::super::dial::{Dial, DialClass};
 use super::super::observations::{NodeObservation, Observations};
@@ -8,6 +7,7 @@ use super::super::{Check, list};
 use super::{absent, exit_reason, label, who};
 use crate::config::spelt;
 use crate::node::Role;
+use crate::problem::Fix;
 
 fn port(address: &str) -> &str {
     address.rsplit_once(':').map_or("", |(_, port)| port)

@@ -1,0 +1,110 @@
+//! Problems that a node reports, with their explanations and fixes. Every layer creates them, and
+//! the doctor turns them into findings.
+
+mod explanation;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::explanation::{Condition, Explanation, Fix, FixKind};
+use crate::record::Record;
+use crate::released_texts::doctor::UNIQUE_NODE_ID;
+
+/// The fallback check id for a node that is not serving, used if no specific check applies.
+pub const NOT_SERVING: &str = "DS-NET-014";
+
+/// What a problem is about, seen from the node that has it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum About {
+    /// The node itself.
+    Node,
+    /// The node's Redis server.
+    Store,
+    /// All nodes that have the same role.
+    Group,
+}
+
+/// A problem that a running node reports.
+#[derive(Debug, Clone, PartialEq, Eq, Record)]
+#[record(reply)]
+pub struct Problem {
+    /// The id of the failing check, such as `DS-RAFT-009`.
+    pub check: String,
+    /// Whether the problem concerns the node, its store or its group.
+    pub about: About,
+    /// `true` for a failure, `false` for a warning.
+    pub is_failure: bool,
+    /// How long the node has had the problem.
+    pub since_ms: u64,
+    /// The description of the problem and its fix.
+    #[record(nested)]
+    pub what: Explanation,
+}
+
+impl Problem {
+    /// Creates a failure that concerns the node itself.
+    pub fn failure(check: &str, what: impl Into<Explanation>) -> Self {
+        let (check, what) = (check.to_owned(), what.into());
+        Self { check, about: About::Node, is_failure: true, since_ms: 0, what }
+    }
+
+    /// Creates a warning that concerns the node itself.
+    pub fn warning(check: &str, what: impl Into<Explanation>) -> Self {
+        Self { is_failure: false, ..Self::failure(check, what) }
+    }
+
+    /// Creates the problem of a node that is waiting for the other nodes of its role.
+    pub fn waiting(what: impl Into<Explanation>) -> Self {
+        Self::failure(NOT_SERVING, what).about(About::Group)
+    }
+
+    /// Creates the problem of a node that uses a different store than other nodes of its role.
+    pub fn other_store(what: Explanation) -> Self {
+        Self::failure("DS-REDIS-013", what).about(About::Group)
+    }
+
+    /// Creates the problem of a node whose NODE_ID is taken by another node on the same store.
+    pub fn name_taken(node: &str, address: &str) -> Self {
+        let what =
+            Explanation::new(format!("NODE_ID {node} is in use by a running node at {address}"));
+        Self::duplicate_node_id(what.advise(format!("give each node a {UNIQUE_NODE_ID}")))
+    }
+
+    /// Creates the problem reported when two running nodes have the same NODE_ID.
+    pub fn duplicate_node_id(what: Explanation) -> Self {
+        Self::failure("DS-NET-006", what).about(About::Group)
+    }
+
+    /// Returns a problem if a certificate has expired or expires soon.
+    ///
+    /// The certificate is valid between `from` and `until`. These and `now` are in seconds; `date`
+    /// is the expiry date to display.
+    pub fn certificate_expiry(
+        which: &str,
+        date: &str,
+        from: u64,
+        until: u64,
+        now: u64,
+    ) -> Option<Self> {
+        // Warn only in the last quarter of the lifetime: short-lived certificates are renewed
+        // automatically, usually when a third is left.
+        let notice = (until.saturating_sub(from) / 4).clamp(600, 14 * 86_400);
+        let is_failure = now > until;
+        let verb = if is_failure { "expired" } else { "expires" };
+        let what = format!("{which} {verb} at {date}");
+        let fix = format!("renew {which}; the node reloads it automatically");
+        (now + notice > until)
+            .then(|| Self { is_failure, ..Self::failure("DS-SEC-004", what).fix(fix) })
+    }
+
+    /// Sets the subject of the problem.
+    #[must_use]
+    pub fn about(self, about: About) -> Self {
+        Self { about, ..self }
+    }
+
+    /// Sets the fix.
+    #[must_use]
+    pub fn fix(self, fix: impl Into<Fix>) -> Self {
+        Self { what: self.what.fix(fix), ..self }
+    }
+}
