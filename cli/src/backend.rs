@@ -8,7 +8,7 @@ use dsync::api::{
     AdminReply, AdminRequest, Answer, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
     QueueReply, QueueRequest, ServiceRequest as _,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_ops::cluster::survey::EACH;
 use dsync_ops::node::{NodeRef, NodeRoute};
 use dsync_ops::{Backend, Call, Error, Result, Served};

@@ -8,8 +8,8 @@ use dsync::api::{AdminReply, AdminRequest, Answer, LockReply, LockRequest, NodeA
 use dsync::net::Net;
 use dsync::{CallOptions, Client};
 use dsync_core::Code;
-use dsync_core::error::CausedFault;
 use dsync_core::node::Role;
+use dsync_core::protocol::error::CausedFault;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

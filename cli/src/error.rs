@@ -2,7 +2,7 @@
 
 use std::num::NonZero;
 
-use dsync_core::error::{self, Cause};
+use dsync_core::protocol::error::{self, Cause};
 use dsync_core::{Code, Effect, Fault};
 use dsync_ops::{Error, Reason};
 use serde_json::{Value, json};

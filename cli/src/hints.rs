@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use dsync_core::did_you_mean::closest_name;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::{Code, Effect};
 use dsync_ops::policy::Unknown;
 use dsync_ops::queue::service::find;

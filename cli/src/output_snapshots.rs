@@ -8,8 +8,8 @@ use dsync_core::lock::{
     CycleStep, Delay, Event, EventKind, Grant, Holder, HolderDetails, LockView, Mode, SessionId,
     Token, Waiter,
 };
-use dsync_core::name::Name;
 use dsync_core::node::Role;
+use dsync_core::protocol::name::Name;
 use dsync_core::{Code, Effect, Fault};
 use dsync_ops::cluster::{self, ClusterStatus, ClusterTopology};
 use dsync_ops::lock::{

@@ -2,7 +2,7 @@
 
 use dsync::Client;
 use dsync::api::{AdminReply, AdminRequest, NodeInfo};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_ops::cluster::survey::learn;
 use dsync_ops::node::{NodeRef, NodeReply, NodeRoute};
 use dsync_ops::{Error, parse};

@@ -13,7 +13,7 @@
 
 use std::path::Path;
 
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use dsync_tests::released::cache::Values;
 use dsync_tests::released::lock::Locks;
 use dsync_tests::released::queue::Jobs;

@@ -20,10 +20,10 @@ use dsd::raft::{
     follow,
 };
 use dsd::telemetry::Metrics;
+use dsync_core::compat::format::{Format, Rule};
 use dsync_core::config::{LimitsConfig, Timers};
-use dsync_core::format::{Format, Rule};
-use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, Hello, Role};
+use dsync_core::protocol::name::Name;
 use dsync_core::raft::LogPosition;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

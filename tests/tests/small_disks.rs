@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync_core::name::Name;
 use dsync_core::node::Role;
+use dsync_core::protocol::name::Name;
 use dsync_tests::jobs::test_client::{job, receipts};
 use dsync_tests::jobs::{Load, Mix, QueueTestClient};
 use dsync_tests::process::{Cluster, Plan};

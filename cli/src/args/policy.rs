@@ -2,7 +2,7 @@
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_ops::policy::{Effect, Policy, Unknown};
 
 use super::Cli;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use dsync::api::{LockReply, LockRequest};
 use dsync::{CallOptions, Client};
 use dsync_core::lock::{Command, Outcome, Request, RequestKey, SessionId};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::{Code, Fault};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;

@@ -6,7 +6,7 @@ use dsync::api::{LockReply, LockRequest};
 use dsync_core::lock::{
     Acquire, Command, Grant, LockSpec, Lookup, Mode, Outcome, RequestKey, Requester,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::{Code, Fault};
 use futures::stream::FuturesUnordered;
 use tokio::time::Instant;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dsync::api::{POP_WAIT_MAX_MS, QueueReply, QueueRequest};
 use dsync::{CallOptions, Client};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Backoff, Command, DEFAULT_LEASE_MS, JobId, NewJob, Outcome, Pushed, Receipt, Settled,
 };

@@ -6,7 +6,7 @@ pub(crate) mod view;
 use std::path::Path;
 
 use dsync_core::Code;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::text::utf8;
 use serde_json::json;
 

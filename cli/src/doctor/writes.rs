@@ -5,11 +5,11 @@ use std::time::Duration;
 use dsync::CallOptions;
 use dsync::api::{AdminReply, AdminRequest, CacheReply, CacheRequest};
 use dsync::cache::Usage;
+use dsync_core::compat::released_texts::doctor as released;
 use dsync_core::doctor::{
     ClientProbe, ForwardedWrite, NodeObservation, ProbeObservation, ProbeRequest, WriteObservation,
 };
 use dsync_core::node::Role;
-use dsync_core::released_texts::doctor as released;
 use dsync_core::{Code, Fault};
 use futures::future::join_all;
 use tokio::time::Instant;

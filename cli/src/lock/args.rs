@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Args;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_ops::lock::{self, GrantArgs, ModeArgs, PolicyArg};
 use dsync_ops::parse;
 

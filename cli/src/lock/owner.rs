@@ -6,7 +6,7 @@
 //! separate commands one id.
 
 use dsync_core::lock::{LINE_MAX, owner_id};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 /// Ids of the commands around this one, from the outermost on, and its own.
 pub(super) fn line(around: &str, id: Option<&Name>, own: u128) -> Vec<u128> {

@@ -1,7 +1,7 @@
 //! The failures of requests for locks.
 
 use dsync_core::lock::Outcome;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_ops::lock::refusal;
 
 use crate::error::Failure;

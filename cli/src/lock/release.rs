@@ -3,7 +3,7 @@
 use clap::Args;
 use dsync_core::Code;
 use dsync_core::lock::{Holder, RequestKey, Token};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_ops::lock::service::{decided, find, session};
 use dsync_ops::lock::{self, refusal};
 use dsync_ops::parse;

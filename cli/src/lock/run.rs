@@ -7,7 +7,7 @@ use dsync::oneshot_acquire::{AcquireRequest, WAITING};
 use dsync_core::Code;
 use dsync_core::lock::wait::Withdrawal;
 use dsync_core::lock::{DAY_MS, GROUP_MAX, Grant, LockSpec};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use rustix::process::Signal;
 
 use crate::child::{self, SpawnOptions};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use dsync_core::lock::{Event, EventKind, LockView, SessionId};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_ops::Answer as _;
 use dsync_ops::lock::service::find;
 use dsync_ops::lock::{self, Lock};

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use dsync_core::Code;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::JobId;
 use dsync_ops::parse;
 use dsync_ops::queue::service::get;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Limits, PAYLOAD_MAX, SettingsChange};
 use dsync_core::schedule::ScheduleChange;
 use dsync_ops::queue::service::{details, execute_as, if_supported};

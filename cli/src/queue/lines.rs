@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dsync::api::Durability;
 use dsync_core::Effect;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     BATCH_BYTES_MAX, BATCH_MAX, Command, Outcome, PushItem, Pushed, Submission,
 };

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use clap::Args;
 use dsync::api::{ACK_WAIT, POP_WAIT_MAX_MS};
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::unknown_outcome::UnknownOutcome;
 use dsync_core::queue::{Command, POP_MEMORY_MS, QueueDetails, Receipt, Stats};
-use dsync_core::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect};
 use dsync_ops::queue::service::{details, execute, find};
 use dsync_ops::queue::{self, QueueJobList, rate_of};

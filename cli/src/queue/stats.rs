@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{self as core, Totals};
 use dsync_ops::queue::service::get;
 use dsync_ops::queue::{List, QueueList, QueueStats, Rate, Rates};

@@ -1,7 +1,7 @@
 //! The output of every `dsctl queue` command in every format, from fixed data.
 
 use dsync::api::{Durability, Ring, RingMember};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Delivery, JobId, JobView, Limits, Overflow, Popped, Pushed, Receipt, Settled, State, Stats,
     Totals,

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, RestoreCheck};
 use dsync::backup;
-use dsync_core::error::Cause;
 use dsync_core::node::Role;
+use dsync_core::protocol::error::Cause;
 use dsync_core::{Code, Effect};
 use dsync_ops::documents::Document;
 use dsync_ops::node::NodeRoute;

@@ -12,8 +12,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use dsync_core::name::Name;
 use dsync_core::node::ClusterId;
+use dsync_core::protocol::name::Name;
 
 use crate::args::global::Global;
 use crate::args::settings_scope::SettingsScope;

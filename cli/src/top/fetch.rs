@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dsync::api::{CacheReply, CacheRequest, Ring};
 use dsync::cache::ViewReport;
 use dsync_core::lock::LockView;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Assignment, Stats, partition_of};
 
 use dsync_ops::cluster::survey;

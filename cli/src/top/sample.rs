@@ -6,7 +6,7 @@ use std::time::Duration;
 use dsync::api::NodeInfo;
 use dsync::cache::{CacheStats, Usage, ViewReport};
 use dsync_core::lock::LockView;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::Stats;
 use dsync_ops::cache as caches;
 use dsync_ops::lock::Holders;

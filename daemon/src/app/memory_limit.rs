@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use dsync_core::memory::default_budget;
+use dsync_core::limits::memory::default_budget;
 
 /// Returns and logs the memory budget of the process: `MAX_MEMORY_BYTES` if set, otherwise a
 /// fraction of the system's limit.

@@ -6,13 +6,13 @@ use std::time::Duration;
 use dsync::PeerConnection;
 use dsync::net::Net;
 use dsync::preamble::Plane;
+use dsync_core::compat::format::{Format, Rule};
+use dsync_core::compat::released_texts::doctor::STOPPED;
 use dsync_core::config::NodeConfig;
 use dsync_core::doctor::ExitReport;
-use dsync_core::format::{Format, Rule};
-use dsync_core::name::Name;
 use dsync_core::node::{DirectoryEntry, Role};
 use dsync_core::problem::{Condition, Explanation};
-use dsync_core::released_texts::doctor::STOPPED;
+use dsync_core::protocol::name::Name;
 
 use crate::cluster::directory::OwnHello;
 use crate::task::join_few;

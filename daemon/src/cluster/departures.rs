@@ -1,8 +1,8 @@
 //! The last words of other nodes, until they are back.
 
+use dsync_core::compat::released_texts::doctor::format_exit_notice;
 use dsync_core::doctor::ExitReport;
 use dsync_core::node::Hello;
-use dsync_core::released_texts::doctor::format_exit_notice;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -10,14 +10,14 @@ use dsync::api::PeerView;
 use dsync::connection::CallError;
 use dsync::net::Net;
 use dsync::preamble::Plane;
+use dsync_core::collections::vec_map::VecMap;
+use dsync_core::compat::format::{Format, Member};
 use dsync_core::config::NodeConfig;
 use dsync_core::doctor::{DialClass, ExitReport};
-use dsync_core::format::{Format, Member};
 use dsync_core::node::{DirectoryEntry, Hello, Role};
 use dsync_core::problem::Condition;
 use dsync_core::raft::advertise::{is_itself, observed_address};
 use dsync_core::raft::formation::PeerAnswer;
-use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -450,8 +450,8 @@ impl Discovery {
 #[cfg(test)]
 mod tests {
     use dsync::net::{Network, TcpNetwork};
-    use dsync_core::name::Name;
     use dsync_core::node::RaftId;
+    use dsync_core::protocol::name::Name;
     use dsync_core::raft::formation::{self, Decision};
 
     use super::*;

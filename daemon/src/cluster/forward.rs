@@ -10,11 +10,11 @@ use dsync::net::Net;
 use dsync::preamble::{Greeting, Plane};
 use dsync::{CallError, NodeConnection};
 use dsync_core::Code;
+use dsync_core::collections::priority_queue::Priority;
+use dsync_core::collections::vec_map::VecMap;
 use dsync_core::config::NodeConfig;
-use dsync_core::error::CausedFault;
 use dsync_core::node::{ClusterId, Role};
-use dsync_core::priority_queue::Priority;
-use dsync_core::vec_map::VecMap;
+use dsync_core::protocol::error::CausedFault;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

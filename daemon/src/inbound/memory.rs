@@ -1,4 +1,4 @@
-//! Memory accounting for requests and replies of all protocols. `dsync_core::budget` decides which
+//! Memory accounting for requests and replies of all protocols. `dsync_core::limits::budget` decides which
 //! connection is granted memory.
 
 use std::collections::BTreeSet;
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use dsync_core::budget::{Holder, Ledger, Sizes};
+use dsync_core::limits::budget::{Holder, Ledger, Sizes};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;

@@ -9,8 +9,8 @@ use dsync::api::{
 };
 use dsync::lock::cycle::describe_cycle;
 use dsync_core::cache::op as cache;
-use dsync_core::name::Name;
 use dsync_core::problem::Problem;
+use dsync_core::protocol::name::Name;
 use dsync_core::work::refusals::{RefusalLog, Refused};
 use dsync_core::{Code, Fault, lock, queue};
 use dsync_ops::human::millis;

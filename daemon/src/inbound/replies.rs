@@ -14,10 +14,10 @@ use dsync::api::{
 };
 use dsync::codec::Size;
 use dsync_core::Effect;
-use dsync_core::budget::MESSAGE;
-use dsync_core::error::CausedFault;
+use dsync_core::limits::budget::MESSAGE;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::spec::{Idempotency, RequestKind};
 use dsync_core::queue::Command;
-use dsync_core::spec::{Idempotency, RequestKind};
 use futures::future::BoxFuture;
 use serde::Serialize;
 use tokio::time::Instant;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, NodeAnswer, RequestHeader, ServiceRequest as _};
+use dsync_core::compat::format::{Format, Rule};
 use dsync_core::doctor::{NodeReport, ProbeReport, ProbeRequest};
-use dsync_core::error::CausedFault;
-use dsync_core::format::{Format, Rule};
 use dsync_core::node::same_node;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::{Code, Effect};
 use futures::future::join;
 use tokio::time::Instant;

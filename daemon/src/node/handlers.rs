@@ -8,9 +8,9 @@ use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, Ra
 use dsync_core::cache::op::Key;
 use dsync_core::cache::stream::Transaction;
 use dsync_core::doctor::ExitReport;
-use dsync_core::error::CausedFault;
 use dsync_core::node::{Hello, Role};
-use dsync_core::spec::RequestKind;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::spec::RequestKind;
 use dsync_core::{Code, Effect, queue};
 use futures::future::BoxFuture;
 use futures::future::join;
@@ -268,7 +268,11 @@ impl PeerHandler for RoleService {
     }
 
     async fn ends(&self, call: Call, exit: ExitReport) -> Result<(), CausedFault> {
-        vouch(&call, dsync_core::name::Name::parse("NODE_ID", &exit.node)?.as_str(), exit.role)?;
+        vouch(
+            &call,
+            dsync_core::protocol::name::Name::parse("NODE_ID", &exit.node)?.as_str(),
+            exit.role,
+        )?;
         self.parts.discovery.ended(exit);
         Ok(())
     }

@@ -6,8 +6,8 @@ use dsync::api::{
 };
 use dsync_core::Code;
 use dsync_core::doctor::is_probe;
-use dsync_core::error::CausedFault;
 use dsync_core::lock::EventKind;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::queue::{Query, QueryResult};
 
 /// The error for a client that changes a queue or a key of the probes: they would take its jobs and overwrite its values.

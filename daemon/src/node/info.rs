@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use dsync::api::{DialReport, NodeInfo, Setting};
 use dsync::preamble::Plane as HailPlane;
+use dsync_core::compat::released_texts::pending_upgrade_message;
 use dsync_core::config::Key;
-use dsync_core::released_texts::pending_upgrade_message;
 
 use super::RoleService;
 use crate::cluster::directory::OwnHello;

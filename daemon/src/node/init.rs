@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, RequestHeader, RoleRequest};
-use dsync_core::error::CausedFault;
 use dsync_core::node::{Hello, Role, Standing};
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::raft::advertise::is_itself;
 use dsync_core::raft::founding::{self, Founders};
 use dsync_core::{Code, Effect};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync::api::{AdminReply, AdminRequest, LOGS_WAIT_MAX_MS, LogPage, NodeAnswer, RequestHeader};
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
 use tokio::time::Instant;
 
 use super::RoleService;

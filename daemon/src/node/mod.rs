@@ -9,9 +9,9 @@ use dsync::api::{
 use dsync::net::Net;
 use dsync_core::Code;
 use dsync_core::config::NodeConfig;
-use dsync_core::error::CausedFault;
-use dsync_core::name::Name;
 use dsync_core::node::{DirectoryEntry, Hello, Role};
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use dsync_core::raft::formation;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

@@ -5,11 +5,11 @@ use std::io;
 use std::path::Path;
 
 use dsync::api::{AdminReply, NodeAnswer, RequestHeader, ServiceRequest};
+use dsync_core::compat::format::Rule;
 use dsync_core::config::NodeConfig;
-use dsync_core::error::CausedFault;
-use dsync_core::format::Rule;
 use dsync_core::node::{Clusters, Role, Route};
 use dsync_core::problem::Problem;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::{Code, Effect};
 use parking_lot::Mutex;
 use tokio::time::Instant;

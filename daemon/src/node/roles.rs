@@ -10,8 +10,8 @@ use dsync::api::{
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
 use dsync_core::Code;
 use dsync_core::doctor::ExitReport;
-use dsync_core::error::CausedFault;
 use dsync_core::node::{Hello, Role};
+use dsync_core::protocol::error::CausedFault;
 use tokio::time::Instant;
 
 use super::{Parts, RoleService};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use dsync_core::collections::vec_map::VecMap;
 use dsync_core::config::Store;
 use dsync_core::doctor::restarts::detect_crash_loop;
 use dsync_core::doctor::{NodeLoad, NodeReport, PeerReport};
 use dsync_core::problem::{Condition, Explanation, Fix, Problem};
-use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 use tokio::time::Instant;

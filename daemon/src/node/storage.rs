@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use dsync_core::Code;
-use dsync_core::error::CausedFault;
-use dsync_core::format::{Format, Upgrade};
+use dsync_core::collections::vec_map::VecMap;
+use dsync_core::compat::format::{Format, Upgrade};
 use dsync_core::node::{ClusterId, Hello, RaftId};
 use dsync_core::problem::Problem;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::raft::formation::PeerAnswer;
-use dsync_core::vec_map::VecMap;
 use tokio::sync::watch;
 
 use crate::cluster::discovery::Discovery;

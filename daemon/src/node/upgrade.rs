@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use dsync::api::AdminReply;
-use dsync_core::error::{Cause, CausedFault};
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
+use dsync_core::protocol::error::{Cause, CausedFault};
 
 use super::RoleService;
 use crate::raft::RaftNode;

@@ -13,10 +13,10 @@ use bytes::Bytes;
 use dsync::api::{AdminReply, RestoreCheck};
 use dsync::backup::{FORMAT, HEADER_MAX, Header};
 use dsync_core::Code;
-use dsync_core::error::{Cause, CausedFault};
+use dsync_core::limits::tunable_limit::TunableLimit;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::Role;
-use dsync_core::tunable_limit::TunableLimit;
+use dsync_core::protocol::error::{Cause, CausedFault};
 use dsync_ops::raft::Restored;
 use tokio::time::Instant;
 

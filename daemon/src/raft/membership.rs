@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::Code;
-use dsync_core::error::CausedFault;
+use dsync_core::collections::vec_map::VecMap;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{ClusterId, Hello, RaftId, Role};
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::raft::formation::{self, Decision, PeerAnswer};
 use dsync_core::raft::slow_disks::WRITE_TIMEOUT;
-use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;

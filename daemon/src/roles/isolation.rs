@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync_core::error::{Cause, CausedFault};
+use dsync_core::protocol::error::{Cause, CausedFault};
 use tokio::time::Instant;
 
 use super::leader_route::{POLL_INTERVAL, others, ping_timeout};

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::NodeAnswer;
-use dsync_core::error::{Cause, CausedFault};
 use dsync_core::node::{RaftId, Role};
-use dsync_core::unknown_outcome::UnknownOutcome;
+use dsync_core::protocol::error::{Cause, CausedFault};
+use dsync_core::protocol::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect};
 use tokio::sync::watch;
 use tokio::time::Instant;

@@ -12,11 +12,11 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::error::CausedFault;
-use dsync_core::format::Format;
-use dsync_core::priority_queue::{Lanes, OrderKey, Priority};
+use dsync_core::collections::priority_queue::{Lanes, OrderKey, Priority};
+use dsync_core::compat::format::Format;
+use dsync_core::limits::tunable_limit::TunableLimit;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::raft::{Backlog, Pipeline, Ticks, pause_ms};
-use dsync_core::tunable_limit::TunableLimit;
 use dsync_ops::human::millis;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dsync::preamble::{Plane, Refusal};
 use dsync_core::access::{Member, Right};
-use dsync_core::released_texts::{derived_token_identity, named_token_identity};
+use dsync_core::compat::released_texts::{derived_token_identity, named_token_identity};
 
 use super::tokens::ValidToken;
 

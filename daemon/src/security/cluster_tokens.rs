@@ -9,7 +9,7 @@ use dsync::PeerConnection;
 use dsync::api::{TokenNews, TokenReport};
 use dsync_core::Code;
 use dsync_core::access::ClusterTokens;
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
 
 use super::Security;
 use crate::raft::storage::fs::{Fs as _, RealFs, replace};

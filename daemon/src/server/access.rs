@@ -22,8 +22,8 @@ use super::serve::{ClientService, Scope};
 use crate::inbound::memory::Accounts;
 use crate::inbound::{Authenticator, AuthorizedHandler, Caller, Counters, Identity, count};
 use crate::roles::cache::TOGETHER;
-use crate::server::LocalCache;
 use crate::security::{Admission, Security};
+use crate::server::LocalCache;
 
 /// Estimates the extra memory needed to process the keys of `request` concurrently.
 fn estimate_multi_key_memory(request: &CacheRequest) -> usize {

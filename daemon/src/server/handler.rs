@@ -16,8 +16,8 @@ use dsync::api::{
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender, Destination, RaftCall, RaftReply};
 use dsync_core::cache::op::Key;
 use dsync_core::doctor::ExitReport;
-use dsync_core::error::CausedFault;
 use dsync_core::node::Hello;
+use dsync_core::protocol::error::CausedFault;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 

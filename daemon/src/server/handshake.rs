@@ -8,9 +8,9 @@ use dsync::net::Stream;
 use dsync::preamble::{ClientHello, Malformed, Refusal, format_of, role_of};
 use dsync::protocol_sniff::{self, HttpHead, Protocol};
 use dsync::secure::{Acceptor, TlsError};
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
+use dsync_core::compat::released_texts;
 use dsync_core::node::Role;
-use dsync_core::released_texts;
 use dsync_core::resp::table::is_redis;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

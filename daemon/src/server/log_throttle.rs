@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync_core::vec_map::VecMap;
+use dsync_core::collections::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@ use std::fmt::{self, Write as _};
 
 use dsync_core::Code;
 use dsync_core::cache::line_events::LineState;
-use dsync_core::spec::RequestKind;
+use dsync_core::protocol::spec::RequestKind;
 use prometheus_client::encoding::{EncodeLabelValue, LabelValueEncoder};
 
 /// Declares an enum of label values with their names.

@@ -9,8 +9,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use dsync::api::{LOGS_MAX, LogLevel, LogLine, LogPage};
+use dsync_core::collections::vec_map::VecMap;
 use dsync_core::config::LogFormat;
-use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;

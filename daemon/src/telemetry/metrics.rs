@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use dsync_core::collections::vec_map::VecMap;
 use dsync_core::lock::{Applied, EventKind, MAX_HOLD, Outcome as Decided};
 use dsync_core::node::Role;
+use dsync_core::protocol::spec::RequestKind;
 use dsync_core::queue::JobEventCounts;
-use dsync_core::spec::RequestKind;
-use dsync_core::vec_map::VecMap;
 use prometheus_client::encoding::{EncodeLabelSet, text};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

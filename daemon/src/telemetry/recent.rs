@@ -5,9 +5,9 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsync_core::collections::vec_map::VecMap;
 use dsync_core::config::LogFormat;
 use dsync_core::problem::Explanation;
-use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::{Event, Level, Subscriber};

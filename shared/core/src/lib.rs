@@ -12,15 +12,18 @@ extern crate self as dsync_core;
 pub mod access;
 #[cfg_attr(promised, doc(hidden))]
 pub mod cache;
-mod collections;
-mod compat;
+#[cfg_attr(promised, doc(hidden))]
+pub mod collections;
+#[cfg_attr(promised, doc(hidden))]
+pub mod compat;
 #[cfg_attr(promised, doc(hidden))]
 pub mod config;
 #[cfg_attr(promised, doc(hidden))]
 pub mod did_you_mean;
 #[cfg_attr(promised, doc(hidden))]
 pub mod doctor;
-mod limits;
+#[cfg_attr(promised, doc(hidden))]
+pub mod limits;
 #[cfg_attr(promised, doc(hidden))]
 pub mod lock;
 #[cfg_attr(promised, doc(hidden))]
@@ -29,7 +32,8 @@ pub mod logs;
 pub mod node;
 #[cfg_attr(promised, doc(hidden))]
 pub mod problem;
-mod protocol;
+#[cfg_attr(promised, doc(hidden))]
+pub mod protocol;
 pub mod public_api;
 #[cfg_attr(promised, doc(hidden))]
 pub mod queue;
@@ -46,16 +50,7 @@ pub mod text;
 #[doc(hidden)]
 pub mod work;
 
-#[cfg_attr(promised, doc(hidden))]
-pub use collections::{priority_queue, vec_map};
-use collections::{rank_map, tree};
-#[cfg_attr(promised, doc(hidden))]
-pub use compat::{format, record, released_texts};
-pub use fault::{Code, Effect, Fault};
-#[cfg_attr(promised, doc(hidden))]
-pub use limits::{budget, memory, tunable_limit};
-#[cfg_attr(promised, doc(hidden))]
-pub use protocol::{error, fault, name, spec, unique_numbers, unknown_outcome};
+pub use protocol::fault::{Code, Effect, Fault};
 /// The name of [`public_api`] in releases up to 0.1.0.
 pub use public_api as promised;
 

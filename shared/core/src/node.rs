@@ -4,9 +4,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::fault::{Code, Fault};
-use crate::format::{Format, Rule};
-use crate::name::{NAME_MAX, Name};
+use crate::compat::format::{Format, Rule};
+use crate::protocol::fault::{Code, Fault};
+use crate::protocol::name::{NAME_MAX, Name};
 
 #[doc(hidden)]
 pub mod affinity;

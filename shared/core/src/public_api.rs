@@ -4,16 +4,16 @@
 //! are internal to this repository and may change.
 
 pub use crate::access::{Member, Right};
+pub use crate::compat::format::{Format, Member as Upgrading, Upgrade};
 /// Use [`RedisObservation`] instead; this is its former name.
 pub use crate::doctor::RedisObservation as RedisSeen;
 pub use crate::doctor::{
     Departure, DialClass as Class, NodeProblem, RedisClass, RedisObservation, SelfReport,
 };
-pub use crate::fault::{Code, Effect, Fault};
-pub use crate::format::{Format, Member as Upgrading, Upgrade};
-pub use crate::name::Name;
 pub use crate::node::{ClusterId, DirectoryEntry, RaftId, Role};
 pub use crate::problem::About;
+pub use crate::protocol::fault::{Code, Effect, Fault};
+pub use crate::protocol::name::Name;
 pub use crate::raft::change::{MemberList, MemberRequest, MemberState, MemberView};
 
 /// Locks.
@@ -58,7 +58,7 @@ pub mod cache {
     };
 
     /// Prefer [`LongKey`]; this type holds only keys of up to 255 bytes, which all versions read.
-    pub type Key = crate::name::Name;
+    pub type Key = crate::protocol::name::Name;
     /// Use [`LongKeyView`] instead; this list entry holds only keys of up to 255 bytes.
     pub type KeyView = crate::cache::command::KeyView<Key>;
     /// A [`LongKey`] in a list.

@@ -13,7 +13,7 @@ pub fn parameters(input: TokenStream) -> TokenStream {
     parameters::implement(&input).unwrap_or_else(Error::into_compile_error).into()
 }
 
-/// Implements `dsync_core::record::Record`, `Serialize` and `Deserialize` for a struct with named
+/// Implements `dsync_core::compat::record::Record`, `Serialize` and `Deserialize` for a struct with named
 /// fields.
 #[proc_macro_derive(Record, attributes(record))]
 pub fn record(input: TokenStream) -> TokenStream {

@@ -1,4 +1,4 @@
-//! `#[derive(Record)]`: see `dsync_core::record`.
+//! `#[derive(Record)]`: see `dsync_core::compat::record`.
 
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote};
@@ -26,11 +26,11 @@ pub(crate) fn implement(input: &DeriveInput) -> Result<TokenStream> {
     let (since, optional) = (expand_min_format(&fields), expand_optional_fields(&fields, kind));
     let serde = (kind != Kind::Stored).then(|| expand_serde_impls(name, &fields));
     Ok(quote! {
-        impl ::dsync_core::record::Record for #name {
-            fn since(&self) -> ::dsync_core::format::Format { #since }
+        impl ::dsync_core::compat::record::Record for #name {
+            fn since(&self) -> ::dsync_core::compat::format::Format { #since }
         }
 
-        impl ::dsync_core::record::OptionalFields for #name { #optional }
+        impl ::dsync_core::compat::record::OptionalFields for #name { #optional }
 
         #serde
     })
@@ -108,12 +108,12 @@ fn parse_field(source: &syn::Field) -> Result<Field<'_>> {
 fn expand_min_format(fields: &[Field<'_>]) -> TokenStream {
     let own = fields.iter().filter_map(|Field { name, optional, .. }| {
         let (_, since) = (*optional)?;
-        Some(quote!(::dsync_core::record::format_required_by_field(&self.#name, #since)))
+        Some(quote!(::dsync_core::compat::record::format_required_by_field(&self.#name, #since)))
     });
     let nested = fields.iter().filter(|field| field.is_nested);
-    let nested =
-        nested.map(|Field { name, .. }| quote!(::dsync_core::record::Record::since(&self.#name)));
-    quote!(::dsync_core::format::Format::FIRST #(.max(#own))* #(.max(#nested))*)
+    let nested = nested
+        .map(|Field { name, .. }| quote!(::dsync_core::compat::record::Record::since(&self.#name)));
+    quote!(::dsync_core::compat::format::Format::FIRST #(.max(#own))* #(.max(#nested))*)
 }
 
 fn expand_optional_fields(fields: &[Field<'_>], kind: Kind) -> TokenStream {
@@ -122,15 +122,15 @@ fn expand_optional_fields(fields: &[Field<'_>], kind: Kind) -> TokenStream {
     let is_reply = kind == Kind::Reply;
     quote! {
         #[inline]
-        fn optional_fields(&self) -> ::dsync_core::record::Result<::dsync_core::record::TaggedFields> {
-            let tagged = ::dsync_core::record::TaggedFields::default();
+        fn optional_fields(&self) -> ::dsync_core::compat::record::Result<::dsync_core::compat::record::TaggedFields> {
+            let tagged = ::dsync_core::compat::record::TaggedFields::default();
             #(let tagged = tagged.with(#tags, &self.#names)?;)*
             Ok(tagged)
         }
 
         #[inline]
-        fn set_optional_fields(&mut self, mut tagged: ::dsync_core::record::TaggedFields)
-            -> ::dsync_core::record::Result<()>
+        fn set_optional_fields(&mut self, mut tagged: ::dsync_core::compat::record::TaggedFields)
+            -> ::dsync_core::compat::record::Result<()>
         {
             #(self.#names = tagged.take(#tags, #is_reply)?;)*
             tagged.finish(#is_reply)
@@ -151,7 +151,7 @@ fn expand_serde_impls(name: &Ident, fields: &[Field<'_>]) -> TokenStream {
         impl ::serde::Serialize for #name {
             fn serialize<S: ::serde::Serializer>(&self, to: S) -> ::core::result::Result<S::Ok, S::Error> {
                 use ::serde::ser::SerializeTuple;
-                let tagged = ::dsync_core::record::OptionalFields::optional_fields(self);
+                let tagged = ::dsync_core::compat::record::OptionalFields::optional_fields(self);
                 let mut tuple = to.serialize_tuple(#length)?;
                 #(tuple.serialize_element(&self.#names)?;)*
                 tuple.serialize_element(&tagged.map_err(::serde::ser::Error::custom)?)?;
@@ -162,10 +162,10 @@ fn expand_serde_impls(name: &Ident, fields: &[Field<'_>]) -> TokenStream {
         impl<'de> ::serde::Deserialize<'de> for #name {
             fn deserialize<D: ::serde::Deserializer<'de>>(from: D) -> ::core::result::Result<Self, D::Error> {
                 #[derive(::serde::Deserialize)]
-                struct Encoded { #(#values: #types,)* tagged: ::dsync_core::record::TaggedFields }
+                struct Encoded { #(#values: #types,)* tagged: ::dsync_core::compat::record::TaggedFields }
                 let Encoded { #(#values,)* tagged } = ::serde::Deserialize::deserialize(from)?;
                 let mut record = Self { #(#names: #values,)* #(#optional: Default::default(),)* };
-                ::dsync_core::record::OptionalFields::set_optional_fields(&mut record, tagged)
+                ::dsync_core::compat::record::OptionalFields::set_optional_fields(&mut record, tagged)
                     .map_err(::serde::de::Error::custom)?;
                 Ok(record)
             }

@@ -7,7 +7,7 @@ use dsync::api::{
     AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
     QueueRequest,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 use crate::Result;
 use crate::node::{NodeRef, NodeRoute};

@@ -2,7 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use dsync_core::error::{self, Cause};
+use dsync_core::protocol::error::{self, Cause};
 use dsync_core::{Code, Effect, Fault};
 use serde_json::{Map, Value};
 

@@ -3,8 +3,8 @@
 //! Append only: the position of a method or variant is its number on the wire (golden-byte tests).
 
 use dsync_core::Fault;
+use dsync_core::compat::format::Upgrade;
 use dsync_core::doctor::{self, SelfReport};
-use dsync_core::format::Upgrade;
 use dsync_core::node::{ALL_ROLES, ClusterId, DirectoryEntry, RaftId, Role};
 use dsync_core::raft::change::{MemberList, MemberRequest};
 use serde::{Deserialize, Serialize};

@@ -18,8 +18,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dsync_core::node::{ClusterId, Role};
+use dsync_core::protocol::error;
 use dsync_core::raft::slow_disks::attempt_timeout;
-use dsync_core::{Code, Fault, error};
+use dsync_core::{Code, Fault};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 

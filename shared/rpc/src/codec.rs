@@ -26,9 +26,9 @@ use std::io;
 use std::marker::PhantomData;
 
 use bytes::{Buf, BufMut, BytesMut};
-use dsync_core::error::CausedFault;
-use dsync_core::format::{Format, Rule};
-use dsync_core::released_texts::{self};
+use dsync_core::compat::format::{Format, Rule};
+use dsync_core::compat::released_texts::{self};
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::{Code, Effect};
 use postcard::ser_flavors::Flavor;
 use serde::de::DeserializeOwned;

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
-use dsync_core::error::Cause;
-use dsync_core::format::Rule;
+use dsync_core::compat::format::Rule;
+use dsync_core::protocol::error::Cause;
 use proptest::prelude::*;
 
 use super::*;
@@ -245,7 +245,7 @@ fn a_reply_that_is_too_large_becomes_a_fault() {
         at_ms: 1,
         kind: dsync_core::lock::EventKind::SessionExpired {
             session: dsync_core::lock::SessionId(1),
-            owner: dsync_core::name::Name::parse("owner", &"x".repeat(200)).unwrap(),
+            owner: dsync_core::protocol::name::Name::parse("owner", &"x".repeat(200)).unwrap(),
         },
     };
     let mut bytes = BytesMut::from(&b"before"[..]);

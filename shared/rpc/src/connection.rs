@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::format::{Format, Rule};
+use dsync_core::compat::format::{Format, Rule};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use serde::Serialize;

@@ -4,10 +4,10 @@ use std::io;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use dsync_core::compat::format::{Format, Rule};
+use dsync_core::compat::released_texts::doctor as released;
 use dsync_core::doctor::LookUp;
-use dsync_core::format::{Format, Rule};
 pub use dsync_core::public_api::Class;
-use dsync_core::released_texts::doctor as released;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout};
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dsync_core::lock::{GrantStatus, Lease, SessionId, Token};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::{Code, Fault};
 
 use crate::api::{LockReply, LockRequest};

@@ -9,7 +9,7 @@ use dsync_core::lock::{
     Acquire, Command, Grant, Holder, Lease, LockSpec, NewSession, Outcome, Policy, Request,
     RequestKey, Requester, SessionId,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::{Code, Fault};
 
 use crate::api::{LockReply, LockRequest};

@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use dsync_core::cache::op::Key;
-use dsync_core::doctor::ExitReport;
-use dsync_core::error::CausedFault;
 #[cfg(doc)]
-use dsync_core::format::Rule;
-use dsync_core::name::Name;
+use dsync_core::compat::format::Rule;
+use dsync_core::compat::released_texts::doctor::exit_reason;
+use dsync_core::doctor::ExitReport;
 use dsync_core::node::{ClusterId, Hello, RaftId, Role};
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use dsync_core::raft::replicas::StateHash;
-use dsync_core::released_texts::doctor::exit_reason;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tarpc::client::RpcError;

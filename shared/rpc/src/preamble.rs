@@ -17,7 +17,7 @@
 
 use std::fmt::{self, Write as _};
 
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use dsync_core::node::{ClusterId, Role};
 
 /// Maximum length of a line in bytes, including CRLF.

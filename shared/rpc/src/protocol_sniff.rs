@@ -1,6 +1,6 @@
 //! Detection of other protocols. Pure.
 
-use dsync_core::released_texts::NOT_REDIS;
+use dsync_core::compat::released_texts::NOT_REDIS;
 
 use crate::preamble::MAGIC;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dsync::api::{QueueReply, QueueRequest};
 use dsync::{CallOptions, Client};
 use dsync_core::Fault;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Backoff, Command, DEFAULT_ATTEMPTS, DEFAULT_LEASE_MS, Delivery, JobId, NewJob, Outcome, Pushed,
     Receipt, Settled,

@@ -61,7 +61,7 @@ impl Differential {
     /// Gives the keys in Redis the latest format, which the machine has anyway.
     pub fn upgrade(&mut self) {
         let mut set = redis::cmd("SET");
-        set.arg("dsync:{dsync-cache}:format").arg(dsync_core::format::Format::LATEST.0);
+        set.arg("dsync:{dsync-cache}:format").arg(dsync_core::compat::format::Format::LATEST.0);
         set.exec(&mut self.connection).expect("Redis is there");
         let clock = Command::SetClock(dsd::telemetry::wall_ms() - self.now_ms);
         self.machine(&StoreRequest::Do(clock));

@@ -14,8 +14,8 @@ use dsync::api::{
 };
 use dsync::net::{Listener, Stream};
 use dsync_core::cache::op::{Outcome, Value};
-use dsync_core::error::CausedFault;
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::raft::LogPosition;
 use dsync_core::{Code, lock, queue};
 use parking_lot::Mutex;

@@ -10,7 +10,7 @@ use dsync::preamble::{ClientHello, LINE_MAX, MAGIC, parse_reply};
 use dsync::protocol_sniff::{
     Protocol, answer, begins_tls, client_protocol, may_be_ours, server_protocol,
 };
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio_util::codec::Decoder;

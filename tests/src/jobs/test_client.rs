@@ -5,7 +5,7 @@ use std::time::Duration;
 use dsync::api::{Durability, QueueReply, QueueRequest};
 use dsync::{CallOptions, Client};
 use dsync_core::Fault;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Backoff, Command, Delivery, JobId, JobView, Limits, NewJob, Outcome, Popped, Pushed, Query,
     QueryResult, Receipt, Settled, State, Stats,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use dsync::api::{QueueReply, QueueRequest, Ring};
 use dsync::{CallOptions, Client};
 use dsync_core::Fault;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Backoff, Command, Delivery, JobId, NewJob, Outcome, Pushed, Query, QueryResult, Receipt,
     Settled, State, Stats,

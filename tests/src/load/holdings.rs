@@ -7,7 +7,7 @@ use dsync::{CallOptions, Client};
 use dsync_core::lock::{
     Command, LockSpec, LockView, Mode, Outcome, Policy, Request, RequestKey, SessionId,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use futures::StreamExt;
 
 /// Requests under way at once.

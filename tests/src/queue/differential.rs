@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use dsync_core::format::{Format, Rule};
-use dsync_core::name::Name;
+use dsync_core::compat::format::{Format, Rule};
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::ScriptResult;
 use dsync_core::queue::{
     Ack, Applied, Batch, Command, JobChange, JobDetails, JobId, JobLookup, Outcome, Popped,

@@ -1,6 +1,6 @@
 //! Random commands: few ids, few requests, so that everything meets everything.
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Backoff, Command, JobId, Limits, NewJob, Overflow, Receipt};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -1,6 +1,6 @@
 //! Random commands since format 3: jobs with options, changes by id, settings and schedules.
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Backoff, Command, Fence, Fire, History, IfExists, JobChange, JobId, JobOptions, JobResult,
     Overflow, PushItem, Rate, ScheduleSwap, Settings, SettingsChange, SqsSettings, Standing,

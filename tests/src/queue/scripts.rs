@@ -1,7 +1,7 @@
 //! The queue's scripts on a connection that blocks.
 
-use dsync_core::format::Format;
-use dsync_core::name::Name;
+use dsync_core::compat::format::Format;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::{
     COMMANDS, Call, Calls, READS, Reply, ScriptResult, decode_query, encode_query, go_on,
 };

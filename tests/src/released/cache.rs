@@ -8,7 +8,7 @@ use dsync_core::cache::command::{
 };
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::op::{Action, Condition, Key, Op, Outcome};
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 
 use super::covered::{Covered, EPOCH_MS, FOURTH, SIXTH, THIRD, variants};
 use super::record::Source;

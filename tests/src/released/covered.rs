@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 
 /// Format 3.
 pub(super) const THIRD: Format = Format(3);

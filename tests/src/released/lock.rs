@@ -6,12 +6,12 @@ mod third;
 
 use std::collections::BTreeSet;
 
-use dsync_core::format::{Format, Rule};
+use dsync_core::compat::format::{Format, Rule};
 use dsync_core::lock::{
     Applied, Batch, Command, EventKind, GROUP_MAX, LockMachine, LockSpec, Mode, Outcome, Policy,
     Request, RequestKey, SessionId, Settings, Token,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

@@ -4,11 +4,11 @@ use std::fmt::Debug;
 
 use dsync_core::cache::command::CommandResult;
 use dsync_core::cache::machine::{BackingMachine, Batch as CacheBatch};
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use dsync_core::lock::{self, LockMachine};
+use dsync_core::protocol::unique_numbers::Origin;
 use dsync_core::queue::{self, Pushed, QueueMachine};
 use dsync_core::raft::LogPosition;
-use dsync_core::unique_numbers::Origin;
 use dsync_core::{Fault, cache};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -2,8 +2,8 @@
 
 mod history;
 
-use dsync_core::format::{Format, Rule};
-use dsync_core::name::Name;
+use dsync_core::compat::format::{Format, Rule};
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Applied, Batch, Command, Outcome, Pushed, QueueMachine, Receipt, Request, Settled, State,
 };

@@ -1,9 +1,9 @@
 //! Records a log: random commands, at random times, with all that befalls a cluster in between.
 
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use dsync_core::node::ClusterId;
+use dsync_core::protocol::unique_numbers::{CountFrom, Origin};
 use dsync_core::raft::LogPosition;
-use dsync_core::unique_numbers::{CountFrom, Origin};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

@@ -6,8 +6,8 @@ use std::fs;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
+use dsync_core::protocol::unique_numbers::Origin;
 use dsync_core::raft::LogPosition;
-use dsync_core::unique_numbers::Origin;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use dsync_core::Fault;
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::machine::Machine;

@@ -1,7 +1,7 @@
 //! Records scripted log entries, for rules whose thresholds random commands do not reliably reach.
 
+use dsync_core::protocol::unique_numbers::Origin;
 use dsync_core::raft::LogPosition;
-use dsync_core::unique_numbers::Origin;
 
 use super::machine::Machine;
 use super::recording::{Entry, Input, Part};

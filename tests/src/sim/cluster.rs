@@ -10,8 +10,8 @@ use dsd::app::bootstrap::RunningNode;
 use dsd::raft::runtime::seed_this_thread;
 use dsync::api::RaftStatus;
 use dsync_core::config::CacheConfig;
+use dsync_core::limits::tunable_limit::draw;
 use dsync_core::node::Role;
-use dsync_core::tunable_limit::draw;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 

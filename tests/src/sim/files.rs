@@ -130,7 +130,7 @@ impl Files {
             absolute_names: Vec::new(),
             data_dir: self.folder.path().join(node_name(at)).display().to_string(),
             store: Store::Raft,
-            count_from: dsync_core::unique_numbers::CountFrom::One,
+            count_from: dsync_core::protocol::unique_numbers::CountFrom::One,
             timers: Timers::default(),
             redis: None,
             lock_delay_ms: 1_000,

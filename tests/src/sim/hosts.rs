@@ -13,7 +13,7 @@ use dsync::api::{AdminReply, AdminRequest, RaftStatus};
 use dsync::{CallOptions, Client, ClientConfig};
 use dsync_core::Fault as Refusal;
 use dsync_core::cache::line_events::WritePolicy;
-use dsync_core::tunable_limit::TunableLimit;
+use dsync_core::limits::tunable_limit::TunableLimit;
 use futures::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;

@@ -8,7 +8,7 @@ use dsd::raft::{Engine, Leadership, Progress};
 use dsd::roles::lock::LockState;
 use dsync::Client;
 use dsync::api::RaftStatus;
-use dsync_core::released_texts::doctor::parse_mismatched_member;
+use dsync_core::compat::released_texts::doctor::parse_mismatched_member;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 

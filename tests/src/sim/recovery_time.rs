@@ -8,9 +8,9 @@ use dsd::raft::runtime::seed_this_thread;
 use dsync::api::LockRequest;
 use dsync::{CallOptions, Client};
 use dsync_core::config::CacheConfig;
+use dsync_core::limits::tunable_limit::draw;
 use dsync_core::lock::{Command, Request, RequestKey};
 use dsync_core::node::Role;
-use dsync_core::tunable_limit::draw;
 use futures::FutureExt as _;
 use tokio::time::sleep;
 

@@ -11,11 +11,11 @@ use dsync::api::{
     QueueReply, QueueRequest, RequestHeader, ServiceRequest,
 };
 use dsync_core::Code;
-use dsync_core::error::CausedFault;
 use dsync_core::lock::{
     Command, Grant, Holder, LockSpec, Lookup, Mode, Outcome, Request, RequestKey, SessionId, Token,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -330,7 +330,7 @@ impl Locks {
 
 impl NodeHandler for Locks {
     async fn lock(&self, _: Call, _: RequestHeader, request: LockRequest) -> NodeAnswer<LockReply> {
-        let result = match request.encoded_for(dsync_core::format::Format::FIRST) {
+        let result = match request.encoded_for(dsync_core::compat::format::Format::FIRST) {
             // As a node of the first format, which cannot read it.
             LockRequest::Do(Request { command: Command::Take { .. }, .. }) => {
                 Err(CausedFault::new(Code::Incompatible, "an unknown command"))

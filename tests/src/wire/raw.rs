@@ -9,7 +9,7 @@ use dsync::api::{NodeRequest, NodeResponse};
 use dsync::codec::{ClientCodec, FRAME_MAX_CLIENT, Inbound};
 use dsync::net::{Net, Stream};
 use dsync::preamble::ClientHello;
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use tarpc::Response;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

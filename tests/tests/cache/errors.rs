@@ -12,8 +12,8 @@ use dsync::api::{CacheReply, CacheRequest, Changed, KEYS_MAX};
 use dsync_core::cache::op::{
     Action, Bytes, Condition, Outcome, TAGS_MAX, TTL_STORED_MAX_MS, VALUE_MAX, Value, tags_of,
 };
-use dsync_core::name::{NAME_MAX, Name};
 use dsync_core::node::Role;
+use dsync_core::protocol::name::{NAME_MAX, Name};
 use dsync_core::{Code, Effect, Fault};
 use dsync_tests::cache::CacheTestClient;
 use dsync_tests::cache::nodes::Nodes;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use dsync_core::cache::op::{Condition, Outcome};
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use dsync_core::redis::formats::layout;
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::cache::test_client::set_if;

@@ -25,8 +25,8 @@ use dsync_core::cache::op::{Action, Bytes, Condition, Op, Outcome, VALUE_MAX, Va
 use dsync_core::cache::view::{HeartbeatReply, Member, View};
 use dsync_core::config::LimitsConfig;
 use dsync_core::config::Timers;
-use dsync_core::error::CausedFault;
 use dsync_core::node::{Hello, Role};
+use dsync_core::protocol::error::CausedFault;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

@@ -13,7 +13,7 @@ use dsync_core::cache::command::{
 use dsync_core::cache::op::{Action, Bytes, Condition, Op, Outcome, Value};
 use dsync_core::cache::view::{HeartbeatReply, Member, View};
 use dsync_core::config::{Redis as Config, Store};
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::{Code, Effect};
 use dsync_tests::process::{Redis, RedisPlan};
 use tokio::time::Instant;

@@ -9,7 +9,7 @@ use dsync_core::cache::command::{
 use dsync_core::cache::op::{Action, Bytes, Condition, Op, TAGS_MAX, Value, tags_of};
 use dsync_core::cache::redis::COMMANDS;
 use dsync_core::cache::view::{Member, View};
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use dsync_tests::cache::Differential;
 use dsync_tests::process::meter::{check, metered};
 use dsync_tests::process::{Redis, RedisPlan};

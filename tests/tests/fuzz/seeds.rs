@@ -14,7 +14,7 @@ use dsync_core::cache::view::View;
 use dsync_core::lock::{
     Command as Lock, LockSpec, Mode, Policy, Request as LockRequest, RequestKey, SessionId, Token,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Backoff, Command as Queue, JobId, Limits, NewJob, Receipt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use dsync_core::name::Name;
 use dsync_core::node::Role;
+use dsync_core::protocol::name::Name;
 use dsync_tests::jobs::stats;
 use dsync_tests::process::proxy::Rule;
 use dsync_tests::process::web::{self, Web};

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use dsync_core::format::Format;
-use dsync_core::name::Name;
+use dsync_core::compat::format::Format;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::{COMMANDS, READS};
 use dsync_core::queue::{Batch, Command, NewJob, Outcome, QueueMachine, Request};
 use dsync_core::raft::LogPosition;

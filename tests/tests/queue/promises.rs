@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use dsync_core::format::Format;
-use dsync_core::tunable_limit::draw;
+use dsync_core::compat::format::Format;
+use dsync_core::limits::tunable_limit::draw;
 use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::promises::memory::check_recovery;
 use dsync_tests::queue::promises::{Broken, InMachine, InRedis, Promise, history};

@@ -7,8 +7,8 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use dsync_core::name::Name;
 use dsync_core::node::Role;
+use dsync_core::protocol::name::Name;
 use dsync_tests::jobs::test_client::job;
 use dsync_tests::jobs::{Load, Mix, QueueTestClient};
 use dsync_tests::process::{Cluster, Plan};

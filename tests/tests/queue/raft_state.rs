@@ -43,7 +43,7 @@ async fn same_everywhere(cluster: &Cluster) -> u64 {
 async fn all_nodes_have_one_state_after_load() {
     let mut cluster = start_processes().await;
     let before = same_everywhere(&cluster).await;
-    let queue = dsync_core::name::Name::parse("queue", "orders").unwrap();
+    let queue = dsync_core::protocol::name::Name::parse("queue", "orders").unwrap();
     let pause = Duration::from_millis(5);
     let mix = Mix { producers: 4, consumers: 6, jobs: 3_000, rough: true, pause };
     let load = Load::start(|name| cluster.client(name), &queue, 11, mix);

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use dsync_core::name::Name;
 use dsync_core::node::Role;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::{COMMANDS, READS};
 use dsync_core::queue::{Command, NewJob, Outcome, Query, QueryResult, Receipt, Settled, State};
 use dsync_tests::jobs::QueueTestClient;

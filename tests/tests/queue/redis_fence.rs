@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use dsync_core::format::Format;
-use dsync_core::name::Name;
+use dsync_core::compat::format::Format;
 use dsync_core::node::Role;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::{MEMBERS, encode_beat};
 use dsync_core::queue::{Command, Query};
 use dsync_core::redis::fence::FENCED;

@@ -1,7 +1,7 @@
 //! The format of a Redis: a new one rises by itself, one that a release wrote when somebody says so.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use dsync_core::node::Role;
 use dsync_core::redis::formats::{LAYOUT, YOUNG, layout};
 use dsync_tests::jobs::wait_for_ring;

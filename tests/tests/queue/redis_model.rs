@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use dsync_core::queue::redis::{COMMANDS, READS};
 use dsync_core::queue::{
     Command, Outcome, Overflow, POP_MEMORY_MS, Pushed, ScheduleFilter, Settled,

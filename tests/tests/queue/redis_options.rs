@@ -1,8 +1,8 @@
 //! The options of jobs at sizes that take a script several calls, and at the limits of a queue.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
-use dsync_core::format::Format;
-use dsync_core::name::Name;
+use dsync_core::compat::format::Format;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::export::{Census, FETCH_MAX};
 use dsync_core::queue::redis::{COMMANDS, PARTITION_QUEUES_MAX, READS};
 use dsync_core::queue::{

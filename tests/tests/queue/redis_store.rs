@@ -1,8 +1,8 @@
 //! The queue's scripts in a real Redis: what random commands do not reach.
 #![expect(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use dsync_core::format::Format;
-use dsync_core::name::Name;
+use dsync_core::compat::format::Format;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::ScriptResult;
 use dsync_core::queue::{
     Backoff, Command, JobId, Limits, NewJob, Outcome, Overflow, PAYLOAD_MAX, Popped, Pushed, Query,

@@ -4,8 +4,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use dsync_core::format::Format;
-use dsync_core::name::Name;
+use dsync_core::compat::format::Format;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::{COMMANDS, Calls, READS, SETTLED_TOGETHER};
 use dsync_core::queue::{
     BATCH_BYTES_MAX, Command, DEAD_MS, Delivery, ERROR_MAX, Limits, NewJob, Outcome, Overflow,

@@ -1,8 +1,8 @@
 //! Both stores find the group that a failing job blocks, whatever other groups wait for.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
-use dsync_core::format::Format;
-use dsync_core::name::Name;
+use dsync_core::compat::format::Format;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, JobOptions, Outcome, Query, QueryResult, Settings, Submission};
 use dsync_core::work::{Activity, Obstacle, explain};
 use dsync_tests::jobs::test_client::job;

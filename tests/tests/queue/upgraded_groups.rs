@@ -1,8 +1,8 @@
 //! Groups that were filled by the rules of format 3, and are worked off by those of format 4.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
-use dsync_core::format::Format;
-use dsync_core::name::Name;
+use dsync_core::compat::format::Format;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Command, JobOptions, Limits, NewJob, Outcome, Overflow, Query, QueryResult, Receipt, Settings,
     State, Submission,

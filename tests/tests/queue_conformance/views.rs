@@ -1,6 +1,6 @@
 //! What looking shows, and that it changes nothing.
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Command, JobId, NewJob, PEEK_BYTES, Query, QueryResult, Receipt, Settled, State,
 };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync::Client;
 use dsync_core::Code;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, JobId, NewJob, Outcome, Pushed};
 use dsync_tests::jobs::test_client::{job, receipts};
 use dsync_tests::jobs::{command, stats};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dsync_core::name::Name;
 use dsync_core::node::Role;
+use dsync_core::protocol::name::Name;
 use dsync_tests::cache::resp_load::{self, RespClient};
 use dsync_tests::cache::{self, CacheTestClient};
 use dsync_tests::history::Us;

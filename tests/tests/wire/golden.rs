@@ -7,8 +7,8 @@ use dsync::api::*;
 use dsync::peer::*;
 use dsync_core::doctor::{ProbeReport, ProbeRequest};
 use dsync_core::lock::*;
-use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, DirectoryEntry, Hello, Role};
+use dsync_core::protocol::name::Name;
 use dsync_core::raft::change::MemberRequest;
 use dsync_core::{Code, Effect, Fault};
 use dsync_tests::variants;
@@ -403,8 +403,8 @@ fn admin_replies() {
         AdminReply::Members(Box::new(golden_logs::members())),
         AdminReply::Report(Box::new(golden_logs::node_report())),
         AdminReply::RoleProbe(Box::new(ProbeReport::new(Some(
-            dsync_core::error::CausedFault::unavailable("m")
-                .because(dsync_core::error::Cause::Stopping),
+            dsync_core::protocol::error::CausedFault::unavailable("m")
+                .because(dsync_core::protocol::error::Cause::Stopping),
         )))),
         AdminReply::Tokens(TokenReport { list: "l".into(), accepted: "a".into() }),
     ];

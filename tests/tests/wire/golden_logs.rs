@@ -1,9 +1,9 @@
 //! Samples of what a node says of itself and of its log, for the golden bytes.
 
 use dsync::api::*;
+use dsync_core::compat::format::{Format, Member, Upgrade};
 use dsync_core::doctor::{Departure, NodeProblem, RedisClass, RedisObservation, SelfReport};
 use dsync_core::doctor::{ExitReport, LookUp, NodeReport, PeerReport};
-use dsync_core::format::{Format, Member, Upgrade};
 use dsync_core::node::{ClusterId, Role};
 use dsync_core::problem::About;
 use dsync_core::problem::{Condition, Explanation, Fix, FixKind, Problem};

@@ -3,8 +3,8 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync::api::*;
-use dsync_core::format::{Format, Rule};
-use dsync_core::name::Name;
+use dsync_core::compat::format::{Format, Rule};
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::*;
 use dsync_core::raft::LogPosition;
 use dsync_core::schedule::{ScheduleReply, ScheduleRequest};

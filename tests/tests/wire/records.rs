@@ -1,10 +1,10 @@
 //! Commands that are records mean the same as those which they supersede, in both directions.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use dsync_core::format::{Format, Rule};
+use dsync_core::compat::format::{Format, Rule};
 use dsync_core::lock::{self, Acquire, LockMachine, LockSpec, Mode, NewSession, Requester};
+use dsync_core::protocol::spec::Idempotency;
 use dsync_core::queue;
-use dsync_core::spec::Idempotency;
 use dsync_tests::released::recording::Input;
 use dsync_tests::released::{Recording, recorded};
 use serde::de::DeserializeOwned;

@@ -8,11 +8,11 @@
 
 use dsync_core::Fault;
 use dsync_core::cache::machine::BackingMachine;
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use dsync_core::lock::{Applied, Batch, LockMachine, Settings};
+use dsync_core::protocol::unique_numbers::Origin;
 use dsync_core::queue::QueueMachine;
 use dsync_core::raft::LogPosition;
-use dsync_core::unique_numbers::Origin;
 use dsync_tests::released::recording::Input;
 use dsync_tests::released::{Machine, Recording, recorded, releases, replay};
 

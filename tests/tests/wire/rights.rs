@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use dsync::api::{LockRequest, QueueRequest, Rules, ServiceRequest};
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use dsync_core::lock::{Request, RequestKey};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::Command;
 
 use super::{golden, golden_cache, golden_queue, golden_schedules};

@@ -5,7 +5,7 @@ use std::path::Path;
 use dsync::secure::{ClusterSecret, Token};
 use dsync_core::Code;
 use dsync_core::access::Right;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};

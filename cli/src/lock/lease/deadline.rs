@@ -48,7 +48,7 @@ pub(crate) fn schedule(state: &LeaseState, grace: Duration) -> Schedule {
 
 #[cfg(test)]
 mod tests {
-    use dsync_core::name::Name;
+    use dsync_core::protocol::name::Name;
 
     use super::*;
     use crate::lock::lease::renewer::Revoked;

@@ -8,7 +8,7 @@ use dsync::lease::{await_change, has_ended, renew};
 use dsync::net::Net;
 use dsync::{CallOptions, Client};
 use dsync_core::lock::{Grant, GrantStatus, Holder, Lease, SessionId, Token};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::sync::watch;

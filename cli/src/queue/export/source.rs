@@ -1,6 +1,6 @@
 //! Reads a queue page by page, and passes on its lines.
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::export::{self, Census, FETCH_MAX, JobKey};
 use dsync_core::queue::{
     IfExists, JobDetails, JobId, Limits, PushItem, Query, QueryResult, State, Stats, Submission,

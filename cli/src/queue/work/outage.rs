@@ -7,7 +7,7 @@ use std::time::Duration;
 use dsync::api::QueueRequest;
 use dsync::queue::QueueError;
 use dsync::{CallOptions, Client};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::Query;
 
 use crate::output::Output;

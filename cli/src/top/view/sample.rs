@@ -7,8 +7,8 @@ use dsync::api::{NodeInfo, RaftStatus};
 use dsync::cache::{CacheStats, ViewReport};
 use dsync_core::Fault;
 use dsync_core::lock::{Holder, LockView, Mode, SessionId, Token};
-use dsync_core::name::Name;
 use dsync_core::node::Role;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Limits, Stats, Totals};
 
 use dsync_ops::cache as caches;

@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use dsync_core::compat::format::Format;
 use dsync_core::config::NodeConfig;
-use dsync_core::format::Format;
-use dsync_core::name::Name;
 use dsync_core::node::Role;
+use dsync_core::protocol::name::Name;
 use dsync_core::redis::agreement::Agreement;
 use dsync_core::redis::formats::Announcement;
 use tokio_util::sync::CancellationToken;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dsync::api::{QueueReply, QueueRequest};
 use dsync::queue::{Consumer, ConsumerOptions, Job, Producer, Status};
 use dsync::{CallOptions, Client};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Outcome, Query, QueryResult, Settled, Stats};
 use tokio::time::Instant;
 

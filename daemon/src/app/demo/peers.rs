@@ -5,7 +5,7 @@ use std::time::Duration;
 use dsync::CallOptions;
 use dsync::api::{LockReply, LockRequest, RaftStatus};
 use dsync_core::lock::LockView;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use tokio::time::sleep;
 
 use super::{Narrator, Stage, StepError};

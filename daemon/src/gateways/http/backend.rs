@@ -8,7 +8,7 @@ use dsync::api::{
     AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, QueueReply,
     QueueRequest, RequestHeader,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::TraceContext;
 use dsync_ops::cluster::survey::EACH;
 use dsync_ops::node::{NodeRef, NodeRoute};

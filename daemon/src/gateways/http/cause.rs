@@ -1,6 +1,6 @@
 //! The JSON representation of an error's cause. Client programs match on these names.
 
-use dsync_core::error::Cause;
+use dsync_core::protocol::error::Cause;
 use dsync_core::redis::errors::{KnownError, RedisFailure};
 use schemars::JsonSchema;
 use serde::Serialize;

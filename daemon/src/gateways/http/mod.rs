@@ -46,7 +46,7 @@ use bytes::BytesMut;
 use dsync::net::Stream;
 use dsync::preamble::Refusal;
 use dsync::transport::serve::finish_within;
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::{Code, Effect};
 use http::{Request, StatusCode};
 use hyper::body::Incoming;

@@ -2,7 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::{Code, Effect};
 use dsync_ops::batch::BatchItem;
 use dsync_ops::documents::ids::hex_id;

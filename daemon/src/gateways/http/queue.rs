@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dsync::queue::abandoned::{self, Returned};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::Command;
 use dsync_core::{Code, Effect};
 use dsync_ops::jobs::{QueueJobEnd, Wait};

@@ -1,6 +1,6 @@
 //! Records refused HTTP requests so that the doctor can report them.
 
-use dsync_core::error::Cause;
+use dsync_core::protocol::error::Cause;
 use dsync_core::work::refusals::Refused;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue, Method, Request, Uri};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use dsync::codec::LONG;
 use dsync::transport::InboundBudget;
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::queue::{TRACEPARENT_HEADER, TRACESTATE_HEADER, TraceContext};
 use dsync_core::{Code, Effect};
 use dsync_ops::Method;

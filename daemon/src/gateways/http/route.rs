@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::LazyLock;
 
 use dsync_core::Code;
-use dsync_core::error::Cause;
+use dsync_core::protocol::error::Cause;
 use dsync_ops::parameters::Spec;
 use dsync_ops::{Answer as _, Operation, Parameters, Route};
 use futures::future::BoxFuture;

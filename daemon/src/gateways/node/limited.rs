@@ -10,7 +10,7 @@ use dsync::api::{
     LockRequest, QueueReply, QueueRequest, RequestHeader, ServiceRequest,
 };
 use dsync::cache::Selector;
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::queue::{Query, QueryResult};
 use dsync_ops::Served;
 use tokio::time::Instant;

@@ -14,9 +14,9 @@ use dsync::api::{
     AdminReply, AdminRequest, CacheReply, CacheRequest, LockReply, LockRequest, NodeAnswer,
     QueueReply, QueueRequest, RequestHeader,
 };
-use dsync_core::error::{Cause, CausedFault};
 use dsync_core::lock::SessionView;
-use dsync_core::unknown_outcome::UnknownOutcome;
+use dsync_core::protocol::error::{Cause, CausedFault};
+use dsync_core::protocol::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect};
 use dsync_ops::Served;
 use futures::future::BoxFuture;

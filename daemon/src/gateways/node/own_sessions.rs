@@ -6,11 +6,11 @@
 
 use dsync::api::{LockReply, LockRequest};
 use dsync_core::Code;
-use dsync_core::error::CausedFault;
 use dsync_core::lock::{
     Acquire, Command, Holder, Lookup, Outcome, Policy, Request, RequestKey, SessionId, Token,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use dsync_ops::{Error, Served};
 
 use super::limited::{Asked, Limited};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dsync_core::Code;
 use dsync_core::access::Right;
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::resp::batch::KeyCommand;
 use dsync_core::resp::client::{Client, Credentials};
 use dsync_core::resp::info::{self, About};

@@ -5,8 +5,8 @@ use std::io;
 use dsync::api::AdminReply;
 use dsync::backup::Header;
 use dsync_core::Code;
-use dsync_core::error::CausedFault;
-use dsync_core::memory::Usage;
+use dsync_core::limits::memory::Usage;
+use dsync_core::protocol::error::CausedFault;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::failed;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::error::CausedFault;
-use dsync_core::vec_map::VecMap;
+use dsync_core::collections::vec_map::VecMap;
+use dsync_core::protocol::error::CausedFault;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -5,8 +5,8 @@
 
 use std::fmt;
 
+use dsync_core::compat::released_texts::doctor::CONTRADICTED;
 use dsync_core::problem::{Condition, Explanation};
-use dsync_core::released_texts::doctor::CONTRADICTED;
 
 use crate::raft::engine::Core;
 use crate::raft::storage::fs::REJOIN;

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use dsync::PeerConnection;
 use dsync::peer::{Landmark, LogId, RaftCall, RaftReply, Vote};
-use dsync_core::format::Rule;
+use dsync_core::compat::format::Rule;
+use dsync_core::compat::released_texts::doctor::CONTRADICTED;
 use dsync_core::node::RaftId;
-use dsync_core::released_texts::doctor::CONTRADICTED;
 
 use super::halt::Halt;
 use crate::raft::engine::Core;

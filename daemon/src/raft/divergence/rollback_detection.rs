@@ -17,11 +17,11 @@ use std::time::Duration;
 
 use dsync::peer::{LogRange, RaftCall, RaftReply};
 use dsync::{PeerConnection, peer};
-use dsync_core::format::{Format, Rule};
+use dsync_core::collections::vec_map::VecMap;
+use dsync_core::compat::format::{Format, Rule};
 use dsync_core::node::RaftId;
 use dsync_core::raft::disk_space::VoterDiskSpace;
 use dsync_core::raft::replicas::{Contradictions, Terms};
-use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use dsync_core::collections::vec_map::VecMap;
 use dsync_core::config::Timers;
 use dsync_core::node::RaftId;
 use dsync_core::problem::Explanation;
+use dsync_core::protocol::unique_numbers::CountFrom;
 use dsync_core::raft::LeaderClock;
-use dsync_core::unique_numbers::CountFrom;
-use dsync_core::vec_map::VecMap;
 use futures::FutureExt as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::RaftError;
@@ -176,7 +176,8 @@ impl Core {
 
     /// Returns whether the replies to appends say how far this node has applied the log.
     pub(crate) fn reports_applied(&self) -> bool {
-        self.inner.awaits_followers && self.format().has(dsync_core::format::Rule::OrderedWrites)
+        self.inner.awaits_followers
+            && self.format().has(dsync_core::compat::format::Rule::OrderedWrites)
     }
 
     /// Returns the index of the last applied entry.

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dsync_core::Code;
-use dsync_core::error::CausedFault;
+use dsync_core::collections::vec_map::VecMap;
 use dsync_core::problem::Explanation;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::raft::disk_space::VoterDiskSpace;
-use dsync_core::vec_map::VecMap;
 use tokio::time::Instant;
 
 use super::Core;

@@ -1,6 +1,6 @@
 //! The active format, and how it is raised.
 
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use openraft::storage::RaftLogReader as _;
 
 use super::core::other_answer;

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use dsync::PeerConnection;
 use dsync::peer::{RaftCall, RaftReply};
-use dsync_core::format::Rule;
+use dsync_core::compat::format::Rule;
+use dsync_core::compat::released_texts::doctor::format_state_mismatch;
 use dsync_core::node::RaftId;
 use dsync_core::problem::{Condition, Explanation};
 use dsync_core::raft::replicas::StateHash;
-use dsync_core::released_texts::doctor::format_state_mismatch;
 
 use super::Core;
 use crate::raft::divergence::halt::Halt;

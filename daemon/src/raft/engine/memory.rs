@@ -1,17 +1,17 @@
 //! Tracks the memory usage of the state and the members' limits. The policy is in
-//! [`dsync_core::memory`].
+//! [`dsync_core::limits::memory`].
 
 use std::time::Duration;
 
 use dsync::PeerConnection;
 use dsync::peer::{RaftCall, RaftReply};
 use dsync_core::Code;
-use dsync_core::error::CausedFault;
-use dsync_core::format::Rule;
-use dsync_core::memory::{LargestUse, MEMORY_IS_FULL, Reclaim, Shortage, Usage, mib};
+use dsync_core::collections::vec_map::VecMap;
+use dsync_core::compat::format::Rule;
+use dsync_core::limits::memory::{LargestUse, MEMORY_IS_FULL, Reclaim, Shortage, Usage, mib};
 use dsync_core::node::RaftId;
 use dsync_core::problem::Problem;
-use dsync_core::vec_map::VecMap;
+use dsync_core::protocol::error::CausedFault;
 
 use super::{Core, ProposeError};
 use crate::raft::types::RaftNode;

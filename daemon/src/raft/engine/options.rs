@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::config::Timers;
-use dsync_core::tunable_limit::TunableLimit;
-use dsync_core::unique_numbers::CountFrom;
+use dsync_core::limits::tunable_limit::TunableLimit;
+use dsync_core::protocol::unique_numbers::CountFrom;
 use openraft::{Config, SnapshotPolicy};
 
 /// Maximum size of a command, unless a role needs more.

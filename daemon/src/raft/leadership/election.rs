@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use dsync::peer::RaftReply;
+use dsync_core::collections::vec_map::VecMap;
 use dsync_core::logs::NodeEvent;
 use dsync_core::raft::slow_disks::transfer_head_start;
-use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};
 

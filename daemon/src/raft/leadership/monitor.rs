@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use dsync_core::collections::vec_map::VecMap;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::RaftId;
 use dsync_core::problem::{Condition, Explanation};
-use dsync_core::vec_map::VecMap;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::Code;
+use dsync_core::compat::format::Rule;
 use dsync_core::doctor::is_loopback;
-use dsync_core::error::CausedFault;
-use dsync_core::format::Rule;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{Hello, RaftId};
 use dsync_core::problem::Problem;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::raft::admission::Admission;
 use dsync_core::raft::change::{Blocker, MemberList, Pending, Seat, Seats, Step};
 use dsync_core::raft::formation::PeerAnswer;

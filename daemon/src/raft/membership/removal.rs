@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::peer::{Acquaintance, RaftCall, RaftReply};
-use dsync_core::format::Rule;
+use dsync_core::compat::format::Rule;
 use dsync_core::node::RaftId;
 use dsync_core::problem::{Explanation, Fix};
 use dsync_core::raft::formation::PeerAnswer;

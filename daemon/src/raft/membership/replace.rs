@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::Code;
-use dsync_core::error::CausedFault;
-use dsync_core::format::Rule;
+use dsync_core::compat::format::Rule;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{Hello, RaftId, Standing};
 use dsync_core::problem::{Explanation, Problem};
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::raft::formation::{self, PeerAnswer};
 use dsync_core::raft::roster::Intent;
 use openraft::ChangeMembers;

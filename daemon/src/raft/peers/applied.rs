@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use dsync::peer::RaftReply;
 use dsync_core::cache::readers::LAG_MS;
+use dsync_core::collections::vec_map::VecMap;
 use dsync_core::node::RaftId;
-use dsync_core::vec_map::VecMap;
 use tokio::sync::watch;
 
 use crate::raft::engine::Core;

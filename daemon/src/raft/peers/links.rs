@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dsync::PeerConnection;
 use dsync::peer::{Entry, LogId, Payload, RaftCall, Vote};
+use dsync_core::collections::vec_map::VecMap;
 use dsync_core::node::RaftId;
-use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 
 use super::transport::Transport;

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use dsync::PeerConnection;
 use dsync::peer::{self, RaftCall, RaftReply};
+use dsync_core::limits::tunable_limit::TunableLimit;
 use dsync_core::raft::slow_disks::WRITE_TIMEOUT;
-use dsync_core::tunable_limit::TunableLimit;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use openraft::OptionalSend;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use dsync::peer::{Destination, Membership, RaftCall, RaftReply};
 use dsync_core::Code;
-use dsync_core::error::CausedFault;
 use dsync_core::logs::NodeEvent;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::raft::slow_disks::WRITE_TIMEOUT;
 use futures::future::{OptionFuture, join};
 use openraft::raft::{

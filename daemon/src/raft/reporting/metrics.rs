@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync_core::memory::Usage;
+use dsync_core::limits::memory::Usage;
 use openraft::ServerState;
 
 use crate::raft::engine::Core;

@@ -1,7 +1,7 @@
 //! Problems with which a node keeps running: reported in its status, and so by the doctor.
 
+use dsync_core::collections::vec_map::VecMap;
 use dsync_core::problem::{Explanation, Problem};
-use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 
 /// The fix for a full disk.

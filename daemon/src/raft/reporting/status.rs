@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use dsync::api::{Probe, RaftStatus, Replication};
 use dsync_core::Code;
-use dsync_core::error::CausedFault;
+use dsync_core::compat::released_texts::doctor::{LEADER_SILENT, MAJORITY_SILENT, NO_LEADER};
 use dsync_core::node::{Hello, RaftId};
 use dsync_core::problem::{About, Explanation, Problem};
-use dsync_core::released_texts::doctor::{LEADER_SILENT, MAJORITY_SILENT, NO_LEADER};
+use dsync_core::protocol::error::CausedFault;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, ServerState};
 use tokio::time::Instant;

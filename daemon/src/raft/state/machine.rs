@@ -9,7 +9,7 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use dsync_core::node::ClusterId;
 use dsync_core::problem::Explanation;
 use dsync_core::raft::LogPosition;

@@ -11,11 +11,11 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dsync_core::format::{Format, Rule};
+use dsync_core::compat::format::{Format, Rule};
+use dsync_core::compat::record::Appendix;
+use dsync_core::protocol::unique_numbers::{Origin, SECOND_BITS};
 use dsync_core::raft::LogPosition;
 use dsync_core::raft::roster::{Intent, Roster};
-use dsync_core::record::Appendix;
-use dsync_core::unique_numbers::{Origin, SECOND_BITS};
 use serde::{Deserialize, Serialize};
 
 use super::chunks::Chunks;

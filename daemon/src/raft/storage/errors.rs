@@ -4,8 +4,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use dsync_core::compat::released_texts::doctor::{BELONGS_TO, IN_USE};
 use dsync_core::problem::{Condition, Explanation, Fix};
-use dsync_core::released_texts::doctor::{BELONGS_TO, IN_USE};
 
 use super::fs::REJOIN;
 use super::identity::IdentityError;

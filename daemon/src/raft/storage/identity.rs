@@ -13,10 +13,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dsync::peer::LogRange;
+use dsync_core::collections::vec_map::VecMap;
 pub use dsync_core::node::raft_id;
 use dsync_core::node::{ClusterId, RaftId, Role};
 use dsync_core::raft::replicas::Terms;
-use dsync_core::vec_map::VecMap;
 use parking_lot::Mutex;
 
 use self::stored::{Stored, decode, encode};

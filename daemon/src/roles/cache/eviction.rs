@@ -17,8 +17,8 @@ use dsync_core::cache::eviction::{
 use dsync_core::cache::op::{Action, Key, Outcome};
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::Member;
-use dsync_core::error::CausedFault;
-use dsync_core::format::Rule;
+use dsync_core::compat::format::Rule;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::work::Turnover;
 use futures::future::join_all;
 use parking_lot::Mutex;

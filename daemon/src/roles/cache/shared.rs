@@ -12,9 +12,9 @@ use dsync_core::cache::op::{Key, Value};
 use dsync_core::cache::resend::VersionHistory;
 use dsync_core::cache::view::Member;
 use dsync_core::config::CacheConfig;
-use dsync_core::error::CausedFault;
-use dsync_core::name::Name;
 use dsync_core::problem::Problem;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -84,7 +84,7 @@ pub(crate) struct Shared {
     /// Why the node has no lease.
     pub(crate) problem: Mutex<Option<Problem>>,
     /// Why the last heartbeat failed, if the cause is known.
-    pub(crate) heartbeat_failure: Mutex<Option<Box<dsync_core::error::Cause>>>,
+    pub(crate) heartbeat_failure: Mutex<Option<Box<dsync_core::protocol::error::Cause>>>,
     /// The epoch that the node uses.
     pub(crate) adopted: watch::Sender<u64>,
     /// Locks, so that only one session is opened at a time with each home node.

@@ -3,7 +3,7 @@
 
 use dsync::api::LockReply;
 use dsync_core::lock::{AdjustAge as _, Command, LockMachine, Outcome};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::work::Finding;
 
 use super::{LockRole, LockState};

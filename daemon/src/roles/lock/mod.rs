@@ -12,11 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::{LockReply, LockRequest, NodeAnswer, RequestHeader};
+use dsync_core::compat::format::Rule;
 use dsync_core::config::NodeConfig;
-use dsync_core::error::CausedFault;
-use dsync_core::format::Rule;
 use dsync_core::lock::{Batch, Command, Outcome, Request, RequestKey, Settings, check};
 use dsync_core::logs::NodeEvent;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::work::SkippedLocks;
 use dsync_core::{Code, Effect};
 use parking_lot::Mutex;

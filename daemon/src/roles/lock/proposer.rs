@@ -2,11 +2,11 @@
 //! that keep-alives come first in them. So they count before any session is judged expired.
 
 use dsync::api::LockReply;
-use dsync_core::format::Format;
+use dsync_core::collections::priority_queue::{OrderKey, Priority};
+use dsync_core::compat::format::Format;
 use dsync_core::lock::{
     Applied, Batch, Command, Outcome, Request, RequestKey, SessionId, Settings,
 };
-use dsync_core::priority_queue::{OrderKey, Priority};
 use tokio::sync::watch;
 
 use super::state::LockState;

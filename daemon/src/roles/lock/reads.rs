@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use dsync::api::{EventPage, LockReply, LockRequest};
-use dsync_core::error::CausedFault;
+use dsync_core::limits::tunable_limit::TunableLimit;
 use dsync_core::lock::{AdjustAge, GrantStatus, LockMachine, LockView, Lookup, RequestKey, Token};
-use dsync_core::name::Name;
-use dsync_core::tunable_limit::TunableLimit;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use dsync_core::work::explain_lock;
 use tokio::time::Instant;
 

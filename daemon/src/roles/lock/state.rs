@@ -4,16 +4,16 @@ use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
+use dsync_core::limits::memory::LargestUse;
+use dsync_core::limits::tunable_limit::TunableLimit;
 use dsync_core::lock::{
     AdjustAge, Applied, Batch, Event, EventDetails, EventKind, GrantStatus, LockMachine, Lookup,
     Outcome, PAGE_BYTES, PageBudget, RequestKey, Snapshot, Token,
 };
-use dsync_core::memory::LargestUse;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
+use dsync_core::protocol::unique_numbers::Origin;
 use dsync_core::raft::LogPosition;
-use dsync_core::tunable_limit::TunableLimit;
-use dsync_core::unique_numbers::Origin;
 use tokio::sync::{oneshot, watch};
 
 use super::watchers::Watchers;

@@ -7,7 +7,7 @@ use dsync_core::lock::{
     Batch, Command, Event, GrantStatus, LockSpec, Mode, Outcome, Policy, Request, RequestKey,
     SessionId, Token,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::raft::LogPosition;
 
 use super::LockState;

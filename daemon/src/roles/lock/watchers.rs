@@ -9,7 +9,7 @@
 use std::collections::HashMap;
 
 use dsync_core::lock::{EventKind, Mode, Token};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use tokio::sync::oneshot;
 
 /// Senders by grant. Dropping one notifies the watcher.

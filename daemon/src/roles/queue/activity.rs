@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dsync_core::doctor::is_probe;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Outcome};
 use dsync_core::work::{ActivityLog, ActivityReport};
 use dsync_ops::human::millis;

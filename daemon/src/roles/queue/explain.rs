@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use dsync::api::{Explain, Explained, QueueReply};
 use dsync_core::Code;
+use dsync_core::compat::format::Rule;
 use dsync_core::did_you_mean::closest_name;
 use dsync_core::doctor::is_probe;
-use dsync_core::error::CausedFault;
-use dsync_core::format::Rule;
-use dsync_core::name::Name;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Query, QueryResult, Stats};
 use dsync_core::work::{Activity, ActivityReport, QueueReport, Survey, WARN_AFTER_MS, explain};
 use futures::future::{BoxFuture, join_all};

@@ -17,10 +17,10 @@ use dsync::api::{
     ACK_WAIT, NodeAnswer, POP_WAIT_MAX_MS, QueueReply, QueueRequest, RequestHeader,
     ServiceRequest as _,
 };
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::spec::Spec;
+use dsync_core::protocol::unknown_outcome::UnknownOutcome;
 use dsync_core::queue::{Batch, Command, Outcome, check};
-use dsync_core::spec::Spec;
-use dsync_core::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

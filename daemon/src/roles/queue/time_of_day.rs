@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::{QueueReply, QueueRequest, RequestHeader};
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::schedule::{is_settled, time_of_day};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;

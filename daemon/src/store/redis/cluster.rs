@@ -25,7 +25,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use dsync_core::config::Redis;
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::redis::errors::KnownError;
 
 pub(super) use self::topology::hash_tag;

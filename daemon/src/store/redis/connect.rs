@@ -3,13 +3,13 @@
 use std::fmt;
 use std::time::Duration;
 
+use dsync_core::compat::format::Format;
+use dsync_core::compat::released_texts::REDIS_AT;
 use dsync_core::config::Redis;
-use dsync_core::error::CausedFault;
-use dsync_core::format::Format;
 use dsync_core::problem::{Explanation, Fix};
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::redis::errors::{KnownError, RedisFailure};
 use dsync_core::redis::formats;
-use dsync_core::released_texts::REDIS_AT;
 use dsync_core::{Code, Effect};
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::io::tcp::{TcpSettings, socket2};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::config::Redis;
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::redis::errors::KnownError;
 use futures::StreamExt as _;
 use parking_lot::Mutex;

@@ -5,9 +5,9 @@ use std::io;
 use std::sync::Arc;
 
 use dsync::net::NameError;
-use dsync_core::error::CausedFault;
+use dsync_core::compat::released_texts::REDIS_AT;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::redis::errors::{KnownError, RedisFailure, effective_error_code};
-use dsync_core::released_texts::REDIS_AT;
 use dsync_core::{Code, Effect};
 use redis::{ErrorKind, RedisError};
 

@@ -1,6 +1,6 @@
 //! The format of a store, as described in [`dsync_core::redis::formats`].
 
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use dsync_core::redis::fence::FENCED;
 use dsync_core::redis::formats::{self, Announcement, FORMATS, LAYOUT, YOUNG};
 use redis::{RedisResult, Value};

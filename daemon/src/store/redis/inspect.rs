@@ -3,11 +3,11 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use dsync_core::collections::vec_map::VecMap;
+use dsync_core::compat::released_texts::doctor::UNSYNCED;
+use dsync_core::compat::released_texts::is_error_from_dsync_node;
 use dsync_core::config::Redis;
 use dsync_core::doctor::{RedisClass, RedisObservation};
-use dsync_core::released_texts::doctor::UNSYNCED;
-use dsync_core::released_texts::is_error_from_dsync_node;
-use dsync_core::vec_map::VecMap;
 use futures::future::select_ok;
 use redis::RedisError;
 use redis::aio::{ConnectionLike, MultiplexedConnection};

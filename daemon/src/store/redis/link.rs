@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dsync_core::Effect;
+use dsync_core::compat::format::Rule;
+use dsync_core::compat::released_texts::REDIS_AT;
 use dsync_core::config::Redis;
-use dsync_core::error::CausedFault;
-use dsync_core::format::Rule;
 use dsync_core::logs::NodeEvent;
 use dsync_core::node::{ClusterId, data_id};
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::redis::errors::KnownError;
 use dsync_core::redis::formats::Announcement;
 use dsync_core::redis::{Call, Reply};
-use dsync_core::released_texts::REDIS_AT;
 use parking_lot::Mutex;
 use redis::{Cmd, RedisError, Value};
 use tokio::sync::{Notify, watch};

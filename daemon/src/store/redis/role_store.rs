@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync_core::error::CausedFault;
-use dsync_core::format::{Format, Upgrade};
+use dsync_core::compat::format::{Format, Upgrade};
 use dsync_core::node::{ClusterId, Hello, Role};
 use dsync_core::problem::{Explanation, Problem};
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::raft::formation::PeerAnswer;
 use dsync_core::redis::agreement::Agreement;
 use dsync_core::redis::errors::KnownError;

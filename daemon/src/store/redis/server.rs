@@ -1,9 +1,9 @@
 //! Information about a Redis server, and whether it is safe for data.
 
+use dsync_core::collections::vec_map::VecMap;
+use dsync_core::compat::released_texts::doctor::VALKEY;
+use dsync_core::compat::released_texts::{NOT_REDIS, REDIS_EVICTS, REDIS_TOO_OLD};
 use dsync_core::redis::errors::KnownError;
-use dsync_core::released_texts::doctor::VALKEY;
-use dsync_core::released_texts::{NOT_REDIS, REDIS_EVICTS, REDIS_TOO_OLD};
-use dsync_core::vec_map::VecMap;
 use std::collections::BTreeMap;
 
 /// When a server writes its data to disk.

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::command::Writer;
 use super::item::{Item, Operation, Session};
 use super::line_events::Change;
-use crate::vec_map::VecMap;
+use crate::collections::vec_map::VecMap;
 
 /// Versions to skip if some assigned versions may be lost: more than a node can assign to a key
 /// before it writes the value back ([`line`](super::line)).

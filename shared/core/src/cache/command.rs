@@ -13,8 +13,8 @@ use super::removal::Scope;
 use super::stream::{BatchResult, SenderId, WriteBatch};
 use super::view::{HeartbeatReply, Member, View};
 use crate::Effect;
-use crate::name::Name;
-use crate::priority_queue::{OrderKey, Priority};
+use crate::collections::priority_queue::{OrderKey, Priority};
+use crate::protocol::name::Name;
 use crate::resp::plan::Held;
 
 /// Identifies a write, unique among all writes.

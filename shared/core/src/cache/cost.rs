@@ -3,7 +3,7 @@
 //! They decide which writes fit, so all nodes must use the same ones: a change needs a new format.
 
 use super::op::{Key, Value};
-use crate::memory::{SHARED, allocated};
+use crate::limits::memory::{SHARED, allocated};
 
 /// Numbers are counted with their largest size, so that an increment needs no room.
 const NUMBER: usize = 20;

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 pub use super::sequence::Sequences;
 
 use super::item::{GrantId, Item, RevokeKind, Right, Session};
-use crate::vec_map::VecMap;
+use crate::collections::vec_map::VecMap;
 
 /// Id of a request, assigned by the home.
 pub type RequestId = u64;

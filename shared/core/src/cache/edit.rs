@@ -8,8 +8,8 @@ use super::item::{Changed, Expiry, Item};
 use super::op::{
     Action, Bytes, Condition, Outcome, TAGS_MAX, TTL_MAX_MS, TTL_STORED_MAX_MS, VALUE_MAX, Value,
 };
-use crate::format::{Format, Rule};
-use crate::priority_queue::Priority;
+use crate::collections::priority_queue::Priority;
+use crate::compat::format::{Format, Rule};
 use crate::{Code, Fault};
 
 /// A change of a key in its most general form. Every [`Action`] can be expressed as an `Edit`.

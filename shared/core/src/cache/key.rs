@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::fault::Fault;
-use crate::name::{NAME_MAX, Name, checked, checked_text};
+use crate::protocol::fault::Fault;
+use crate::protocol::name::{NAME_MAX, Name, checked, checked_text};
 
 /// Maximum length of a key in bytes.
 pub const KEY_MAX: usize = 1_024;

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-use crate::name::Name;
+use crate::protocol::name::Name;
 
 /// Long keys are never dirty, so that every client can read the list.
 type Key = Name;

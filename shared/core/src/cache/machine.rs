@@ -18,13 +18,13 @@ use super::records::{Record, Records};
 use super::removal::{REMOVALS_MAX, Removal, Scope};
 use super::stream::REPLY_BYTES;
 use super::view::{News, View};
+use crate::compat::format::{Format, Rule};
 use crate::doctor::{PROBE_NAME, is_probe};
-use crate::format::{Format, Rule};
-use crate::name::Name;
+use crate::limits::tunable_limit::TunableLimit;
+use crate::protocol::name::Name;
+use crate::protocol::unique_numbers::Origin;
 use crate::raft::LogPosition;
 use crate::resp::plan::Held;
-use crate::tunable_limit::TunableLimit;
-use crate::unique_numbers::Origin;
 
 mod batches;
 mod hidden;

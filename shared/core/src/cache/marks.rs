@@ -23,7 +23,7 @@ use super::command::{Selector, WriteId};
 use super::cost;
 use super::edit::{Edit, EditKind};
 use super::op::{Key, Outcome, Value};
-use crate::tree::Tree;
+use crate::collections::tree::Tree;
 
 /// How long a fence outlives its key, in milliseconds: an hour.
 pub const FENCE_MS: u64 = 3_600_000;

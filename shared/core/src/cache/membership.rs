@@ -21,8 +21,8 @@ use super::session::with_margin;
 use super::silence::Silence;
 use super::snapshot::RAFT_RUN;
 use super::view::{HeartbeatReply, Member, ORDERED_RUN, View, next_view, view_anew, view_without};
-use crate::name::Name;
-use crate::vec_map::{VecMap, VecSet};
+use crate::collections::vec_map::{VecMap, VecSet};
+use crate::protocol::name::Name;
 
 /// An action for the node.
 #[derive(Debug, Clone, PartialEq, Eq)]

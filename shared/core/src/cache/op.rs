@@ -10,7 +10,7 @@ use super::edit::{Edit, add};
 pub use super::edit::{check, check_stored};
 use super::item::{Changed, Expiry, Item, Operation};
 pub use super::key::{KEY_MAX, Key};
-use crate::name::Name;
+use crate::protocol::name::Name;
 
 /// A tag, by which several keys can be deleted together.
 pub type Tag = Name;

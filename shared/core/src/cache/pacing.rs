@@ -4,7 +4,7 @@
 //! if each copy gets the same time as the one before, none is ever answered in time again.
 
 use crate::Effect;
-use crate::error::CausedFault;
+use crate::protocol::error::CausedFault;
 
 /// Time for the first answer.
 const ANSWER_MS: u64 = 1_000;

@@ -11,10 +11,10 @@ use super::eviction::{self, Candidate, LOCK_BYTES_MAX, Run, SAMPLE_MAX};
 use super::item::Item;
 use super::op::{Key, Outcome, Tag, Value};
 use super::readers::Touched;
+use crate::collections::rank_map::RankMap;
+use crate::collections::tree::Tree;
+use crate::limits::tunable_limit;
 use crate::node::RaftId;
-use crate::rank_map::RankMap;
-use crate::tree::Tree;
-use crate::tunable_limit;
 
 mod listing;
 
@@ -30,7 +30,9 @@ pub(super) static GONE_MAX: tunable_limit::TunableLimit =
 pub(super) type LastWrite = (WriteId, Option<Outcome>);
 
 /// Record of an existing key.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, crate::record::Record)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, crate::compat::record::Record,
+)]
 #[record(stored)]
 pub(super) struct Record {
     pub(super) value: Value,

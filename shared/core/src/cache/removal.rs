@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::command::Selector;
 use super::op::{KEY_MAX, Tag};
 use super::view::View;
-use crate::name::Name;
+use crate::protocol::name::Name;
 
 /// Maximum number of pending removals. It is small because every heartbeat reply lists them all.
 pub const REMOVALS_MAX: usize = 64;

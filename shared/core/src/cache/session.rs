@@ -5,7 +5,7 @@
 //! long as the rates of their clocks differ by less than the margin.
 
 use super::item::Session;
-use crate::vec_map::VecMap;
+use crate::collections::vec_map::VecMap;
 
 /// The margin of a home: a twentieth of the lease.
 pub const MARGIN_DIVISOR: u64 = 20;

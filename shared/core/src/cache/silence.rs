@@ -9,8 +9,8 @@
 use super::session::with_margin;
 use super::store::hash_of;
 use super::view::{Member, View};
-use crate::name::Name;
-use crate::vec_map::VecMap;
+use crate::collections::vec_map::VecMap;
+use crate::protocol::name::Name;
 
 /// Heartbeat counters from which a Raft leader derives stamps. A leader only knows the heartbeats
 /// that it received itself, so all stamps change with the term.

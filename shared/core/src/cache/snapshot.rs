@@ -14,14 +14,14 @@ use super::op::Key;
 use super::records::{Record, Records, Tombstone, Traits};
 use super::removal::Removal;
 use super::view::{Member, ORDERED_RUN, View};
-use crate::fault::{Code, Fault};
-use crate::format::{Format, Rule};
-use crate::name::Name;
+use crate::collections::tree::Tree;
+use crate::collections::vec_map::VecSet;
+use crate::compat::format::{Format, Rule};
+use crate::compat::record::Appendix;
+use crate::protocol::fault::{Code, Fault};
+use crate::protocol::name::Name;
+use crate::protocol::unique_numbers::Restore;
 use crate::raft::moved;
-use crate::record::Appendix;
-use crate::tree::Tree;
-use crate::unique_numbers::Restore;
-use crate::vec_map::VecSet;
 
 /// The latest snapshot version. It adds the state of [ordered writes](super::stream).
 pub const SNAPSHOT_VERSION: u32 = 5;

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::backing::{SKIP, SKIP_ANEW};
 use super::op::Key;
 use super::removal::Removal;
-use crate::name::Name;
-use crate::vec_map::VecSet;
+use crate::collections::vec_map::VecSet;
+use crate::protocol::name::Name;
 
 /// Number of partitions of the keys; each has one home.
 pub const PARTITIONS: u16 = 1_024;

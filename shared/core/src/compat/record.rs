@@ -6,8 +6,8 @@
 //! changes no byte of a record that does not use it.
 //!
 //! ```
-//! use dsync_core::format::Format;
-//! use dsync_core::record::Record;
+//! use dsync_core::compat::format::Format;
+//! use dsync_core::compat::record::Record;
 //!
 //! #[derive(Record)]
 //! struct Order {
@@ -35,7 +35,7 @@ pub use dsync_derive::Record;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::format::Format;
+use crate::compat::format::Format;
 
 /// A struct that can gain optional fields; see [the module](self).
 pub trait Record {

@@ -9,9 +9,9 @@ pub mod doctor;
 use std::fmt;
 
 use crate::access::Right;
-use crate::error::Cause;
-use crate::fault::{Code, Fault};
-use crate::format::Format;
+use crate::compat::format::Format;
+use crate::protocol::error::Cause;
+use crate::protocol::fault::{Code, Fault};
 use crate::redis::errors::{KnownError, RedisFailure};
 
 /// The text after the node name when a node is cut off. Gateways do not retry such errors.

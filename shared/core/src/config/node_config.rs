@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::{CacheConfig, LimitsConfig, Security};
 use crate::node::{ALL_ROLES, Role};
-use crate::unique_numbers::CountFrom;
+use crate::protocol::unique_numbers::CountFrom;
 
 /// Where a role stores its state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

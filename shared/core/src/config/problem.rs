@@ -3,8 +3,8 @@
 use std::fmt;
 
 use super::Key;
+use crate::compat::released_texts::doctor::FIX_IN_LIST;
 use crate::problem::{Explanation, Fix};
-use crate::released_texts::doctor::FIX_IN_LIST;
 use crate::text::is_deceptive;
 
 /// A reason to refuse a configuration.

@@ -9,7 +9,7 @@ use super::values::Values;
 use super::{Address, Key, LogFormat, Redis, Store, Timers};
 use crate::lock::{DEFAULT_LOCK_DELAY_MS, Settings};
 use crate::node::Role;
-use crate::unique_numbers::CountFrom;
+use crate::protocol::unique_numbers::CountFrom;
 
 /// Maximum `RAFT_ELECTION_MAX_MS` and `RAFT_HEARTBEAT_MS`.
 const TIMER_MAX_MS: u64 = 60_000;

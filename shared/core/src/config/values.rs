@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::problem::{Problem, Warning, one_line, shown};
 use super::{Key, Secret};
-use crate::vec_map::{VecMap, VecSet};
+use crate::collections::vec_map::{VecMap, VecSet};
 
 /// A value from the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,9 +8,9 @@ use std::net::IpAddr;
 use self::peer_lists::Node;
 use super::settings::{self, Settings};
 use super::{Check, Report};
+use crate::collections::vec_map::VecMap;
 use crate::config::{self, EnvFile, EnvLine, Inputs, Key, Problem};
 use crate::node::Role;
-use crate::vec_map::VecMap;
 
 /// Placeholder for the advertised address of a node that learns it from its peers. This machine's
 /// name must not be used instead: the node may run on another one.

@@ -14,9 +14,9 @@ use self::absence::{absent, anybody, is_any_mute};
 use super::dial::{AddressSource, Dial, DialClass, DialResult};
 use super::observations::{NodeObservation, Observations};
 use super::{Check, clusters, list, merge, security};
+use crate::collections::vec_map::VecMap;
 use crate::node::Role;
 use crate::problem::Fix;
-use crate::vec_map::VecMap;
 
 pub(super) use self::absence::with_container;
 pub use dns::LookUp;

@@ -2,10 +2,10 @@
 
 use super::legacy_report::{Departure, NodeProblem, SelfReport};
 use super::network::LookUp;
-use crate::error::{Cause, CausedFault};
+use crate::compat::record::Record;
 use crate::node::Role;
 use crate::problem::{About, Condition, Explanation, Problem};
-use crate::record::Record;
+use crate::protocol::error::{Cause, CausedFault};
 use crate::redis::errors::{KnownError, RedisFailure};
 
 /// The name of a node whose NODE_ID is missing or not valid.

@@ -8,11 +8,11 @@ use super::docker::ContainerObservation;
 use super::{Check, Dial, DialClass, DialResult, ExitReport, LookUp, Supervisor};
 use crate::Code;
 use crate::cache::eviction::Usage;
-use crate::error::CausedFault;
-use crate::format::Upgrade;
-use crate::name::Name;
+use crate::compat::format::Upgrade;
 use crate::node::{ALL_ROLES, ClusterId, Role};
 use crate::problem::Problem;
+use crate::protocol::error::CausedFault;
+use crate::protocol::name::Name;
 use crate::work::Survey;
 
 /// Among the settings of a node: the other members of its Raft group, once one was added or removed.

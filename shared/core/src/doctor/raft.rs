@@ -6,8 +6,8 @@ use super::clusters::{self, Members};
 use super::dial::DialClass;
 use super::observations::{NodeObservation, Observations, RaftObservation};
 use super::{Absence, Check, Subject, disks, list, members, replicas};
+use crate::collections::vec_map::VecMap;
 use crate::node::Role;
-use crate::vec_map::VecMap;
 
 /// A leader without the acknowledgement of a majority for this long does not count.
 const FRESH_MS: u64 = 1_500;

@@ -4,12 +4,12 @@ use super::network::{is_contained, is_loopback, with_container};
 use super::observations::{NodeObservation, Observations, RedisClass, RedisObservation};
 use super::settings::Settings;
 use super::{Check, Status, Subject, list, merge, off, reported};
+use crate::compat::released_texts::doctor::{
+    classify_redis_check_error, is_aof_fsync_disabled, valkey_version,
+};
 use crate::problem::About;
 use crate::problem::{Fix, FixKind};
 use crate::redis::errors::{KnownError, redis_cli};
-use crate::released_texts::doctor::{
-    classify_redis_check_error, is_aof_fsync_disabled, valkey_version,
-};
 
 /// Clock differences above this are reported.
 const SKEW_MS: u64 = 1_000;

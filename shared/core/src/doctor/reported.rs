@@ -3,9 +3,9 @@
 use super::disks::SLOW_FLUSH_US;
 use super::observations::{ClientProbe, NodeObservation, Observations};
 use super::{Category, Check, DialClass, Status, Subject, category, entry, list, merge};
-use crate::error::CausedFault;
 use crate::node::Role;
 use crate::problem::{About, Condition, Explanation, NOT_SERVING, Problem};
+use crate::protocol::error::CausedFault;
 use crate::{Code, Effect};
 
 /// The finding for a problem of a node.

@@ -8,8 +8,8 @@ use std::cmp::Reverse;
 use super::network::label;
 use super::observations::{NodeObservation, Observations};
 use super::{Check, RootCause, Status, entry};
-use crate::name::Name;
 use crate::node::{Role, same_node};
+use crate::protocol::name::Name;
 
 /// Checks that find consequences: what no longer works, but not why.
 const SYMPTOMS: [&str; 10] = [

@@ -2,8 +2,8 @@
 
 use super::observations::{NodeObservation, Observations};
 use super::{Check, list};
+use crate::collections::vec_map::{VecMap, VecSet};
 use crate::node::Role;
-use crate::vec_map::{VecMap, VecSet};
 
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let of = |role: Role| observed.nodes.iter().filter(move |node| node.role == role).collect();

@@ -3,7 +3,7 @@
 
 use super::observations::Observations;
 use super::{Check, Subject};
-use crate::name::Name;
+use crate::protocol::name::Name;
 use crate::text::counted;
 use crate::work::Survey;
 

@@ -7,8 +7,8 @@ use super::{
     Acquire, GRANTS_MAX, Grant, LOCKS_MAX, LockSpec, Mode, Outcome, RequestKey, Requester,
     SessionId,
 };
-use crate::format::Rule;
-use crate::name::Name;
+use crate::compat::format::Rule;
+use crate::protocol::name::Name;
 
 /// An acquire request together with its resolved session and owner.
 #[derive(Debug)]

@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Command, LockSpec, Policy};
-use crate::format::{Format, Rule};
-use crate::name::Name;
-use crate::record::{OptionalFields, Record};
+use crate::compat::format::{Format, Rule};
+use crate::compat::record::{OptionalFields, Record};
+use crate::protocol::name::Name;
 
 /// Requests one lock, or a group of which all or none are granted.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]

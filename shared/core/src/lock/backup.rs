@@ -7,12 +7,12 @@ use super::merge::NAMELESS;
 use super::snapshot::Snapshot;
 use super::state::{Lock, LostGrant, State};
 use super::{Batch, DEFAULT_LOCK_DELAY_MS, Mode, SessionId, Token};
-use crate::fault::{Code, Fault};
-use crate::format::Rule;
-use crate::name::Name;
+use crate::compat::format::Rule;
+use crate::protocol::fault::{Code, Fault};
+use crate::protocol::name::Name;
+use crate::protocol::unique_numbers::{Origin, Restore};
 use crate::raft::LogPosition;
 use crate::raft::moved;
-use crate::unique_numbers::{Origin, Restore};
 
 /// Number of tokens and session ids to skip after a restore if the clock does not help: more than
 /// can have been issued since the backup.
@@ -23,7 +23,7 @@ impl Snapshot {
     /// `merge.rs`), or replacing it by the rules of format 1.
     ///
     /// - The backup does not know the tokens and sessions issued after it was taken. So both
-    ///   counters continue above `floor`, the [clock](crate::unique_numbers): another cluster may have
+    ///   counters continue above `floor`, the [clock](crate::protocol::unique_numbers): another cluster may have
     ///   continued from that backup, and be lost. They skip at least 2^32 where that is
     ///   [not enough](Restore), and are never below those of `running`, which may have been
     ///   restored from the same backup before (L1).

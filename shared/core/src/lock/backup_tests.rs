@@ -3,7 +3,7 @@
 //! adds to a merge.
 
 use super::*;
-use crate::format::{Format, Rule};
+use crate::compat::format::{Format, Rule};
 use crate::lock::{
     Batch, Command, LockSpec, Outcome, Policy, REMEMBER_MS, Request, RequestKey, Settings,
 };

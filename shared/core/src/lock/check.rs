@@ -9,8 +9,8 @@ use super::{
     AWAITED_MAX, Acquire, Command, DAY_MS, GROUP_MAX, LINE_MAX, LockSpec, META_MAX, MIN_TTL_MS,
     Mode, NOTE_MAX, Request, RequestKey, Requester, TOKEN_MAX,
 };
-use crate::fault::{Code, Fault};
-use crate::name::Name;
+use crate::protocol::fault::{Code, Fault};
+use crate::protocol::name::Name;
 use crate::superseded_lock_command;
 
 /// Checks a request against the limits that do not depend on the state. The leader calls this

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Acquire, Event, Outcome};
 #[cfg(doc)]
-use crate::format::Rule;
-use crate::name::Name;
+use crate::compat::format::Rule;
+use crate::protocol::name::Name;
 
 /// Maximum wait and maximum lease: 24 h.
 pub const DAY_MS: u64 = 24 * 60 * 60 * 1000;

@@ -2,9 +2,9 @@
 
 use super::{Command, REMEMBER_MS};
 use crate::access::Right;
-use crate::format::{Format, Rule};
-use crate::name::Name;
-use crate::spec::{Idempotency, RequestKind, Spec};
+use crate::compat::format::{Format, Rule};
+use crate::protocol::name::Name;
+use crate::protocol::spec::{Idempotency, RequestKind, Spec};
 use crate::superseded_lock_command;
 
 impl Command {

@@ -5,7 +5,7 @@ use super::machine::{LockMachine, Step};
 use super::mode_compatibility::Occupancy;
 use super::state::{Ticket, TicketLock, TicketOptions, TicketStatus};
 use super::{Grant, LockSpec, Mode, Outcome, Policy, RequestKey, Token};
-use crate::name::Name;
+use crate::protocol::name::Name;
 
 impl LockMachine {
     /// Converts a grant. A downgrade is immediate and keeps the token. An upgrade is granted when

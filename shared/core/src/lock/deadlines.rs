@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::state::TicketId;
 use super::{SessionId, Token};
-use crate::name::Name;
+use crate::protocol::name::Name;
 
 /// Something with a deadline.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

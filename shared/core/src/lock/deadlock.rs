@@ -21,8 +21,8 @@ use super::machine::LockMachine;
 use super::mode_compatibility::Occupancy;
 use super::state::{HeldGrant, Lock, QueuePosition, Ticket, TicketId};
 use super::{CycleStep, Mode, Token};
-use crate::format::Rule;
-use crate::name::Name;
+use crate::compat::format::Rule;
+use crate::protocol::name::Name;
 
 /// Maximum number of steps of a reported cycle.
 const CYCLE_SHOWN_MAX: usize = 64;

@@ -4,8 +4,8 @@ use super::grant::EndReason;
 use super::machine::{LockMachine, Step};
 use super::release::session_of;
 use super::{HOLDERS_SHOWN_MAX, Holder, Lookup, Outcome, Request, RequestKey};
-use crate::format::Rule;
-use crate::name::Name;
+use crate::compat::format::Rule;
+use crate::protocol::name::Name;
 
 /// Once this many outcomes without a live session are stored, further refusals of that kind omit
 /// their list of holders. Otherwise a client that polls a semaphore would fill the memory.

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::memory::outcome_bytes;
 use super::{Outcome, RequestKey};
-use crate::tree::Tree;
-use crate::tunable_limit::TunableLimit;
+use crate::collections::tree::Tree;
+use crate::limits::tunable_limit::TunableLimit;
 
 /// How long such an outcome is kept: after that, a repetition counts as a new request.
 pub const REMEMBER_MS: u64 = 10 * 60 * 1000;
@@ -110,7 +110,7 @@ impl DetachedReplies {
 mod tests {
     use super::*;
     use crate::lock::{Grant, Mode, Token};
-    use crate::name::Name;
+    use crate::protocol::name::Name;
 
     #[test]
     fn forgets_by_age_and_by_number() {

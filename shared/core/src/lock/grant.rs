@@ -6,8 +6,8 @@ use super::machine::{LockMachine, Step};
 use super::notes::GrantNote;
 use super::state::{HeldGrant, LostGrant};
 use super::{EventKind, Grant, LockSpec, MAX_HOLD, Mode, SessionId, Token};
-use crate::format::Rule;
-use crate::name::Name;
+use crate::compat::format::Rule;
+use crate::protocol::name::Name;
 
 /// The recipient of a grant.
 #[derive(Debug, Clone, Copy)]

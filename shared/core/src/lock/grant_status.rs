@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::machine::LockMachine;
 use super::{AdjustAge, Token};
-use crate::name::Name;
+use crate::protocol::name::Name;
 
 /// The state of a grant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

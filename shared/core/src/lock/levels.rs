@@ -17,8 +17,8 @@ use super::grant::EndReason;
 use super::machine::{LockMachine, Step};
 use super::nested_owners::Nesting;
 use super::{EXPIRED_MAX, Outcome, RequestKey, SessionId, Token};
-use crate::format::Rule;
-use crate::name::Name;
+use crate::compat::format::Rule;
+use crate::protocol::name::Name;
 
 /// Which party renews and closes a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use super::machine::{LockMachine, Step};
 use super::nested_owners::Nesting;
 use super::state::State;
 use super::{Command, Outcome, Requester, SessionId, Token};
-use crate::name::Name;
+use crate::protocol::name::Name;
 
 /// The session descriptions of `lock run` and `lock acquire --keepalive`, which renew their sessions
 /// themselves and keep a lock until they close them.

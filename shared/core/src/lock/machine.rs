@@ -11,9 +11,9 @@ use super::{
     Applied, Batch, Command, Event, EventKind, Outcome, Request, RequestKey, SessionId, Settings,
     Token,
 };
-use crate::fault::{Code, Fault};
-use crate::format::{Format, Rule};
-use crate::name::Name;
+use crate::compat::format::{Format, Rule};
+use crate::protocol::fault::{Code, Fault};
+use crate::protocol::name::Name;
 use crate::raft::LogPosition;
 use crate::superseded_lock_command;
 

@@ -4,8 +4,8 @@
 use super::machine::LockMachine;
 use super::state::{HeldGrant, Session, Ticket};
 use super::{CycleStep, Outcome};
-use crate::memory::{LargestUse, SHARED, allocated, mib, records_size};
-use crate::name::Name;
+use crate::limits::memory::{LargestUse, SHARED, allocated, mib, records_size};
+use crate::protocol::name::Name;
 
 fn name_bytes(name: &Name) -> u64 {
     allocated(SHARED + name.as_str().len())

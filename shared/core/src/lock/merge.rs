@@ -11,8 +11,8 @@ use super::mode_compatibility::Occupancy;
 use super::session_replies::lose;
 use super::state::{HeldGrant, Lock, RestoredFrom, Session, State};
 use super::{Grant, LockMachine, Mode, Outcome, RequestKey, SessionId, Token};
-use crate::format::{Format, Rule};
-use crate::name::Name;
+use crate::compat::format::{Format, Rule};
+use crate::protocol::name::Name;
 
 /// Every session of a backup is known here: missing ones have ended.
 const ALL: SessionId = SessionId(u64::MAX);

@@ -19,10 +19,10 @@ use super::levels::Renewer;
 use super::machine::{LockMachine, Step};
 use super::state::{Session, TicketId};
 use super::{Grant, SessionId, Token};
-use crate::format::{Format, Rule};
-use crate::name::Name;
-use crate::record::Record;
-use crate::tree::Tree;
+use crate::collections::tree::Tree;
+use crate::compat::format::{Format, Rule};
+use crate::compat::record::Record;
+use crate::protocol::name::Name;
 
 /// What a `Take` adds to its session.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Record)]

@@ -11,8 +11,8 @@ use super::machine::{LockMachine, Step};
 use super::nested_owners::Nesting;
 use super::state::{Ticket, TicketId, TicketStatus};
 use super::{EventKind, Outcome, SessionId};
-use crate::format::Rule;
-use crate::name::Name;
+use crate::compat::format::Rule;
+use crate::protocol::name::Name;
 
 /// The requests that must be checked again before a log entry is complete.
 #[derive(Debug, Default)]

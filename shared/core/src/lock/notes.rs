@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 use super::machine::{LockMachine, Step};
 use super::page::{PAGE_BYTES, Weight, fitting};
 use super::{AdjustAge, Event, Holder, Token};
-use crate::format::{Format, Rule};
-use crate::name::Name;
-use crate::record::Record;
+use crate::compat::format::{Format, Rule};
+use crate::compat::record::Record;
+use crate::protocol::name::Name;
 
 /// What a grant shows to others, besides its holder.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

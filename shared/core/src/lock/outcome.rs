@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{MIN_TTL_MS, Mode, SessionId, Token};
-use crate::name::Name;
+use crate::protocol::name::Name;
 
 /// The reason if a lock was released at its maximum hold time.
 pub const MAX_HOLD: &str = "max hold reached";

@@ -1,7 +1,7 @@
 //! Size limits for replies, because names can be long and numerous.
 
 use super::{CycleStep, Delay, Event, EventKind, Holder, LockView, SessionView, Waiter};
-use crate::name::Name;
+use crate::protocol::name::Name;
 
 /// Approximate maximum size of a page: well below the largest frame for clients.
 pub const PAGE_BYTES: usize = 512 * 1024;

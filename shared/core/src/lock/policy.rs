@@ -7,8 +7,8 @@ use super::machine::{LockMachine, Step};
 use super::queue::VICTIMS_MAX;
 use super::state::{HeldGrant, Lock, Ticket, TicketId, TicketLock, TicketStatus, Wound};
 use super::{EventKind, Mode, Outcome, Token};
-use crate::format::Rule;
-use crate::name::Name;
+use crate::compat::format::Rule;
+use crate::protocol::name::Name;
 
 impl LockMachine {
     /// Wait-die: refuses the request if a holder or waiter in its way is older.

@@ -9,8 +9,8 @@ use super::state::{Ticket, TicketId, TicketLease, TicketStatus};
 use super::{
     EventKind, Grant, LockSpec, Mode, Outcome, Policy, RequestKey, SessionId, Token, WAITERS_MAX,
 };
-use crate::format::Rule;
-use crate::name::Name;
+use crate::compat::format::Rule;
+use crate::protocol::name::Name;
 
 /// Maximum number of grants that one `wound-wait` request preempts, all in one step.
 pub(super) const VICTIMS_MAX: usize = 10_000;

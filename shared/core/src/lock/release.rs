@@ -3,8 +3,8 @@
 use super::grant::EndReason;
 use super::machine::{LockMachine, Step};
 use super::{Outcome, RequestKey, SessionId, Token};
-use crate::format::Rule;
-use crate::name::Name;
+use crate::compat::format::Rule;
+use crate::protocol::name::Name;
 
 impl LockMachine {
     /// Releases a grant, found by its token or by (session of the key, owner label).

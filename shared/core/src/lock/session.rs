@@ -6,9 +6,9 @@ use super::machine::{LockMachine, Step};
 use super::session_replies::SessionReplies;
 use super::state::Session;
 use super::{DAY_MS, EventKind, Outcome, RequestKey, SESSIONS_MAX, SessionId};
-use crate::format::Rule;
-use crate::name::Name;
-use crate::tree::Tree;
+use crate::collections::tree::Tree;
+use crate::compat::format::Rule;
+use crate::protocol::name::Name;
 
 impl LockMachine {
     /// Opens a session. Its id is the log index, or the next free number if one entry opens

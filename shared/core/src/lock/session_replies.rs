@@ -6,8 +6,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{Grant, Outcome};
-use crate::format::{Format, Rule};
-use crate::tunable_limit::TunableLimit;
+use crate::compat::format::{Format, Rule};
+use crate::limits::tunable_limit::TunableLimit;
 
 /// Maximum number of saved outcomes of a session whose client does not acknowledge them. When there
 /// are more, the older half is deleted. Current clients acknowledge after a few hundred.
@@ -167,7 +167,7 @@ pub(super) fn lose(outcome: &mut Outcome, is_gone: &impl Fn(&Grant) -> bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tunable_limit::draw;
+    use crate::limits::tunable_limit::draw;
 
     fn saved(seqs: impl IntoIterator<Item = u64>) -> SessionReplies {
         let mut saved = SessionReplies::default();

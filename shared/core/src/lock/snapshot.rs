@@ -12,9 +12,9 @@ use super::machine::LockMachine;
 use super::nested_owners::{Nesting, NestingIndex};
 use super::snapshot_format3::Format3;
 use super::state::{Session, State};
-use crate::fault::{Code, Fault};
-use crate::format::{Format, Rule};
-use crate::record::{self, Appendix};
+use crate::compat::format::{Format, Rule};
+use crate::compat::record::{self, Appendix};
+use crate::protocol::fault::{Code, Fault};
 
 /// The highest version of the snapshot format.
 pub const SNAPSHOT_VERSION: u16 = 5;
@@ -286,14 +286,14 @@ fn consistent(state: &State) -> Result<(), Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::collections::tree::Tree;
     use crate::lock::state::TicketStatus;
     use crate::lock::{
         Batch, Command, LockSpec, Mode, Outcome, Policy, Request, RequestKey, SessionId, Settings,
         Token,
     };
-    use crate::name::Name;
+    use crate::protocol::name::Name;
     use crate::raft::LogPosition;
-    use crate::tree::Tree;
 
     /// One session that holds `x`, and another owner of it that waits.
     fn machine() -> LockMachine {

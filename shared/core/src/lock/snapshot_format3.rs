@@ -8,8 +8,8 @@ use super::notes::GrantNote;
 use super::state::{State, TicketId, TicketOptions};
 use super::waiting_lease::WaitingLease;
 use super::{SessionId, Token};
-use crate::name::Name;
-use crate::tree::Tree;
+use crate::collections::tree::Tree;
+use crate::protocol::name::Name;
 
 /// The additions to sessions, grants and tickets. Except for notes, only those that have any are listed.
 #[derive(Serialize, Deserialize)]

@@ -13,9 +13,9 @@ use super::notes::GrantNote;
 use super::session_replies::SessionReplies;
 use super::waiting_lease::WaitingLease;
 use super::{LockSpec, Mode, RequestKey, SessionId, Token};
-use crate::name::Name;
-use crate::record::Record;
-use crate::tree::Tree;
+use crate::collections::tree::Tree;
+use crate::compat::record::Record;
+use crate::protocol::name::Name;
 
 /// The replicated state.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Record)]

@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 
 use super::{Acquire, Command, NewSession, Requester};
-use crate::format::{Format, Rule};
+use crate::compat::format::{Format, Rule};
 
 /// Expands to a pattern that matches every command that [`Command::into_current`] translates.
 #[macro_export]

@@ -7,8 +7,8 @@ use super::machine::{LockMachine, Step};
 use super::nested_owners::Nesting;
 use super::state::TicketLease;
 use super::{Acquire, DAY_MS, Grant, Outcome, RequestKey, SessionId};
-use crate::format::Rule;
-use crate::name::Name;
+use crate::compat::format::Rule;
+use crate::protocol::name::Name;
 
 impl LockMachine {
     /// Requests locks in a dedicated session, which is opened here unless `key` names one. The

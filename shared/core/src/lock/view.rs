@@ -8,8 +8,8 @@ use super::state::{HeldGrant, Lock, QueuePosition, TicketId, TicketLock, TicketS
 use super::{
     CycleStep, Delay, Holder, LockView, Mode, Outcome, SessionId, SessionView, Token, Waiter,
 };
-use crate::format::Rule;
-use crate::name::Name;
+use crate::compat::format::Rule;
+use crate::protocol::name::Name;
 
 /// Maximum number of holders in an outcome.
 pub const HOLDERS_SHOWN_MAX: usize = 16;

@@ -12,10 +12,10 @@ use std::collections::BTreeSet;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{ClusterId, DIRECTORY_MAX, DirectoryEntry, FORGET_MS, Hello, RaftId, Role};
-use crate::fault::{Code, Fault};
+use crate::collections::vec_map::VecMap;
 use crate::problem::{About, Condition, Explanation, Problem};
+use crate::protocol::fault::{Code, Fault};
 use crate::raft::admission::VOTERS_MAX;
-use crate::vec_map::VecMap;
 
 /// A node counts as running if its last greeting is more recent than this, and no attempt to greet
 /// it has failed since.
@@ -348,7 +348,7 @@ fn describe_clusters(clusters: &VecMap<ClusterId, Vec<&Greeted>>) -> String {
 mod tests {
     use super::super::raft_id;
     use super::*;
-    use crate::name::Name;
+    use crate::protocol::name::Name;
 
     const LOCK: Role = Role::Lock;
 

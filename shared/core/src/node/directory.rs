@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{DirectoryEntry, Role};
-use crate::name::Name;
-use crate::vec_map::VecMap;
+use crate::collections::vec_map::VecMap;
+use crate::protocol::name::Name;
 
 /// Maximum number of nodes in a directory.
 pub const DIRECTORY_MAX: usize = 1_024;

@@ -1,8 +1,8 @@
 //! Detects nodes of one service that use different stores. Pure.
 
 use super::Hello;
+use crate::compat::released_texts::doctor::OTHER_STORE;
 use crate::problem::{Explanation, Fix};
-use crate::released_texts::doctor::OTHER_STORE;
 
 /// Identifies a database in one run of a Redis server; never 0. The number of a store is not enough: a copy
 /// has the same, and so has an empty server that a node took for its own.
@@ -42,7 +42,7 @@ impl Hello {
 mod tests {
     use super::super::{ClusterId, Role};
     use super::*;
-    use crate::name::Name;
+    use crate::protocol::name::Name;
 
     fn hello(node: &str, role: Role, cluster: Option<u64>) -> Hello {
         Hello {

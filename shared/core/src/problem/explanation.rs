@@ -6,9 +6,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::compat::record::Record;
+use crate::compat::released_texts::doctor::{BEFORE_FIX, PERSIST};
 use crate::node::ClusterId;
-use crate::record::Record;
-use crate::released_texts::doctor::{BEFORE_FIX, PERSIST};
 
 /// The node conditions that the doctor's rules need to distinguish.
 ///

@@ -6,8 +6,8 @@ mod explanation;
 use serde::{Deserialize, Serialize};
 
 pub use self::explanation::{Condition, Explanation, Fix, FixKind};
-use crate::record::Record;
-use crate::released_texts::doctor::UNIQUE_NODE_ID;
+use crate::compat::record::Record;
+use crate::compat::released_texts::doctor::UNIQUE_NODE_ID;
 
 /// The fallback check id for a node that is not serving, used if no specific check applies.
 pub const NOT_SERVING: &str = "DS-NET-014";

@@ -9,10 +9,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::fault::{Code, Effect};
+use crate::compat::released_texts as released;
 use crate::node::Role;
+use crate::protocol::fault::{Code, Effect};
 use crate::redis::errors::RedisFailure;
-use crate::released_texts as released;
 
 /// The reason why a request failed. Only append variants, because the variant index is sent over
 /// the network. A reader that does not know a variant treats the error as having no cause.

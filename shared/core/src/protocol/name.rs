@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::fault::{Code, Fault};
+use crate::protocol::fault::{Code, Fault};
 
 /// Maximum length of a name in bytes.
 pub const NAME_MAX: usize = 255;
@@ -100,7 +100,7 @@ macro_rules! checked_text {
 
         impl<'de> serde::Deserialize<'de> for $type {
             fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                from.deserialize_string($crate::name::Parsed(|text: &str| {
+                from.deserialize_string($crate::protocol::name::Parsed(|text: &str| {
                     $type::parse($what, text)
                 }))
             }

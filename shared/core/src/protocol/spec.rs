@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use crate::access::Right;
-use crate::format::Format;
-use crate::priority_queue::Priority;
+use crate::collections::priority_queue::Priority;
+use crate::compat::format::Format;
 
 /// The description of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub struct Spec {
     /// Whether a client may send it again after a lost answer.
     pub idempotency: Idempotency,
     /// The oldest format that supports this request. For a new request, use the format of a new
-    /// [`Rule`](crate::format::Rule) in the unreleased format (`docs/contribute/formats.md`).
+    /// [`Rule`](crate::compat::format::Rule) in the unreleased format (`docs/contribute/formats.md`).
     pub since: Format,
     /// It leaves a line in the audit log.
     pub is_audited: bool,

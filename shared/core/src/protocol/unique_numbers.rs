@@ -7,7 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::format::{Format, Rule};
+use crate::compat::format::{Format, Rule};
 use crate::node::ClusterId;
 
 /// The clock has a second in these lowest bits of its number.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::error::CausedFault;
-use crate::fault::Effect;
+use crate::protocol::error::CausedFault;
+use crate::protocol::fault::Effect;
 
 /// A retry must be answered this long before the stored reply expires: it may still be in transit
 /// briefly after its sender has given up.

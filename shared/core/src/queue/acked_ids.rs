@@ -6,8 +6,8 @@ use std::cmp::Ordering;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::id::JobId;
-use crate::memory::{SHARED, allocated};
-use crate::tree::Slot;
+use crate::collections::tree::Slot;
+use crate::limits::memory::{SHARED, allocated};
 
 /// Estimated bytes that one id uses in the tree and in the expiry index.
 const BASE_BYTES: u64 = 100;

@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use super::QueueMachine;
 use super::state::{Job, JobNo, JobState, Queue, rank};
-use crate::name::Name;
+use crate::protocol::name::Name;
 
 /// Maximum number of jobs that one step checks. It takes a millisecond or two: each is looked up in several indexes,
 /// which no processor's cache holds for a million jobs.

@@ -20,9 +20,9 @@
 use super::memory::Charge;
 use super::query::count;
 use super::{QueueMachine, QueueMemory, Trim};
-use crate::format::{Format, Rule};
-use crate::memory::{RESERVE, Reclaim, percent};
-use crate::name::Name;
+use crate::compat::format::{Format, Rule};
+use crate::limits::memory::{RESERVE, Reclaim, percent};
+use crate::protocol::name::Name;
 
 /// The memory limit of the queues, in bytes.
 #[doc(hidden)]

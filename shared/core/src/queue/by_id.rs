@@ -4,7 +4,7 @@ use super::ends::Exit;
 use super::machine::Step;
 use super::state::{JobNo, JobState, Queue};
 use super::{JobChange, JobId, Outcome, Receipt, Settled, State};
-use crate::format::Rule;
+use crate::compat::format::Rule;
 
 impl Queue {
     pub(super) fn change_job(

@@ -9,7 +9,7 @@ use super::lookup::{SCAN_BYTES, SCAN_PAGE};
 use super::query::count;
 use super::state::{JobNo, JobState, Queue};
 use super::{JobId, PRIORITY_MAX, Standing};
-use crate::tunable_limit::TunableLimit;
+use crate::limits::tunable_limit::TunableLimit;
 
 /// Maximum number of jobs on one page of a census.
 pub static CENSUS_PAGE: TunableLimit = TunableLimit::new("queue: page of a census", 1, 1_000);

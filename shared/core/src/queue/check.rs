@@ -8,9 +8,9 @@ use super::{
     LONG_DELAY_MAX_MS, Limits, NewJob, PAYLOAD_MAX, PRIORITY_MAX, PROGRESS_MAX, Postpone, Push,
     RESULT_MAX, SCHEDULE_BYTES_MAX, ScheduleSwap, Settings, SqsSettings, Submission,
 };
-use crate::fault::{Code, Fault};
-use crate::format::Format;
-use crate::record::Record as _;
+use crate::compat::format::Format;
+use crate::compat::record::Record as _;
+use crate::protocol::fault::{Code, Fault};
 use crate::superseded_queue_command;
 
 /// Maximum size of a reason or an error message in a request.

@@ -37,8 +37,8 @@ use super::id::{JobId, Receipt};
 use super::limits::Limits;
 use super::settings::Settings;
 #[cfg(doc)]
-use crate::format::Rule;
-use crate::name::Name;
+use crate::compat::format::Rule;
+use crate::protocol::name::Name;
 
 /// A command that changes a queue.
 ///

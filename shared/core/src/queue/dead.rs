@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::JobId;
 use super::machine::Step;
 use super::state::{End, JobNo, Queue};
-use crate::format::Rule;
+use crate::compat::format::Rule;
 
 impl Queue {
     /// Removes all that is ready, delayed or leased.
@@ -80,7 +80,7 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
-    use crate::name::Name;
+    use crate::protocol::name::Name;
     use crate::queue::{Batch, Command, NewJob, Outcome, QueueMachine, Receipt, Request};
     use crate::raft::LogPosition;
 

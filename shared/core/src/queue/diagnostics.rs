@@ -5,8 +5,8 @@ use super::due::Clock;
 use super::query::count;
 use super::state::{JobNo, Queue};
 use super::{JobDetails, QueueMemory, Settings, Stats};
-use crate::name::Name;
-use crate::record::Record;
+use crate::compat::record::Record;
+use crate::protocol::name::Name;
 use crate::work::{WARN_AFTER_MS, is_stalled_in_retries};
 
 /// Maximum number of leases to inspect. Those that expire last are chosen, because they can block

@@ -7,7 +7,7 @@ use super::machine::Step;
 use super::push::Carried;
 use super::state::{AckedId, Job, JobNo, Queue};
 use super::{DEFAULT_RETENTION_MS, ENDS_MAX, JobId, JobResult, Receipt};
-use crate::format::Rule;
+use crate::compat::format::Rule;
 
 /// How long the receipt of an acknowledged job is known at least, whatever the dedup window is: as
 /// long as a client may repeat the ack.

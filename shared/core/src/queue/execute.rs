@@ -5,8 +5,8 @@ use super::machine::Step;
 use super::pop::PopOptions;
 use super::state::{Bucket, Queue};
 use super::{Ack, Command, Limits, Outcome, Popped, Postpone, Settings, SettingsChange, Settled};
-use crate::format::Rule;
-use crate::name::Name;
+use crate::compat::format::Rule;
+use crate::protocol::name::Name;
 use crate::superseded_queue_command;
 
 /// The outcome of a command on a missing queue, if the queue need not be created.

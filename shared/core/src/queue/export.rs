@@ -14,9 +14,9 @@ use super::{
     Backoff, History, JobDetails, JobOptions, JobView, LONG_DELAY_MAX_MS, NewJob, PushItem, Query,
     Standing, State, Submission,
 };
-use crate::fault::{Code, Fault};
-use crate::name::Name;
-use crate::record::Record;
+use crate::compat::record::Record;
+use crate::protocol::fault::{Code, Fault};
+use crate::protocol::name::Name;
 
 /// Maximum number of keys that one `Fetch` reads.
 pub const FETCH_MAX: usize = super::lookup::SCAN_PAGE;

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::state::{Job, JobNo, Queue};
 use super::{JobId, JobOptions, JobResult, Settings, StoredSchedule, Submission};
-use crate::name::Name;
-use crate::record::Record;
-use crate::tree::Tree;
+use crate::collections::tree::Tree;
+use crate::compat::record::Record;
+use crate::protocol::name::Name;
 
 /// The options of a job, and what was done to it by its id.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Record)]

@@ -21,9 +21,9 @@ use super::extra::{Place, Readmission};
 use super::machine::Step;
 use super::state::{End, Job, JobNo, JobState, Queue, rank};
 use super::{JobId, Receipt};
-use crate::format::{Format, Rule};
-use crate::name::Name;
-use crate::rank_map::RankMap;
+use crate::collections::rank_map::RankMap;
+use crate::compat::format::{Format, Rule};
+use crate::protocol::name::Name;
 
 /// Maximum number of jobs that are admitted when one ends. More have room only after the limit was
 /// raised, and each of them admits as many again.

@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 
 use super::Stats;
-use crate::name::Name;
+use crate::protocol::name::Name;
 
 /// How far back it goes.
 const KEPT_MS: u64 = 3_600_000;

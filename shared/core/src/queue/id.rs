@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::fault::{Code, Fault};
-use crate::name::Parsed;
+use crate::protocol::fault::{Code, Fault};
+use crate::protocol::name::Parsed;
 
 /// Maximum length of an id in bytes.
 pub const ID_MAX: usize = 128;

@@ -11,9 +11,9 @@ use super::extra::Extra;
 use super::id::JobId;
 use super::job_state::JobState;
 use super::{Backoff, NewJob};
-use crate::memory::{SHARED, allocated};
-use crate::name::Name;
-use crate::record::{self, OptionalFields, TaggedFields};
+use crate::compat::record::{self, OptionalFields, TaggedFields};
+use crate::limits::memory::{SHARED, allocated};
+use crate::protocol::name::Name;
 
 /// Bytes that a job uses in the tree and in the id and state indexes.
 const BASE_BYTES: u64 = 208;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::state::{Job, JobNo, JobState};
 use super::texts::SharedTexts;
-use crate::tree::{Slot, Tree};
+use crate::collections::tree::{Slot, Tree};
 
 /// All jobs. Stored as one map, in order of their numbers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

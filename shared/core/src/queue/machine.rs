@@ -11,10 +11,10 @@ use super::memory::Ledger;
 use super::reply_cache::{ReplyCache, Slice};
 use super::state::{JobNo, Queue};
 use super::{Command, JobEventCounts, Outcome, Pushed, QUEUES_MAX, SWEEP_MAX};
-use crate::format::{Format, Rule};
-use crate::name::Name;
+use crate::compat::format::{Format, Rule};
+use crate::protocol::name::Name;
+use crate::protocol::unique_numbers::Origin;
 use crate::raft::LogPosition;
-use crate::unique_numbers::Origin;
 
 /// How many jobs one log entry may process on the side, because they are due or because their groups
 /// have room. After that, a command processes about as many as it names, and leaves the rest to

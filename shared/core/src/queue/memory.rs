@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use super::QueueMachine;
 use super::query::count;
 use super::state::{Indexes, Queue};
-use crate::format::Rule;
-use crate::memory::{LargestUse, mib, records_size};
-use crate::name::Name;
-use crate::record::Record;
+use crate::compat::format::Rule;
+use crate::compat::record::Record;
+use crate::limits::memory::{LargestUse, mib, records_size};
+use crate::protocol::name::Name;
 use crate::text::{dsctl_command, shell_word};
 
 /// Memory usage in bytes, by category.

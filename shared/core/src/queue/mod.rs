@@ -178,8 +178,8 @@ pub use snapshot::{SNAPSHOT_VERSION, Snapshot};
 pub use trim::Trim;
 pub use view::{JobEventCounts, Stats, Totals};
 
+use crate::limits::tunable_limit::TunableLimit;
 use crate::lock::DAY_MS;
-use crate::tunable_limit::TunableLimit;
 
 /// Maximum size of a payload.
 pub const PAYLOAD_MAX: usize = 512 * 1024;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Command;
 use super::id::Receipt;
-use crate::fault::{Code, Fault};
+use crate::protocol::fault::{Code, Fault};
 
 /// The outcome of a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! The partition of a queue, which determines the node in charge.
 
-use crate::name::Name;
+use crate::protocol::name::Name;
 
 /// Number of partitions of all queues. It can never change, because the names of Redis keys contain
 /// the partition.

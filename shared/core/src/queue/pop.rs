@@ -6,8 +6,8 @@ use super::state::{Bucket, Job, JobNo, JobState, Queue, StoredPop};
 use super::{
     BATCH_BYTES_MAX, Delivery, Limits, POP_MEMORY_MS, Popped, Rate, Receipt, SWEEP_MAX, Settings,
 };
-use crate::format::{Format, Rule};
-use crate::name::Name;
+use crate::compat::format::{Format, Rule};
+use crate::protocol::name::Name;
 
 /// The options of a pop.
 pub(super) struct PopOptions<'a> {

@@ -10,7 +10,7 @@ use super::{
     DEAD_MAX, DEAD_MS, FENCES_MAX, Fence, History, IfExists, JobOptions, NewJob, Outcome, Overflow,
     Push, PushItem, Pushed, Standing, State, Submission,
 };
-use crate::format::Rule;
+use crate::compat::format::Rule;
 
 /// The start of the cause that is stored with a job that `DropOldest` has dropped.
 pub(super) const DROPPED: &str = "dropped: the queue was full";

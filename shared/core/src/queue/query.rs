@@ -8,7 +8,7 @@ use super::machine::QueueMachine;
 use super::state::{Job, JobNo, JobState, Queue};
 use super::view::fitting;
 use super::{BATCH_MAX, JobLookup, JobView, PEEK_BYTES, Query, QueryResult, State, Stats};
-use crate::name::Name;
+use crate::protocol::name::Name;
 
 /// Maximum number of queues on one page.
 pub(crate) const QUEUES_PAGE: u32 = 1_000;

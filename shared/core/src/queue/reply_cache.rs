@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::job::headers_memory;
 use super::{Delivery, Outcome, Pushed};
-use crate::format::{Format, Rule};
-use crate::memory::allocated;
-use crate::tree::Tree;
+use crate::collections::tree::Tree;
+use crate::compat::format::{Format, Rule};
+use crate::limits::memory::allocated;
 
 /// An answer is stored until the end of the following time slice: for 8 to 16 s. After that,
 /// clients have given up, or were told that the outcome is unknown.

@@ -16,8 +16,8 @@
 use std::collections::BTreeSet;
 
 use super::PARTITIONS;
-use crate::name::Name;
-use crate::vec_map::VecMap;
+use crate::collections::vec_map::VecMap;
+use crate::protocol::name::Name;
 
 /// How many percent more partitions than the average a node may have.
 const SLACK_PERCENT: usize = 5;

@@ -9,7 +9,7 @@ use super::{
     BATCH_BYTES_MAX, JobId, Outcome, PushItem, Pushed, QueryResult, SCHEDULES_MAX, ScheduleFilter,
     ScheduleSwap, StoredSchedule,
 };
-use crate::memory::allocated;
+use crate::limits::memory::allocated;
 
 /// Maximum number of schedules on one page.
 pub(super) const SCHEDULES_PAGE: usize = 100;
@@ -102,7 +102,7 @@ fn page<'a>(all: impl Iterator<Item = (&'a JobId, &'a Arc<StoredSchedule>)>) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::name::Name;
+    use crate::protocol::name::Name;
     use crate::queue::{Batch, Command, QueueMachine, Request};
     use crate::raft::LogPosition;
 

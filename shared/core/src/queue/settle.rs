@@ -6,7 +6,7 @@ use super::ends::Exit;
 use super::machine::Step;
 use super::state::{End, Job, JobNo, JobState, Queue, SettleKind};
 use super::{ERROR_MAX, ERRORS_KEPT, JobResult, Outcome, Receipt, Settled, backoff_ms};
-use crate::format::Rule;
+use crate::compat::format::Rule;
 
 /// The cause that is stored with a job that became a dead letter because its TTL expired.
 pub(crate) const EXPIRED: &str = "expired: its time to live was over";
@@ -303,7 +303,7 @@ impl Queue {
         // A part of the state, as the next reason is: nodes of two versions must write the same.
         let who = job.rare.consumer.as_ref().map_or_else(String::new, |name| format!(" of {name}"));
         let error = match job.exceeded_limit(until) {
-            Some(limit) => crate::released_texts::time_limit_message(limit),
+            Some(limit) => crate::compat::released_texts::time_limit_message(limit),
             None => format!("the lease{who} ran out"),
         };
         if job.rare.ended.is_none() && step.format.has(Rule::RememberExpiredLease) {

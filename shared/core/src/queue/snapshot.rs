@@ -13,12 +13,12 @@ use super::machine::QueueMachine;
 use super::reply_cache::ReplyCache;
 use super::state::{JobState, Queue};
 use super::view::Totals;
-use crate::fault::{Code, Fault};
-use crate::format::Rule;
-use crate::name::Name;
+use crate::compat::format::Rule;
+use crate::compat::record::{self, Appendix, Record as _};
+use crate::protocol::fault::{Code, Fault};
+use crate::protocol::name::Name;
+use crate::protocol::unique_numbers::Restore;
 use crate::raft::moved;
-use crate::record::{self, Appendix, Record as _};
-use crate::unique_numbers::Restore;
 
 /// The latest snapshot version. Version 2 added recent replies, version 3 the wall-clock offset and
 /// the fields in `extra.rs`, and version 4 the optional fields of jobs and queues.
@@ -184,7 +184,7 @@ impl QueueMachine {
     }
 
     /// Replaces this machine by the one in a backup. Time does not go backwards, and no token is
-    /// issued twice: they continue above `floor`, the [clock](crate::unique_numbers).
+    /// issued twice: they continue above `floor`, the [clock](crate::protocol::unique_numbers).
     ///
     /// # Errors
     /// Same as [`restore`](Self::restore). `Internal`: an invalid state; the message says what is
@@ -321,7 +321,7 @@ impl Snapshot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::Format;
+    use crate::compat::format::Format;
     use crate::queue::{Batch, Command, NewJob, Request};
     use crate::raft::LogPosition;
 

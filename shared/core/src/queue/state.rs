@@ -18,10 +18,10 @@ use super::limits::Limits;
 use super::machine::Step;
 use super::view::Totals;
 use super::{Discarded, NewJob, PRIORITY_MAX};
-use crate::name::Name;
-use crate::rank_map::RankMap;
-use crate::record::Record;
-use crate::tree::Tree;
+use crate::collections::rank_map::RankMap;
+use crate::collections::tree::Tree;
+use crate::compat::record::Record;
+use crate::protocol::name::Name;
 
 /// The number of a job in its queue, in order of the pushes.
 pub(super) type JobNo = u64;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use super::state::{Job, JobState};
 use super::trim::SHORT_ERROR_BYTES;
-use crate::memory::allocated;
-use crate::name::Name;
+use crate::limits::memory::allocated;
+use crate::protocol::name::Name;
 
 /// Bytes that a text needs in addition to its characters: its header, and its entry in a table.
 const ENTRY_BYTES: u64 = 80;

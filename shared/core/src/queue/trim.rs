@@ -9,8 +9,8 @@ use super::query::count;
 use super::state::{Indexes, Job, JobNo, Queue};
 use super::texts::text_memory;
 use super::{BATCH_MAX, Overflow};
-use crate::format::Rule;
-use crate::memory::allocated;
+use crate::compat::format::Rule;
+use crate::limits::memory::allocated;
 use crate::text::{abridged, abridged_after};
 
 /// The length to which the last error of a job is shortened.

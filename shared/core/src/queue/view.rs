@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::limits::Limits;
 use super::{BATCH_BYTES_MAX, JobView};
-use crate::name::Name;
+use crate::protocol::name::Name;
 
 /// One queue: the number of jobs in each state, and counters since its creation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,10 +3,10 @@
 use super::change::{Blocker, Seat, Seats};
 use super::formation::PeerAnswer;
 use super::roster::{Intent, Newcomer, Roster};
+use crate::compat::format::{Format, Rule};
 use crate::doctor::is_loopback;
-use crate::fault::{Code, Fault};
-use crate::format::{Format, Rule};
 use crate::node::{Hello, same_node};
+use crate::protocol::fault::{Code, Fault};
 
 /// Maximum number of voters: each further one slows every write down, and adds next to no safety.
 pub const VOTERS_MAX: usize = 9;
@@ -209,8 +209,8 @@ pub const NAME_PEERS: &str =
 mod tests {
     use super::super::change::tests::{roster, seats};
     use super::*;
-    use crate::name::Name;
     use crate::node::{ClusterId, Role};
+    use crate::protocol::name::Name;
 
     fn hello(id: u64) -> Hello {
         Hello {

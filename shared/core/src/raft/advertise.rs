@@ -48,9 +48,9 @@ pub fn address_used_by(me: &Hello, peer: &Hello) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::Format;
-    use crate::name::Name;
+    use crate::compat::format::Format;
     use crate::node::Role;
+    use crate::protocol::name::Name;
     use crate::raft::formation::{Decision, decide, fingerprint};
 
     /// A node that takes `own` for its address and has these peers.

@@ -15,10 +15,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::advertise::{address_used_by, is_itself};
-use crate::fault::{Code, Fault};
-use crate::format::Format;
+use crate::collections::vec_map::VecSet;
+use crate::compat::format::Format;
 use crate::node::{Hello, RaftId, Role};
-use crate::vec_map::VecSet;
+use crate::protocol::fault::{Code, Fault};
 
 /// The answer of a configured peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -256,8 +256,8 @@ fn sorted(members: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::name::Name;
     use crate::node::ClusterId;
+    use crate::protocol::name::Name;
 
     fn hello(node: &str, members: &[&str]) -> Hello {
         let members: Vec<String> = members.iter().map(|m| (*m).to_owned()).collect();

@@ -7,8 +7,8 @@
 use super::admission::VOTERS_MAX;
 use super::advertise::is_itself;
 use super::formation::PeerAnswer;
-use crate::fault::{Code, Fault};
 use crate::node::{Hello, Role};
+use crate::protocol::fault::{Code, Fault};
 
 /// The initial members of one role's cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -135,9 +135,9 @@ fn validate_founders(
 mod tests {
     use super::super::formation::fingerprint;
     use super::*;
-    use crate::format::Format;
-    use crate::name::Name;
+    use crate::compat::format::Format;
     use crate::node::{ClusterId, raft_id};
+    use crate::protocol::name::Name;
 
     fn empty(node: &str, role: Role) -> Hello {
         let members = vec!["all".to_owned()];

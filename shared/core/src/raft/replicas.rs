@@ -9,8 +9,8 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
+use crate::collections::vec_map::VecMap;
 use crate::node::RaftId;
-use crate::vec_map::VecMap;
 
 /// The shortest period of hashes.
 const PERIOD_MS: u64 = 1 << 12;

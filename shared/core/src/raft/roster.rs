@@ -4,9 +4,9 @@
 use serde::{Deserialize, Serialize};
 
 #[cfg(doc)]
-use crate::format::Rule;
+use crate::compat::format::Rule;
+use crate::compat::record::Record;
 use crate::node::RaftId;
-use crate::record::Record;
 
 /// Maximum number of removed names, and of removed raft ids. Older ones are forgotten: such a node is ignored, but not told.
 const REMOVED_MAX: usize = 1_000;

@@ -76,7 +76,7 @@ pub fn pause_ms(deadline: u64, t: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::name::Name;
+    use crate::protocol::name::Name;
     use crate::queue::{Batch, Command, NewJob, QueueMachine, Request};
     use crate::raft::LogPosition;
 

@@ -5,7 +5,7 @@ mod table;
 use serde::{Deserialize, Serialize};
 
 use self::table::{Entry, KNOWN, SILENT};
-use crate::record::Record;
+use crate::compat::record::Record;
 
 /// A known kind of Redis failure. Only append variants, because the variant index is sent over the
 /// network and the name appears in HTTP responses.
@@ -77,7 +77,7 @@ pub enum KnownError {
 }
 
 /// A failure of a specific Redis server. Its message is defined in
-/// [`released_texts`](crate::released_texts).
+/// [`released_texts`](crate::compat::released_texts).
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Record)]
 #[record(reply)]
 pub struct RedisFailure {

@@ -15,7 +15,7 @@
 //! the step, and refuse a later format, which therefore only has to set the `format` keys.
 
 use super::Call;
-use crate::format::Format;
+use crate::compat::format::Format;
 use crate::{cache, queue};
 
 /// The key with the format for which all of [`calls`] were executed. It is lost together with their
@@ -46,7 +46,7 @@ pub fn calls(format: Format) -> Vec<Call> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::Rule;
+    use crate::compat::format::Rule;
 
     #[test]
     fn every_script_begins_with_the_check_of_the_format() {

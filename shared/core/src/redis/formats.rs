@@ -12,10 +12,10 @@
 
 use super::Reply;
 use crate::cache;
-use crate::format::{Format, Member};
+use crate::collections::vec_map::VecMap;
+use crate::compat::format::{Format, Member};
 use crate::node::Role;
 use crate::queue;
-use crate::vec_map::VecMap;
 
 /// Key of the layout.
 pub const LAYOUT: &str = "dsync:layout";

@@ -4,7 +4,7 @@
 //! every call, and a variable for each rule would count toward Lua's limits of 200 locals and 60
 //! upvalues.
 
-use crate::format::Rule;
+use crate::compat::format::Rule;
 
 const PREFIX: &str = "has(Rule.";
 

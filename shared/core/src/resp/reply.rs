@@ -248,8 +248,8 @@ pub enum Failure {
     Refused(String),
 }
 
-impl From<crate::error::CausedFault> for Failure {
-    fn from(fault: crate::error::CausedFault) -> Self {
+impl From<crate::protocol::error::CausedFault> for Failure {
+    fn from(fault: crate::protocol::error::CausedFault) -> Self {
         Fault::from(fault).into()
     }
 }

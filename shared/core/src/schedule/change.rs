@@ -1,7 +1,7 @@
 //! What the requests of users do to a record.
 
 use super::{Calendar, NewSchedule, Record, ScheduleChange, ScheduleStatus};
-use crate::fault::{Code, Fault};
+use crate::protocol::fault::{Code, Fault};
 use crate::queue::JobId;
 
 /// Number of requests that a record remembers.

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{NAME_MAX, NO_OVERLAP_HEADER, PAYLOAD_MAX, SCHEDULE_HEADER, SCHEDULED_AT_HEADER};
-use crate::fault::{Code, Fault};
 use crate::lock::DAY_MS;
+use crate::protocol::fault::{Code, Fault};
 use crate::queue::{self, Command, History, IfExists, JobId, SCHEDULE_BYTES_MAX, Submission};
 
 /// Maximum length of an expression together with its zone.

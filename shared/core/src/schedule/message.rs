@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{Schedule, check_name};
 use crate::access::Right::{Admin, Reader, Writer};
-use crate::fault::{Code, Fault};
-use crate::format::Rule;
+use crate::compat::format::Rule;
+use crate::protocol::fault::{Code, Fault};
+use crate::protocol::spec::{Idempotency, RequestKind, Spec};
 use crate::queue::{INSTANT_MAX_MS, JobId};
-use crate::spec::{Idempotency, RequestKind, Spec};
 
 /// How long a change may be repeated. A record knows its last changes, not those of some time.
 const KNOWN: Idempotency = Idempotency::for_ms(8_000);

@@ -1,7 +1,7 @@
 //! Tests of the decisions about schedules.
 
 use super::*;
-use crate::fault::Code;
+use crate::protocol::fault::Code;
 use crate::queue::{Backoff, JobId, NewJob};
 
 const MINUTE: u64 = 60_000;

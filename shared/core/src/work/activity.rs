@@ -11,9 +11,9 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use self::recorder::CommandRecorder;
 use super::workers::{Results, Worker};
-use crate::name::Name;
+use crate::compat::record::Record;
+use crate::protocol::name::Name;
 use crate::queue::{Command, JobChange, JobId, Outcome};
-use crate::record::Record;
 
 /// The length of a counting period. Recent counts cover the current period and the previous one.
 const PERIOD_MS: u64 = 300_000;

@@ -4,7 +4,7 @@
 //! mistaken for a suggested command.
 
 use super::{Holder, Obstacle};
-use crate::name::Name;
+use crate::protocol::name::Name;
 use crate::text::{dsctl_command, shell_word};
 
 /// A job that has run for less than this is not suggested for a forced release.

@@ -2,7 +2,7 @@
 
 use super::{Obstacle, QueueReport, WARN_AFTER_MS};
 use crate::did_you_mean::closest_name;
-use crate::name::Name;
+use crate::protocol::name::Name;
 
 /// Maximum number of unused queues that one finding lists.
 const LISTED_MAX: usize = 3;

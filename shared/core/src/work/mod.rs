@@ -31,9 +31,9 @@ pub use self::queues::{explain, explain_job, explain_schedule};
 pub use self::skipped::SkippedLocks;
 pub use self::turnover::Turnover;
 pub use self::workers::Worker;
-use crate::name::Name;
+use crate::compat::record::Record;
+use crate::protocol::name::Name;
 use crate::queue::{QueueMemory, Rate, Stats};
-use crate::record::Record;
 
 /// How long work may be stalled before a warning is raised, unless the queue overrides this.
 pub const WARN_AFTER_MS: u64 = 120_000;

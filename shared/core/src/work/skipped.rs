@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use super::{Finding, Obstacle, WARN_AFTER_MS};
 use crate::lock::{HolderDetails, Token};
-use crate::name::Name;
+use crate::protocol::name::Name;
 
 /// Maximum number of locks that are tracked.
 const CAPACITY: usize = 1_024;

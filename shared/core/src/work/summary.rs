@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::{Holder, Obstacle};
-use crate::name::Name;
+use crate::protocol::name::Name;
 use crate::queue::{DEAD_MAX, DEAD_MS};
 use crate::text::{counted, duration};
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::name::Name;
+use crate::protocol::name::Name;
 
 /// What one consumer of a queue is running, and what it has finished in the last minutes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use dsync_core::cache::item::Expiry;
 use dsync_core::cache::machine::BackingMachine;
 use dsync_core::cache::marks::{FENCE_MS, INVALIDATIONS_MAX};
 use dsync_core::cache::op::{Condition, Outcome};
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 
 use crate::bench::{Bench, by, name, value};
 

@@ -8,7 +8,7 @@ use dsync_core::cache::command::{
 use dsync_core::cache::item::{Changed, Expiry, Item, Operation};
 use dsync_core::cache::op::{Key, Outcome, Value};
 use dsync_core::cache::view::{View, partition_of};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 /// A key that was ever written.
 #[derive(Debug, Clone)]

@@ -7,7 +7,7 @@ use dsync_core::cache::eviction::Policy;
 use dsync_core::cache::item::{Expiry, Item};
 use dsync_core::cache::op::{Action, Condition, Op, Outcome};
 use dsync_core::cache::removal::Scope;
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 
 use crate::bench::{Bench, by, name, set, value};
 

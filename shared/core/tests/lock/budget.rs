@@ -1,6 +1,6 @@
 //! The work of one log entry is bounded, however many grants it concerns.
 
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use dsync_core::lock::{Batch, Command, GROUP_MAX, LockSpec, Mode, Outcome, Policy, SessionId};
 use dsync_core::raft::LogPosition;
 

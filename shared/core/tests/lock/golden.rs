@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use dsync_core::lock::{
     Batch, Command, CycleStep, Delay, Event, EventKind, Grant, Holder, LockSpec, LockView, Lookup,
     Mode, Outcome, Policy, Request, RequestKey, SessionId, SessionView, Settings, Snapshot, Token,

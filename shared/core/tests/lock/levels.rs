@@ -70,8 +70,10 @@ impl World {
             policy: Policy::Detect,
             line: vec![7],
         };
-        let outcome =
-            self.send(None, take.with_keeper_named().encoded_for(dsync_core::format::Format(3)));
+        let outcome = self.send(
+            None,
+            take.with_keeper_named().encoded_for(dsync_core::compat::format::Format(3)),
+        );
         let Outcome::Taken { session, grants, .. } = outcome else { panic!("{outcome:?}") };
         let (token, promised_ms) = (grants[0].token, self.now_ms + ttl_ms);
         self.clients.push(Client { session, token, stays, has_left: false, promised_ms });

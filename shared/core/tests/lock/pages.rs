@@ -4,7 +4,7 @@ use dsync_core::lock::{
     Command, LockSpec, LockView, META_MAX, Mode, Outcome, PAGE_BYTES, Policy, SessionId, Token,
     Weight,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use serde::Serialize;
 
 use crate::limits::{Node, key};

@@ -1,12 +1,12 @@
 //! What holds beside living clients: sessions of any size, wounds that end, backups that take nothing.
 
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
+use dsync_core::limits::tunable_limit::draw;
 use dsync_core::lock::{
     Applied, Batch, Command, LockMachine, LockSpec, Lookup, Mode, Outcome, Policy, Request,
     RequestKey, SessionId, Settings, Snapshot, Token,
 };
 use dsync_core::raft::LogPosition;
-use dsync_core::tunable_limit::draw;
 
 use crate::support::history::name;
 

@@ -3,7 +3,7 @@
 use clap::Args;
 use dsync::api::{CacheReply, CacheRequest};
 use dsync::cache::{Selector, Tag};
-use dsync_core::error::Cause;
+use dsync_core::protocol::error::Cause;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -1,7 +1,7 @@
 //! The progress of an upgrade for each role.
 
 use dsync::api::{AdminReply, AdminRequest, NodeInfo};
-use dsync_core::format::Upgrade;
+use dsync_core::compat::format::Upgrade;
 use dsync_core::node::Role;
 use dsync_core::{Code, Fault};
 use futures::future::join_all;

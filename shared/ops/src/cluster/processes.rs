@@ -2,7 +2,7 @@
 
 use dsync::api::{AdminReply, AdminRequest, NodeInfo, RaftStatus};
 use dsync_core::doctor::NodeLoad;
-use dsync_core::memory::mib;
+use dsync_core::limits::memory::mib;
 use dsync_core::node::Role;
 use futures::future::join_all;
 use schemars::JsonSchema;

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use dsync::api::{AdminReply, AdminRequest, NodeInfo};
-use dsync_core::format::Upgrade;
+use dsync_core::compat::format::Upgrade;
 use dsync_core::node::Role;
 use dsync_core::problem::Condition;
 use dsync_core::{Code, Fault};

@@ -3,9 +3,9 @@
 use clap::Args;
 use dsync::api::{AdminReply, AdminRequest, NodeInfo};
 use dsync_core::Code;
-use dsync_core::error::Cause;
+use dsync_core::compat::released_texts::parse_pending_upgrade;
 use dsync_core::node::Role;
-use dsync_core::released_texts::parse_pending_upgrade;
+use dsync_core::protocol::error::Cause;
 use serde_json::Value;
 
 use super::formats::{UpgradeReport, upgrades};

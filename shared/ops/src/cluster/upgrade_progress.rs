@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use dsync_core::format::{Format, Member, Upgrade};
+use dsync_core::compat::format::{Format, Member, Upgrade};
+use dsync_core::compat::released_texts::pending_upgrade_message;
 use dsync_core::node::Role;
-use dsync_core::released_texts::pending_upgrade_message;
 use schemars::JsonSchema;
 use serde::Serialize;
 

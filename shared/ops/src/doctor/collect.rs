@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use dsync::api::{AdminReply, AdminRequest, NodeEnvironment, NodeInfo};
+use dsync_core::compat::format::Upgrade;
 use dsync_core::doctor::{Dial, ExitReport, NodeObservation, QueuesObservation, RaftObservation};
-use dsync_core::format::Upgrade;
 use dsync_core::node::Role;
 use dsync_core::queue::{Query, QueryResult};
 use dsync_core::{Code, Fault};

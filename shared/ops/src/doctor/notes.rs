@@ -5,9 +5,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use dsync_core::compat::released_texts::doctor as released;
 use dsync_core::doctor::{Departure, ExitReport};
 use dsync_core::problem::Explanation;
-use dsync_core::released_texts::doctor as released;
 use serde::{Deserialize, Serialize};
 
 /// The contents of the file that a node writes when it exits. Earlier releases read and write only

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use dsync::api::{AdminReply, DialReport, NodeEnvironment, NodeInfo, PeerView, RaftStatus};
+use dsync_core::compat::released_texts::{doctor as released, parse_pending_upgrade};
 use dsync_core::doctor::{
     Dial, DialClass, ExitReport, NodeObservation, NodeReport, PeerReport, RaftObservation, UNNAMED,
 };
 use dsync_core::problem::{About, Condition, Problem};
-use dsync_core::released_texts::{doctor as released, parse_pending_upgrade};
 
 /// A dial, if its class is one that is known.
 pub fn dial(report: DialReport) -> Option<Dial> {

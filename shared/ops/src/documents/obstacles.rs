@@ -1,6 +1,6 @@
 //! Renders the reasons why a queue, job or lock is waiting, as JSON and as text.
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::work::Finding;
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -7,7 +7,7 @@ use dsync::oneshot_acquire::{AcquireRequest, WAITING};
 use dsync_core::lock::{
     DAY_MS, GROUP_MAX, Grant, LockSpec, MIN_TTL_MS, Mode, Policy, SessionId, check_note,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -2,7 +2,7 @@
 
 use dsync::api::{LockReply, LockRequest};
 use dsync_core::lock::{HolderDetails, LockView, Token};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::work::{Finding, explain_lock};
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use clap::{Args, ValueEnum};
 use dsync::api::{LockReply, LockRequest};
 use dsync_core::lock::LockView;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use dsync_core::lock::{Command, Outcome, Token};
-use dsync_core::unique_numbers;
+use dsync_core::protocol::unique_numbers;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -6,7 +6,7 @@ use dsync::lock::cycle::describe_cycle;
 use dsync::oneshot_acquire::AcquireRequest;
 use dsync_core::Code;
 use dsync_core::lock::{CycleStep, Delay, Holder, HolderDetails, Outcome, SessionId, Token};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use serde_json::{Value, json};
 
 use super::deadlocks::LockWait;

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use dsync_core::lock::{Command, Outcome, SELF_RENEWING_LABELS, SessionId, Token};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use schemars::JsonSchema;
 use serde::Serialize;
 

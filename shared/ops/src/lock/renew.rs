@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use dsync::oneshot_acquire::new_key;
 use dsync_core::lock::{Command, Outcome, SessionId, Token};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use schemars::JsonSchema;
 use serde::Serialize;
 

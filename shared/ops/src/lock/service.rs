@@ -3,7 +3,7 @@
 use dsync::api::{LockReply, LockRequest};
 use dsync::oneshot_acquire::{self, AcquireRequest, Service};
 use dsync_core::lock::{Command, LockView, Lookup, Outcome, RequestKey, SessionId, SessionView};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 use super::refusal;
 use crate::{Backend, Error, Result, Served};

@@ -3,7 +3,7 @@
 use clap::Args;
 use dsync_core::Code;
 use dsync_core::lock::{Holder, LockView, Waiter};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -4,7 +4,7 @@ use clap::Args;
 use dsync::api::{LockReply, LockRequest};
 use dsync_core::Code;
 use dsync_core::lock::{Holder, Token};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 use std::hash::{Hash as _, Hasher};
 
 use dsync_core::Code;
-use dsync_core::error::Cause;
+use dsync_core::protocol::error::Cause;
 use dsync_core::text::utf8;
 use percent_encoding::percent_decode_str;
 use serde_json::value::RawValue;

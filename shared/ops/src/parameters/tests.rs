@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 use super::{Given, Object};
 use crate::{Parameters, Result};

@@ -7,7 +7,7 @@ use base64::prelude::BASE64_STANDARD;
 use clap::ValueEnum;
 use dsync::cache::LongKey;
 use dsync_core::lock::{Mode, SessionId, Token};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{JobId, LONG_DELAY_MAX_MS, Receipt};
 use serde_json::{Value, json};
 

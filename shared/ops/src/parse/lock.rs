@@ -1,7 +1,7 @@
 //! Values of the verbs of locks.
 
 use dsync_core::lock::{SessionId, Token};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 use super::no_flag;
 

@@ -9,7 +9,7 @@ mod rate;
 use std::time::Duration;
 
 use dsync_core::lock::Mode;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 pub use cache::{Version, key, key_value, signed, ttl_of_key, version};
 pub use dsync::client::{endpoint, endpoints};

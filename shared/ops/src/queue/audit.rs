@@ -1,7 +1,7 @@
 //! `queue audit`.
 
 use clap::Args;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Query, QueryResult};
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Limits, Settings, SettingsChange};
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -4,7 +4,7 @@
 //! `HASH@TIME` for a scheduled job whose id would be too long for Django. `JOB` and `TIME` are
 //! percent-encoded.
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{JobId, JobLookup, Query};
 use percent_encoding::percent_decode_str;
 use sha2::{Digest as _, Sha256};

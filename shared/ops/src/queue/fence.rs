@@ -2,7 +2,7 @@
 
 use clap::Args;
 use dsync_core::lock::Token;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Fence};
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use dsync::api::Durability;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Backoff, Command, IfExists, JobId, LONG_DELAY_MAX_MS, PushItem, Submission, check,
 };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Limits, Overflow, Rate, Settings, SettingsChange};
 use dsync_core::work::{QueueReport, WARN_AFTER_MS};
 use schemars::JsonSchema;

@@ -1,6 +1,6 @@
 //! The memory usage of queues, as shown in JSON answers and tables.
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{self as core, Discarded, Footprint, Query, QueryResult};
 use schemars::JsonSchema;
 use serde::Serialize;

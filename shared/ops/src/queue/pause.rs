@@ -1,7 +1,7 @@
 //! `queue pause` and `queue resume`.
 
 use clap::Args;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Suspend};
 use schemars::JsonSchema;
 use serde::Serialize;

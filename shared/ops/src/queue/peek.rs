@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::{Args, ValueEnum};
 use dsync_core::Code;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     GROUP_HEADER, JobDetails, JobId, JobView, Query, QueryResult, Receipt, State,
 };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{BATCH_MAX, Command, Delivery, Outcome, Popped, Receipt};
 use futures::future::join;
 use schemars::JsonSchema;

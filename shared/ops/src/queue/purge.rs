@@ -1,7 +1,7 @@
 //! `queue purge` and `queue delete`.
 
 use clap::Args;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::Command;
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use dsync::api::Durability;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Command, DEFAULT_RETENTION_MS, IfExists, JobId, Outcome, PushItem, Pushed,
 };

@@ -2,7 +2,7 @@
 
 use dsync::api::Durability;
 use dsync_core::Code;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{IfExists, JobId, Pushed, State, Submission};
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{History, IfExists, JobId, PushItem, Standing, Submission};
 use serde_json::Value;
 

@@ -1,6 +1,6 @@
 //! Tells the repetition of a push or a pop from another request with the same request id.
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     GROUP_HEADER, JobId, JobView, Popped, PushItem, Pushed, Query, QueryResult, State, Submission,
     TIMEOUT_HEADER, is_trace_header,

@@ -1,6 +1,6 @@
 //! Finds jobs by a text. There is no index, so one request looks at a bounded number of them.
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{JobLookup, JobView, Query, State};
 use schemars::JsonSchema;
 use serde::Serialize;

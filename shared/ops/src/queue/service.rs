@@ -2,7 +2,7 @@
 
 use dsync::api::{Durability, Explain, Explained, QueueReply, QueueRequest};
 use dsync_core::Code;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Command, Limits, Outcome, Query, QueryResult, QueueDetails, Settings, SettingsChange, Stats,
     check,

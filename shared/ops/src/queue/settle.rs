@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use dsync_core::Code;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{BATCH_MAX, Command, ERROR_MAX, JobResult, Outcome, Receipt, Settled};
 use dsync_core::text::abridged;
 use futures::future::join_all;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue as core;
 use dsync_core::work::{Consumer, QueueReport};
 use schemars::JsonSchema;

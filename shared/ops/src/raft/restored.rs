@@ -2,8 +2,8 @@
 
 use std::fmt;
 
+use dsync_core::compat::released_texts;
 use dsync_core::node::Role;
-use dsync_core::released_texts;
 
 /// What a restore has brought back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

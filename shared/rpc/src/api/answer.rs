@@ -1,7 +1,8 @@
 //! Reply envelopes: [`Answer`] for users of the library, and [`NodeAnswer`] for `dsd` and `dsctl`.
 
-use dsync_core::record::Record;
-use dsync_core::{Fault, error};
+use dsync_core::Fault;
+use dsync_core::compat::record::Record;
+use dsync_core::protocol::error;
 use serde::{Deserialize, Serialize};
 
 /// A reply, together with the identity of the node that served the request.

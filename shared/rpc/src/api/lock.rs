@@ -4,7 +4,7 @@ use dsync_core::lock::{
     CycleStep, Event, EventDetails, GrantStatus, Holder, HolderDetails, LockView, Lookup, Outcome,
     Request, RequestKey, SessionId, SessionView, Token,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use serde::{Deserialize, Serialize};
 
 /// Requests of the lock service.

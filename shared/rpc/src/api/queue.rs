@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use dsync_core::name::Name;
+use dsync_core::compat::record::Record;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue;
-use dsync_core::record::Record;
 use dsync_core::schedule::{ScheduleReply, ScheduleRequest};
 use dsync_core::work::{ActivityReport, QueueReport, Survey};
 use serde::{Deserialize, Serialize};

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use dsync_core::access::Right;
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
+use dsync_core::compat::record::Record;
 use dsync_core::node::Role;
-use dsync_core::record::Record;
-use dsync_core::spec::{Idempotency, Spec};
+use dsync_core::protocol::spec::{Idempotency, Spec};
 use futures::future::BoxFuture;
 use tarpc::client::RpcError;
 use tarpc::context::Context;

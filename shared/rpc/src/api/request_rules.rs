@@ -7,11 +7,13 @@ use dsync_core::access::ClusterTokens;
 use dsync_core::access::Right::{self, Admin, Reader, Writer};
 use dsync_core::cache::command::Selector;
 use dsync_core::cache::stream::Transaction;
-use dsync_core::format::{Format, Rule};
+use dsync_core::compat::format::{Format, Rule};
+use dsync_core::protocol::spec::Idempotency::{
+    self, Deduplicated, Idempotent, NotIdempotent, ReadOnly,
+};
+use dsync_core::protocol::spec::{RequestKind as Kind, Spec};
 use dsync_core::raft::change::MemberRequest;
 use dsync_core::schedule::ScheduleRequest;
-use dsync_core::spec::Idempotency::{self, Deduplicated, Idempotent, NotIdempotent, ReadOnly};
-use dsync_core::spec::{RequestKind as Kind, Spec};
 use dsync_core::{lock, queue};
 
 use super::request::{Affinity, ServiceRequest};

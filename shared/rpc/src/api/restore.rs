@@ -1,6 +1,6 @@
 //! The request with which a restore checks all roles before it changes one.
 
-use dsync_core::record::Record;
+use dsync_core::compat::record::Record;
 
 /// Describes the backup of one role.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]

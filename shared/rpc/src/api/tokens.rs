@@ -1,7 +1,7 @@
 //! Messages that carry a cluster's access tokens. Each list is a
 //! [`dsync_core::access::ClusterTokens`] in text form.
 
-use dsync_core::record::Record;
+use dsync_core::compat::record::Record;
 
 /// Tokens and revocations for a node to merge into its own list.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]

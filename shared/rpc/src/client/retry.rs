@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use dsync_core::access::any_token_hint;
 use dsync_core::doctor::{Absence, DialClass};
-use dsync_core::error::CausedFault;
 use dsync_core::node::Role;
-use dsync_core::unknown_outcome::UnknownOutcome;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::unknown_outcome::UnknownOutcome;
 use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 

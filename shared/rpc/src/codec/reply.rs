@@ -1,6 +1,6 @@
 //! Gives the codec access to the error and the optional fields of a reply.
 
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
 use serde::Serialize;
 
 use crate::api::{NodeAnswer, NodeResponse, ReplyFields};

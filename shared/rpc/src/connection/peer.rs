@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use dsync_core::cache::op::Key;
+use dsync_core::compat::format::Rule;
 use dsync_core::doctor::ExitReport;
-use dsync_core::error::CausedFault;
-use dsync_core::format::Rule;
 use dsync_core::node::Hello;
+use dsync_core::protocol::error::CausedFault;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dsync_core::lock::{
     self, Command, DAY_MS, DEFAULT_TTL_MS, Grant, LockSpec, Mode, Outcome, Requester,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::{Code, Fault};
 use tokio::time::Instant;
 

@@ -2,7 +2,7 @@
 
 use super::cycle::describe_cycle;
 use dsync_core::lock::{CycleStep, Delay, Holder, Outcome};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::{Code, Fault};
 
 /// An error from a lock request.

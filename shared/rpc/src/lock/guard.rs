@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync_core::lock::{Command, Grant, GrantStatus, Mode, Outcome, Request, Token};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 use super::error::LockError;
 use super::inner::{Inner, ask};

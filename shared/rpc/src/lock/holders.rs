@@ -2,7 +2,7 @@
 
 use dsync_core::Fault;
 use dsync_core::lock::HolderDetails;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 use crate::api::{LockReply, LockRequest};
 use crate::client::{CallOptions, Client};

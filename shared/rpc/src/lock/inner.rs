@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use dsync_core::lock::{Command, Grant, Lease, Outcome, Request, RequestKey, SessionId, Token};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;

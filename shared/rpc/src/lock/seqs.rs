@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use dsync_core::limits::tunable_limit::TunableLimit;
 use dsync_core::lock::AWAITED_MAX;
-use dsync_core::tunable_limit::TunableLimit;
 
 /// Number of answers after an outstanding one, before the cluster is told to delete them.
 static PILE: TunableLimit = TunableLimit::new("lock: answers not acknowledged", 4, 512);

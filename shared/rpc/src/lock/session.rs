@@ -8,7 +8,7 @@ use dsync_core::lock::{
     Command, DEFAULT_TTL_MS, Holder, Lease, Mode, Outcome, Policy, Request, RequestKey, SessionId,
     Token,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::{Code, Fault};
 
 use super::close_on_drop::CloseOnDrop;

@@ -6,8 +6,8 @@ use dsync_core::cache::line_events::Revocation;
 use dsync_core::cache::merge::Merged;
 use dsync_core::cache::op::{Key, Op, Outcome, Value};
 use dsync_core::cache::view::{HeartbeatReply, News, View};
-use dsync_core::name::Name;
 use dsync_core::node::ClusterId;
+use dsync_core::protocol::name::Name;
 use serde::{Deserialize, Serialize};
 
 /// The sender.

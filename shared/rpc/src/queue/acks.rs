@@ -1,6 +1,6 @@
 //! Acknowledgements, which the jobs of one consumer send together.
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Outcome, Receipt, Settled};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, JobId, JobLookup, Outcome, Query, QueryResult, Stats};
 use dsync_core::{Code, Fault};
 

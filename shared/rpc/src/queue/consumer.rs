@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::DELAY_MAX_MS;
 use dsync_core::{Code, Fault};
 use futures::StreamExt as _;

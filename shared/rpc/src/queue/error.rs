@@ -1,6 +1,6 @@
 //! Errors of queues.
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{JobId, Outcome, Receipt, State};
 use dsync_core::{Code, Effect, Fault};
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dsync_core::Code;
 use dsync_core::lock::Lease;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Command, Delivery, GROUP_HEADER, JobId, JobResult, Outcome, Receipt, Settled, check,
 };

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Command, JobChange, JobEnd, JobId, JobLookup, Outcome, Query, QueryResult, Settings,
     SettingsChange, State, Stats,

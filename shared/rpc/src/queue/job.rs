@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use dsync_core::Fault;
 use dsync_core::lock::Token;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Backoff, DEFAULT_ATTEMPTS, Fence, IfExists, JobId, JobOptions, LONG_DELAY_MAX_MS, NewJob,
     Submission,

@@ -4,7 +4,7 @@ use std::borrow::Borrow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     self, Command, DEFAULT_RETENTION_MS, IfExists, JobId, NewJob, Outcome, State, Submission,
 };

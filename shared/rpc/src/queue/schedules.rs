@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::JobId;
 use dsync_core::schedule::{
     Missed, Schedule, ScheduleChange, ScheduleReply, ScheduleRequest, ScheduleStatus, ScheduleView,

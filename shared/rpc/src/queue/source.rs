@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Delivery, LEASE_MIN_MS, Outcome, Popped, Settled};
 use tokio::runtime::Handle;
 use tokio::sync::watch;

@@ -1,7 +1,7 @@
 //! Producers, consumers, operators, waiters and an export, side by side.
 
-use dsync_core::format::Rule;
-use dsync_core::name::Name;
+use dsync_core::compat::format::Rule;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Backoff, Command, IfExists, JobChange, JobId, JobOptions, JobResult, Limits, NewJob, Outcome,
     Overflow, Pushed, Receipt, Settings, SettingsChange, Submission,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use dsync_core::format::Rule;
+use dsync_core::compat::format::Rule;
 use dsync_core::queue::export::{Census, JobKey, submission_from_details};
 use dsync_core::queue::{IfExists, JobDetails, JobView, PushItem, Query, QueryResult, State};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Command, IfExists, JobChange, JobId, Limits, Outcome, Overflow, Postpone, Pushed, Receipt,
     Settings, Settled, State, Submission,

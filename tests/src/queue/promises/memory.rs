@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Budget, Command, JobResult, Outcome, Pushed, Query, QueryResult, QueueMemory, SettingsChange,
     Trim,

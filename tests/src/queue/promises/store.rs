@@ -1,7 +1,7 @@
 //! The stores under test, with their clocks in the hand of the test.
 
-use dsync_core::format::Format;
-use dsync_core::name::Name;
+use dsync_core::compat::format::Format;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::{COMMANDS, READS};
 use dsync_core::queue::{
     Batch, Command, JobId, JobView, Limits, Outcome, Query, QueryResult, QueueMachine, Request,

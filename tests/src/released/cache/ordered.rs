@@ -6,7 +6,7 @@ use dsync_core::cache::op::{Action, Op};
 use dsync_core::cache::removal::Scope;
 use dsync_core::cache::stream::{Late, Request, SenderId, Transaction, Write, WriteBatch};
 use dsync_core::cache::view::{ORDERED_RUN, View};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::resp::step::Step;
 
 use crate::cache::{Random, steps};

@@ -1,6 +1,6 @@
 //! Exercises `Rule::TrimHistory` and `Rule::CountDroppedDeadLetters`.
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Backoff, Batch, Command, DEAD_MS, JobId, JobResult, NewJob, Outcome, QueueMachine, Receipt,
     Request, Trim,

@@ -7,7 +7,7 @@ use dsync::api::{LockReply, LockRequest};
 use dsync_core::lock::{
     Command, LockSpec, Mode, Outcome, Policy, Request, RequestKey, SELF_RENEWING_LABELS,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_tests::process::{Cluster, Plan};
 
 use crate::cli::shell_owners::script;

@@ -11,9 +11,9 @@ use dsync::peer::{
 use dsync::preamble::{ClientHello, Plane};
 use dsync::{CallOptions, NodeConnection, PeerConnection};
 use dsync_core::Code;
-use dsync_core::error::CausedFault;
-use dsync_core::name::Name;
 use dsync_core::node::{ClusterId, DIRECTORY_MAX, DirectoryEntry, Hello, RaftId, Role};
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use dsync_tests::process::cluster::client_of;
 use dsync_tests::process::node::Node;
 use dsync_tests::process::{Cluster, clock, dsctl, net};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dsync::CallOptions;
 use dsync::api::{LockReply, LockRequest};
-use dsync_core::name::Name;
 use dsync_core::node::Role;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, JobResult, Limits};
 use dsync_core::{Code, Fault, lock};
 use dsync_tests::jobs::QueueTestClient;

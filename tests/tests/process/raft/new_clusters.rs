@@ -8,7 +8,7 @@ use std::time::Duration;
 use dsync::api::{LockReply, LockRequest};
 use dsync::{CallOptions, Client, Code, Fault};
 use dsync_core::node::Role;
-use dsync_core::unique_numbers::of_clock;
+use dsync_core::protocol::unique_numbers::of_clock;
 use dsync_tests::load::holdings::{self, call};
 use dsync_tests::process::cluster::client_of;
 use dsync_tests::process::local::one_state;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use dsd::raft::storage::fs::{Fs, RealFs};
 use dsd::raft::storage::identity::Identity;
 use dsd::raft::storage::log::{LogOptions, LogStore};
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use dsync_core::node::{ClusterId, Role};
 use dsync_tests::process::node::Node;
 use dsync_tests::process::{Cluster, Plan};

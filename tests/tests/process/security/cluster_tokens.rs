@@ -9,7 +9,7 @@ use dsync::CallOptions;
 use dsync::api::{AdminReply, AdminRequest, TokenChange};
 use dsync::secure::{ClusterSecret, Token};
 use dsync_core::access::{ClusterTokens, Right, TokenList};
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use dsync_core::node::Role;
 use dsync_tests::process::cluster::client_of;
 use dsync_tests::process::doctor::Diagnosis;

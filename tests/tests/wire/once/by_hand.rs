@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dsync::api::{QueueReply, QueueRequest, RequestHeader};
-use dsync_core::name::Name;
 use dsync_core::node::Role;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Outcome};
 use dsync_tests::process::Cluster;
 

@@ -12,16 +12,16 @@ use dsync::{CallOptions, Client};
 use dsync_core::cache::command::Selector;
 use dsync_core::cache::edit::{Edit, EditKind};
 use dsync_core::cache::op::{Action, Condition, Value};
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use dsync_core::lock::{self, LockSpec, Mode, Policy, RequestKey, SessionId, Token};
-use dsync_core::name::Name;
 use dsync_core::node::Role;
+use dsync_core::protocol::name::Name;
+use dsync_core::protocol::spec::Idempotency;
 use dsync_core::queue::{
     Backoff, Batch, Command, IfExists, JobId, JobOptions, Limits, NewJob, Outcome, Query,
     QueryResult, QueueMachine, Receipt, Request, Submission,
 };
 use dsync_core::raft::LogPosition;
-use dsync_core::spec::Idempotency;
 
 use super::{node, redis};
 use crate::{golden, golden_cache, golden_queue};

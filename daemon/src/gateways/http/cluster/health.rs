@@ -6,12 +6,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use dsync::api::{AdminReply, AdminRequest, NodeInfo, QueueReply, QueueRequest, RequestHeader};
 use dsync_core::Fault;
+use dsync_core::collections::vec_map::VecSet;
 use dsync_core::doctor::{
     AddressSource, Dial, DialClass, DialResult, Observations, Scope, Unanswered, diagnose,
     parse_check_or_family,
 };
 use dsync_core::queue::{Query, QueryResult};
-use dsync_core::vec_map::VecSet;
 use dsync_ops::cluster::survey;
 use dsync_ops::doctor::collect::{self, Examinee, FORWARDED_TIMEOUT, NodeSamples};
 use dsync_ops::doctor::{DoctorReport, observations, work};

@@ -6,7 +6,7 @@ use dsync::oneshot_acquire::{AcquireRequest, Service as _, only_request};
 use dsync::wait::{Waiter as _, drive};
 use dsync_core::lock::SessionId;
 use dsync_core::lock::wait::{End, Wait, Withdrawal};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_ops::human::millis;
 use dsync_ops::lock::request_id_reuse;
 use dsync_ops::lock::service::{self, Locks};

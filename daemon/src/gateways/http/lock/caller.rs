@@ -3,7 +3,7 @@
 use std::sync::Once;
 
 use dsync_core::lock::{SessionView, owner_id};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 use crate::gateways::http::backend::HttpBackend;
 use crate::gateways::http::context::Context;

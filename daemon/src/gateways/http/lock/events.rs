@@ -219,7 +219,7 @@ fn concerns(event: &EventKind, prefix: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use dsync_core::lock::Token;
-    use dsync_core::name::Name;
+    use dsync_core::protocol::name::Name;
 
     use super::*;
 

@@ -66,7 +66,7 @@ pub(super) fn still_queued(mut error: Error) -> Error {
 #[cfg(test)]
 mod tests {
     use dsync_core::lock::{CycleStep, Delay, Holder, Mode, SessionId, Token};
-    use dsync_core::name::Name;
+    use dsync_core::protocol::name::Name;
 
     use super::*;
     use crate::gateways::http::problem::Problem;

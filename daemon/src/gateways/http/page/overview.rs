@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::Stats;
 use dsync_core::queue::history::{Point, Selection};
 use dsync_ops::queue::Counts;

@@ -6,7 +6,7 @@
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::queue::history::{StatsHistory, pause_ms};
 use dsync_core::queue::{Query, QueryResult, Stats};
 use dsync_ops::queue::service::query;

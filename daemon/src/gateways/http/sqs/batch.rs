@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

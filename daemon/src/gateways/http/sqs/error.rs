@@ -165,8 +165,8 @@ impl From<Fault> for Error {
     }
 }
 
-impl From<dsync_core::error::CausedFault> for Error {
-    fn from(fault: dsync_core::error::CausedFault) -> Self {
+impl From<dsync_core::protocol::error::CausedFault> for Error {
+    fn from(fault: dsync_core::protocol::error::CausedFault) -> Self {
         Fault::from(fault).into()
     }
 }

@@ -17,7 +17,7 @@ mod url;
 use std::time::Duration;
 
 use dsync_core::Code;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{PAYLOAD_MAX, Settings};
 use dsync_core::work::refusals::Refused;
 use dsync_ops::documents::ids::hex_id;

@@ -1,6 +1,6 @@
 //! The actions on queues as a whole.
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Limits, Query, QueryResult, Settings, SettingsChange, Stats};
 use dsync_ops::queue::service::{details, execute, find, if_supported, query, update_settings};
 use serde::Deserialize;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dsync::transport::run_cooperatively;
 use dsync_core::Effect;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Delivery, GROUP_HEADER, Outcome};
 use dsync_ops::queue::service::{execute, execute_as};
 use dsync_ops::{Backend as _, human};

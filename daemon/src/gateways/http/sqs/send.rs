@@ -1,6 +1,6 @@
 //! `SendMessage` and `SendMessageBatch`.
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     BATCH_BYTES_MAX, Command, JobId, Outcome, Pushed, SqsSettings, Submission, check,
 };

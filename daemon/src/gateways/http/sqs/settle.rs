@@ -1,6 +1,6 @@
 //! `DeleteMessage` and `ChangeMessageVisibility`, with their batches.
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Command, JobChange, JobLookup, Outcome, Query, QueryResult, Receipt, Settled, State,
 };

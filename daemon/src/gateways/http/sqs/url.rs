@@ -1,6 +1,6 @@
 //! The URLs, names and ARNs of queues.
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde::Deserialize;
 

@@ -3,10 +3,10 @@
 use std::any::Any;
 use std::io;
 
-use dsync_core::format::Format;
-use dsync_core::memory::{LargestUse, Reclaim};
+use dsync_core::compat::format::Format;
+use dsync_core::limits::memory::{LargestUse, Reclaim};
+use dsync_core::protocol::unique_numbers::Origin;
 use dsync_core::raft::LogPosition;
-use dsync_core::unique_numbers::Origin;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -70,7 +70,7 @@ pub trait Machine: Send + 'static {
     /// entries are applied until the state is replaced.
     ///
     /// Clients may have seen a later state than that of the backup. So numbers that must never be
-    /// reused continue above `floor`, which is the clock of [`dsync_core::unique_numbers`]. `at` is the log
+    /// reused continue above `floor`, which is the clock of [`dsync_core::protocol::unique_numbers`]. `at` is the log
     /// entry of the restore.
     fn read_backup(&self, at: LogPosition, floor: u64) -> Read<Self::State>;
     /// Returns a function that counts what came back in the result of

@@ -5,8 +5,8 @@
 
 use std::sync::atomic::Ordering;
 
-use dsync_core::format::Rule;
-use dsync_core::unique_numbers::{CountFrom, Origin};
+use dsync_core::compat::format::Rule;
+use dsync_core::protocol::unique_numbers::{CountFrom, Origin};
 
 use super::Shared;
 use crate::raft::engine::ProposeError;

@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use dsync_core::format::{Format, Rule};
+use dsync_core::compat::format::{Format, Rule};
 
 use super::{Chunks, Restoring, Source, invalid};
 

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dsync_core::unique_numbers::{self, SECOND_BITS};
+use dsync_core::protocol::unique_numbers::{self, SECOND_BITS};
 use serde::{Deserialize, Serialize};
 
 use super::{AnyState, Chunks, Kind, Read, Source, invalid, write};

@@ -1,7 +1,7 @@
 //! Tests of the replicated state: snapshots and entries of each format.
 
 use dsync_core::cache::machine::BackingMachine;
-use dsync_core::format::Rule;
+use dsync_core::compat::format::Rule;
 use dsync_core::lock::LockMachine;
 use dsync_core::{cache, lock};
 
@@ -208,7 +208,7 @@ fn the_id_of_a_restore_has_the_clock() {
     let (wall_ms, id) = (1_800_000_000_999, restore_id(1_800_000_000_999, u64::MAX));
     assert_eq!(
         (id >> 32, id >> RANDOM_BITS),
-        (wall_ms / 1_000, dsync_core::unique_numbers::of_clock(wall_ms))
+        (wall_ms / 1_000, dsync_core::protocol::unique_numbers::of_clock(wall_ms))
     );
     assert_ne!(restore_id(u64::MAX, u64::MAX), preface::NO_RESTORE);
 }

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use dsync_core::collections::vec_map::{VecMap, VecSet};
 use dsync_core::raft::disk_space::Space;
-use dsync_core::vec_map::{VecMap, VecSet};
 use parking_lot::Mutex;
 
 use super::{Fs, FsFile, FsLock};

@@ -3,10 +3,10 @@
 use std::num::ParseIntError;
 
 use dsync::peer::LogRange;
-use dsync_core::format::Rule;
+use dsync_core::collections::vec_map::VecMap;
+use dsync_core::compat::format::Rule;
 use dsync_core::node::{ClusterId, RaftId, Role};
 use dsync_core::raft::replicas::Terms;
-use dsync_core::vec_map::VecMap;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::raft::divergence::halt::Halt;

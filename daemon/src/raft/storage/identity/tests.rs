@@ -3,7 +3,7 @@
 use super::*;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::raft::storage::fs::{Crash, FsFile, RealFs, SimFs};

@@ -10,7 +10,7 @@ use dsync_core::Code;
 use dsync_core::cache::command::{Command, CommandResult, Query, QueryResult};
 use dsync_core::cache::edit::EditKind;
 use dsync_core::cache::op::{Action, Key, Op};
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -12,7 +12,7 @@ use dsync_core::cache::op::{Action, Condition, Key, Op, Outcome, Value};
 use dsync_core::cache::removal::Scope;
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::stream::{REPLY_BYTES, Transaction, Write, WriteResult};
-use dsync_core::error::{Cause, CausedFault};
+use dsync_core::protocol::error::{Cause, CausedFault};
 use dsync_core::resp::plan::Held;
 use dsync_core::resp::step::{End, Step, When};
 use dsync_core::resp::step_result::StepResult;

@@ -13,8 +13,8 @@ use dsync_core::cache::line_events::LineState;
 use dsync_core::cache::op::{Key, Tag};
 use dsync_core::cache::store::Policy;
 use dsync_core::cache::view::{Member, partition_of};
-use dsync_core::error::CausedFault;
-use dsync_core::name::Name;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use tokio::time::Instant;
 
 use crate::roles::cache::CacheRole;

@@ -15,8 +15,8 @@ use dsync_core::cache::marks::LOAD_LEASE_MAX_MS;
 use dsync_core::cache::op::{Action, Key, Op, check_stored};
 use dsync_core::cache::removal::{Scope, covers};
 use dsync_core::cache::stream::{REPLY_BYTES, Transaction};
-use dsync_core::error::CausedFault;
-use dsync_core::format::{Format, Rule};
+use dsync_core::compat::format::{Format, Rule};
+use dsync_core::protocol::error::CausedFault;
 use tokio::time::Instant;
 
 use super::loads::LoadRequest;

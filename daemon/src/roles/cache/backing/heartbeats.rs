@@ -7,8 +7,8 @@ use std::time::Duration;
 use dsync_core::cache::command::HeartbeatRequest;
 use dsync_core::cache::silence::Stamps;
 use dsync_core::cache::view::{MemberHeartbeat, View};
-use dsync_core::name::Name;
-use dsync_core::vec_map::VecMap;
+use dsync_core::collections::vec_map::VecMap;
+use dsync_core::protocol::name::Name;
 use tokio::time::Instant;
 
 /// How long the heartbeat of a node outside the view is remembered.

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use dsync_core::cache::readers::{Grant, Grantor, Inheritance, Report, ReportReply, Time, Wish};
-use dsync_core::error::CausedFault;
 use dsync_core::node::{RaftId, Role};
+use dsync_core::protocol::error::CausedFault;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::raft::RaftBacking;

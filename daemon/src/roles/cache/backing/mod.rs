@@ -16,10 +16,10 @@ mod stable;
 mod state;
 
 use dsync_core::cache::command::{BatchReply, StoreReply, StoreRequest};
+use dsync_core::compat::format::Format;
 use dsync_core::config::Store as StoreKind;
-use dsync_core::error::{Cause, CausedFault};
-use dsync_core::format::Format;
 use dsync_core::problem::Problem;
+use dsync_core::protocol::error::{Cause, CausedFault};
 use tokio::time::Instant;
 
 pub(crate) use self::leases::NOT_STABLE;

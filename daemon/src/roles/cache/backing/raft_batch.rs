@@ -8,9 +8,9 @@ use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::cache::command::{
     BatchReply, CommandResult, Query, QueryResult, StoreReply, StoreRequest,
 };
-use dsync_core::error::CausedFault;
-use dsync_core::format::Rule;
+use dsync_core::compat::format::Rule;
 use dsync_core::node::Role;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 

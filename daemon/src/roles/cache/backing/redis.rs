@@ -18,11 +18,11 @@ use dsync_core::cache::redis::{
     COMMANDS, Gathered, READS, ROLLBACK, decode, encode, gathered_replies, go_on,
 };
 use dsync_core::cache::view::View;
-use dsync_core::error::{Cause, CausedFault};
-use dsync_core::format::{Format, Rule};
+use dsync_core::compat::format::{Format, Rule};
+use dsync_core::protocol::error::{Cause, CausedFault};
+use dsync_core::protocol::unique_numbers::CountFrom;
 use dsync_core::redis::errors::KnownError;
 use dsync_core::redis::{Call, Reply};
-use dsync_core::unique_numbers::CountFrom;
 use dsync_core::{Code, Effect};
 use parking_lot::Mutex;
 use tokio::time::Instant;

@@ -8,10 +8,10 @@ use dsync_core::cache::command::{Command, CommandResult};
 use dsync_core::cache::machine::{BackingMachine, Batch};
 use dsync_core::cache::readers::Changes;
 use dsync_core::cache::snapshot::Snapshot;
-use dsync_core::format::{Format, Rule};
-use dsync_core::priority_queue::{OrderKey, Priority};
+use dsync_core::collections::priority_queue::{OrderKey, Priority};
+use dsync_core::compat::format::{Format, Rule};
+use dsync_core::protocol::unique_numbers::Origin;
 use dsync_core::raft::LogPosition;
-use dsync_core::unique_numbers::Origin;
 use tokio::sync::watch;
 
 use super::stable::StableIndex;

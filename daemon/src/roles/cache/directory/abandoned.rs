@@ -14,8 +14,8 @@ use dsync_core::cache::abandoned::{
 };
 use dsync_core::cache::command::{Query, QueryResult};
 use dsync_core::cache::op::{Condition, Key, Op, Outcome};
-use dsync_core::error::CausedFault;
-use dsync_core::format::Rule;
+use dsync_core::compat::format::Rule;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::{Code, Effect};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;

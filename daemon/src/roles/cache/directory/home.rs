@@ -14,9 +14,9 @@ use dsync_core::cache::op::{Key, Value};
 use dsync_core::cache::session::{HomeSessions, OpenResult};
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::Member;
-use dsync_core::name::Name;
-use dsync_core::tunable_limit::TunableLimit;
-use dsync_core::vec_map::VecMap;
+use dsync_core::collections::vec_map::VecMap;
+use dsync_core::limits::tunable_limit::TunableLimit;
+use dsync_core::protocol::name::Name;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 

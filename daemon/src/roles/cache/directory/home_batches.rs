@@ -10,8 +10,8 @@ use dsync_core::cache::line_events::Grant;
 use dsync_core::cache::merge::Merged;
 use dsync_core::cache::op::Key;
 use dsync_core::cache::view::Member;
-use dsync_core::error::CausedFault;
-use dsync_core::format::Rule;
+use dsync_core::compat::format::Rule;
+use dsync_core::protocol::error::CausedFault;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use dsync::api::{CacheReply, Changed, GetResult};
 use dsync_core::cache::op::{Key, Op};
 use dsync_core::cache::stream::REPLY_BYTES;
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::time::Instant;

@@ -1,6 +1,6 @@
 //! Batches the requests that arrive during a few turns of the event loop, without using a timer.
 
-use dsync_core::vec_map::VecMap;
+use dsync_core::collections::vec_map::VecMap;
 use parking_lot::Mutex;
 
 /// Maximum number of requests in a batch.

@@ -8,7 +8,7 @@ use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::cache::item::{GrantId, Session};
 use dsync_core::cache::op::Key;
 use dsync_core::cache::view::{Member, View};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use tokio::time::Instant;
 
 use crate::roles::cache::shared::Cache;

@@ -12,7 +12,7 @@ use dsync_core::cache::item::{Expiry, Item, Session};
 use dsync_core::cache::line_events::{Change, WriteResult};
 use dsync_core::cache::merge::{Merged, overwrites};
 use dsync_core::cache::op::{Action, Key, Outcome};
-use dsync_core::format::Rule;
+use dsync_core::compat::format::Rule;
 use tokio::time::Instant;
 
 use super::outbox::{BATCH_MAX, split_into_batches};

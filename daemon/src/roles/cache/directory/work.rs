@@ -10,7 +10,7 @@ use dsync_core::cache::merge::{Merged, overwrites};
 use dsync_core::cache::op::{Key, Outcome, Value};
 use dsync_core::cache::store::hash_of;
 use dsync_core::cache::view::{Member, partition_of};
-use dsync_core::format::Rule;
+use dsync_core::compat::format::Rule;
 use tokio::time::Instant;
 
 use super::home::{Executed, HomeWork};

@@ -8,7 +8,7 @@ use dsync_core::cache::item::Session;
 use dsync_core::cache::op::Key;
 use dsync_core::cache::session::NodeLease;
 use dsync_core::cache::view::{Homes, Member, News, View, partition_of, partition_of_text};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 /// Maximum number of ended sessions that are remembered for reads that accept stale copies.
 const PAST_MAX: usize = 256;

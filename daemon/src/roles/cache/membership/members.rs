@@ -12,12 +12,12 @@ use dsync_core::cache::command::{
 use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::cache::membership::{Membership, MembershipAction};
 use dsync_core::cache::view::{Member, View, partition_of};
-use dsync_core::format::Rule;
+use dsync_core::compat::format::Rule;
+use dsync_core::compat::released_texts::doctor::OTHER_STORE;
+use dsync_core::limits::tunable_limit::TunableLimit;
 use dsync_core::logs::NodeEvent;
-use dsync_core::name::Name;
 use dsync_core::problem::{Explanation, Fix, Problem};
-use dsync_core::released_texts::doctor::OTHER_STORE;
-use dsync_core::tunable_limit::TunableLimit;
+use dsync_core::protocol::name::Name;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;

@@ -9,7 +9,7 @@ use dsync_core::cache::readers::{
     DEFAULT_LEASE_MS, Reader, Report, ReportReply, SentRequest, Wish, renewal_interval_ms,
 };
 use dsync_core::cache::stream::SenderId;
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use dsync_core::cache::eviction::Usage;
 use dsync_core::cache::stream::SenderId;
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};

@@ -8,7 +8,7 @@ use dsync::api::NodeAnswer;
 use dsync_core::Effect;
 use dsync_core::cache::command::{Command, StoreReply, StoreRequest};
 use dsync_core::cache::stream::{BatchResult, Outbox, SenderId, Ticket, Write, WriteResult};
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};

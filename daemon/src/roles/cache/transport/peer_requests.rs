@@ -5,7 +5,7 @@ use std::time::Duration;
 use dsync::peer::{CacheAnswer, CacheCall, CacheSender, HomeCall};
 use dsync_core::Code;
 use dsync_core::cache::view::View;
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
 use tokio::time::Instant;
 
 use crate::roles::cache::backing::{BackingStore, RaftBacking};

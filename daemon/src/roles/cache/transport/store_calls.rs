@@ -9,8 +9,8 @@ use dsync_core::cache::command::{
 use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::cache::pacing::{Attempts, Next};
 use dsync_core::cache::resend::may_resend;
-use dsync_core::error::CausedFault;
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::{Code, Effect};
 use dsync_ops::human::millis;
 use tokio::time::Instant;

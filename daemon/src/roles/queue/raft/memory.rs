@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use dsync_core::error::CausedFault;
-use dsync_core::name::Name;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Budget, Command, Query, QueryResult};
 use tokio::time::Instant;
 

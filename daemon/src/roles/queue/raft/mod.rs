@@ -13,10 +13,10 @@ use dsync::api::{
     Durability, NodeAnswer, QueueReply, QueueRequest, RequestHeader, Ring, RingMember,
     ServiceRequest as _,
 };
+use dsync_core::compat::format::{Format, Rule};
 use dsync_core::config::Store as StoreKind;
-use dsync_core::error::CausedFault;
-use dsync_core::format::{Format, Rule};
-use dsync_core::name::Name;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Audit, Command, Outcome, PARTITIONS, Popped, Query, QueryResult, Request, partition_of,
 };

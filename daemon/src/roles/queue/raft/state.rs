@@ -2,14 +2,14 @@
 
 use std::io;
 
-use dsync_core::format::{Format, Rule};
-use dsync_core::memory::{LargestUse, Reclaim};
-use dsync_core::priority_queue::{OrderKey, Priority};
+use dsync_core::collections::priority_queue::{OrderKey, Priority};
+use dsync_core::compat::format::{Format, Rule};
+use dsync_core::limits::memory::{LargestUse, Reclaim};
+use dsync_core::protocol::unique_numbers::Origin;
 use dsync_core::queue::{
     Applied, Batch, Budget, Command, Dropped, Outcome, QueueMachine, Request, Snapshot,
 };
 use dsync_core::raft::LogPosition;
-use dsync_core::unique_numbers::Origin;
 use tokio::sync::watch;
 
 use crate::raft::{Count, Encode, Machine, Read, Source, encode_later};
@@ -189,7 +189,7 @@ impl Batched for QueueState {
 
 #[cfg(test)]
 mod tests {
-    use dsync_core::name::Name;
+    use dsync_core::protocol::name::Name;
     use dsync_core::queue::BATCH_MAX;
 
     use super::*;

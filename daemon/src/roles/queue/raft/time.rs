@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use dsync_core::error::CausedFault;
-use dsync_core::format::Format;
-use dsync_core::name::Name;
+use dsync_core::compat::format::Format;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Query, QueryResult};
 use tokio::time::Instant;
 

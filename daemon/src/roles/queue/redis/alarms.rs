@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 /// An alarm may be too early, which costs a look, but never too late.
 #[derive(Debug, Default)]

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::Durability;
-use dsync_core::error::CausedFault;
-use dsync_core::name::Name;
-use dsync_core::priority_queue::{Lanes, Priority};
+use dsync_core::collections::priority_queue::{Lanes, Priority};
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::Kind;
 use dsync_core::queue::{BATCH_MAX, Command, Outcome};
 use futures::FutureExt as _;

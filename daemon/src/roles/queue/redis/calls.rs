@@ -1,8 +1,8 @@
 //! The calls of the script that carry out one batch of commands.
 
 use dsync::api::Durability;
-use dsync_core::error::CausedFault;
-use dsync_core::name::Name;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::{Call, Calls, Reply, ScriptResult};
 use dsync_core::queue::{Command, Outcome};
 use dsync_core::{Code, Effect};

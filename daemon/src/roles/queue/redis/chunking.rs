@@ -2,8 +2,8 @@
 //! call moves about half a megabyte between jobs and dead letters.
 
 use dsync_core::Effect;
-use dsync_core::error::CausedFault;
-use dsync_core::name::Name;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::SETTLED_TOGETHER;
 use dsync_core::queue::{Command, Outcome};
 

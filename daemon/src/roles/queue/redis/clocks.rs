@@ -1,6 +1,6 @@
 //! Estimates Redis's clock from its latest replies, to express pop deadlines in Redis time.
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{PARTITIONS, partition_of};
 use dsync_ops::human::millis;
 use parking_lot::Mutex;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dsync::api::Durability;
-use dsync_core::error::CausedFault;
-use dsync_core::name::Name;
-use dsync_core::priority_queue::Priority;
+use dsync_core::collections::priority_queue::Priority;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::{COMMANDS, Kind, ScriptResult, StoredAnswers};
 use dsync_core::queue::{Command, Outcome};
 use futures::future::BoxFuture;

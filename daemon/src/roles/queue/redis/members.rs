@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dsync_core::error::CausedFault;
 use dsync_core::logs::NodeEvent;
-use dsync_core::name::Name;
 use dsync_core::problem::{Explanation, Fix, Problem};
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::{MEMBERS, decode_beats, encode_beat};
 use dsync_core::queue::{Assignment, Heartbeat};
 use parking_lot::Mutex;

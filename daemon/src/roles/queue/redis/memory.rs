@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use dsync_core::Code;
-use dsync_core::error::CausedFault;
-use dsync_core::format::Rule;
-use dsync_core::memory::LargestUse;
-use dsync_core::name::Name;
+use dsync_core::compat::format::Rule;
+use dsync_core::limits::memory::LargestUse;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     BATCH_MAX, Budget, Footprint, Query, QueryResult, QueueMemory, find_largest_memory_use,
 };

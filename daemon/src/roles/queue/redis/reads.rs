@@ -1,8 +1,8 @@
 //! Answers queries from Redis.
 
 use dsync_core::Code;
-use dsync_core::error::CausedFault;
-use dsync_core::name::Name;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::redis::{Call, Calls, Reply, decode, decode_query, encode_query, go_on};
 use dsync_core::queue::{Query, QueryResult};
 use futures::future::join_all;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use dsync::api::{NodeAnswer, QueueReply, QueueRequest, RequestHeader};
 use dsync_core::Effect;
-use dsync_core::error::CausedFault;
-use dsync_core::format::Format;
-use dsync_core::name::Name;
+use dsync_core::compat::format::Format;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Query, QueryResult, partition_of};
 use dsync_core::schedule::ScheduleRequest;
 use futures::FutureExt as _;

@@ -7,9 +7,9 @@ mod requests;
 mod scheduler;
 
 use dsync_core::Code;
-use dsync_core::error::CausedFault;
-use dsync_core::format::{Format, Rule};
-use dsync_core::name::Name;
+use dsync_core::compat::format::{Format, Rule};
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     Command, Fire, JobId, Outcome, Query, QueryResult, ScheduleFilter, ScheduleSwap, StoredSchedule,
 };

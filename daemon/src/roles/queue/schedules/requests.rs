@@ -1,8 +1,8 @@
 //! Answers the requests of users about schedules.
 
 use dsync::api::QueueReply;
-use dsync_core::error::CausedFault;
-use dsync_core::name::Name;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{JobId, ScheduleFilter, ScheduleSwap, StoredSchedule};
 use dsync_core::schedule::{
     Changed, Record, ScheduleChange, ScheduleReply, ScheduleRequest, ScheduleStatus, ScheduleView,

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dsync_core::Code;
-use dsync_core::error::CausedFault;
-use dsync_core::name::Name;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
     JobId, JobLookup, Query, QueryResult, ScheduleFilter, ScheduleSwap, StoredSchedule,
 };

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dsync_core::error::CausedFault;
 use dsync_core::logs::NodeEvent;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::redis::errors::KnownError;
 
 use super::{RedisLink, Up};

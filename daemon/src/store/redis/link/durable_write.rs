@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync::api::Durability;
 use dsync_core::Code;
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::redis::errors::KnownError;
 use dsync_core::redis::{Call, Reply};
 

@@ -1,7 +1,7 @@
 //! The format of the store behind a link, and the announcements of its nodes.
 
-use dsync_core::error::CausedFault;
-use dsync_core::format::{Format, Rule};
+use dsync_core::compat::format::{Format, Rule};
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::redis::fence::{self, FENCE};
 use dsync_core::redis::formats::{Announcement, FORMATS, HEARTBEAT_KEYS, Users};
 use futures::future::join_all;

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use dsync_core::compat::released_texts::REDIS_AT;
 use dsync_core::config::Redis;
-use dsync_core::error::CausedFault;
 use dsync_core::logs::NodeEvent;
+use dsync_core::protocol::error::CausedFault;
 use dsync_core::redis::errors::KnownError;
-use dsync_core::released_texts::REDIS_AT;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 

@@ -17,9 +17,9 @@ use crate::cache::stream::late::{self, Age, Position};
 use crate::cache::stream::{
     BatchResult, Late, REPLY_BYTES, Request, Write, WriteBatch, WriteResult,
 };
+use crate::collections::vec_map::VecMap;
+use crate::limits::tunable_limit::TunableLimit;
 use crate::node::RaftId;
-use crate::tunable_limit::TunableLimit;
-use crate::vec_map::VecMap;
 
 /// How long the result of a node's last batch is kept. It is longer than a node resends a batch.
 const RESULT_KEPT_MS: u64 = 6 * late::AGE_MAX_MS;

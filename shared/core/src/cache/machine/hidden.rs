@@ -11,9 +11,9 @@ use crate::cache::command::CommandResult;
 use crate::cache::op::Key;
 use crate::cache::records::Record;
 use crate::cache::removal::{REMOVALS_MAX, Removal, Scope, covers};
-use crate::name::Name;
-use crate::tunable_limit::TunableLimit;
-use crate::vec_map::VecMap;
+use crate::collections::vec_map::VecMap;
+use crate::limits::tunable_limit::TunableLimit;
+use crate::protocol::name::Name;
 
 /// How many keys each log entry examines for pending removals.
 static KEYS_PER_ENTRY: TunableLimit = TunableLimit::new("cache: hidden keys", 1, 1_024);

@@ -15,7 +15,7 @@ use crate::cache::op::{Condition, Key, Outcome, Value};
 use crate::cache::records::{LastWrite, Record, Traits};
 use crate::cache::removal::covers;
 use crate::cache::view::partition_of;
-use crate::format::Rule;
+use crate::compat::format::Rule;
 use crate::node::RaftId;
 
 /// Where and when an [ordered write](crate::cache::stream) was accepted. The default is for the directory.

@@ -3,7 +3,7 @@
 use super::super::membership::{Membership, MembershipAction};
 use super::super::view::{HeartbeatReply, Member, MemberHeartbeat, View};
 use super::sim::{Fault, Kept, Net, Sim};
-use crate::name::Name;
+use crate::protocol::name::Name;
 
 const LEASE: u64 = 600;
 const WELL: Net = Net { lost_percent: 0, late_percent: 0, latest: 0 };

@@ -12,7 +12,7 @@ use super::super::machine::{BackingMachine, Batch};
 use super::super::membership::{Membership, MembershipAction};
 use super::super::store::hash_of;
 use super::super::view::{HeartbeatReply, Member, MemberHeartbeat, View};
-use crate::name::Name;
+use crate::protocol::name::Name;
 use crate::raft::LogPosition;
 
 /// How long a node waits for an answer of the backing store, in parts of its lease.

@@ -6,7 +6,7 @@ use stateright::{Checker, Model, Property};
 
 use crate::cache::silence::{Silence, Stamps};
 use crate::cache::view::{Member, View};
-use crate::name::Name;
+use crate::protocol::name::Name;
 
 /// A step of time is half a lease with its margin.
 const LEASE: u64 = 40;

@@ -6,7 +6,7 @@ use crate::cache::command::{Command, Query};
 use crate::cache::machine::BackingMachine;
 use crate::cache::op::Key;
 use crate::cache::store::hash_of;
-use crate::tunable_limit::TunableLimit;
+use crate::limits::tunable_limit::TunableLimit;
 
 /// Maximum number of unstable changes that are tracked by key. Older ones count for all keys.
 static TRACKED_MAX: TunableLimit = TunableLimit::new("cache: unstable changes", 1, 16_384);

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use super::lengths::LeaseLengths;
 use super::message::{Report, Wish};
 use crate::cache::session::with_margin;
+use crate::collections::vec_map::VecMap;
 use crate::node::RaftId;
-use crate::vec_map::VecMap;
 
 /// A node lags if it has not applied an entry this long after the leader did.
 pub const LAG_MS: u64 = 50;

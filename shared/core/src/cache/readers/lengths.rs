@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::cache::command::Command;
 use crate::cache::stream::SenderId;
+use crate::collections::vec_map::VecMap;
 use crate::node::RaftId;
-use crate::vec_map::VecMap;
 
 /// The length of a lease unless `CACHE_LEASE_MS` is set. It is short because a node that dies delays
 /// all writes for this long, and because a node loses nothing when its lease ends.

@@ -11,10 +11,10 @@ use crate::cache::snapshot::RAFT_RUN;
 use crate::cache::store::hash_of;
 use crate::cache::stream::{Outbox, SenderId, Transaction, Write};
 use crate::cache::view::{ORDERED_RUN, View};
-use crate::name::Name;
+use crate::limits::tunable_limit::draw;
+use crate::protocol::name::Name;
 use crate::raft::LogPosition;
 use crate::resp::step::{End, SetReply, Step, When};
-use crate::tunable_limit::draw;
 
 const SENDER: SenderId = SenderId { node: 2, incarnation: 1 };
 const KEYS: [&str; 4] = ["a1", "a2", "b1", "b2"];

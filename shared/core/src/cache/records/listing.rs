@@ -6,7 +6,7 @@ use super::{Record, Records};
 use crate::cache::command::{KeyView, PAGE_BYTES, PAGE_MAX, Selector};
 use crate::cache::op::Key;
 use crate::cache::removal::{Removal, covers};
-use crate::tunable_limit;
+use crate::limits::tunable_limit;
 
 /// Maximum number of expired keys that one request for a page skips.
 static LOOKS: tunable_limit::TunableLimit =

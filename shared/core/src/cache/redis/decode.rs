@@ -12,7 +12,7 @@ use crate::cache::merge::Merged;
 use crate::cache::op::{Key, Value};
 use crate::cache::store::hash_of;
 use crate::cache::view::{HeartbeatReply, MemberHeartbeat, News};
-use crate::name::Name;
+use crate::protocol::name::Name;
 use crate::redis::reply::{Read, Reply};
 
 const ONLY_ON_RAFT: &str = "ordered cache writes need STORE=raft";

@@ -11,7 +11,7 @@ use crate::cache::item::Expiry;
 use crate::cache::merge::Merged;
 use crate::cache::op::{Condition, Key};
 use crate::cache::view::{View, partition_of};
-use crate::name::Name;
+use crate::protocol::name::Name;
 use crate::redis::Call;
 
 type Args = Vec<Vec<u8>>;

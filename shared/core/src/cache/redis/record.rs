@@ -6,7 +6,7 @@ use crate::cache::command::Selector;
 use crate::cache::op::{Outcome, Tag};
 use crate::cache::removal::{Removal, Scope};
 use crate::cache::view::{Member, View};
-use crate::name::Name;
+use crate::protocol::name::Name;
 use crate::redis::bytes::{Bytes, put, put_sized};
 use crate::redis::reply::Read;
 

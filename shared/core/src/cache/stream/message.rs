@@ -11,8 +11,8 @@ use crate::cache::item::{Expiry, Operation as _};
 use crate::cache::op::{Key, Op, Outcome};
 use crate::cache::removal::Scope;
 use crate::cache::{abandoned, cost};
-use crate::name::Name;
 use crate::node::RaftId;
+use crate::protocol::name::Name;
 use crate::resp::step_result::StepResult;
 
 /// Maximum size of the results of one request, so that they fit into a reply to a client.

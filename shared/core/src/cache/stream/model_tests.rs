@@ -12,7 +12,7 @@ use self::world::{Action, Caller, Faults, Setup, World, key};
 use super::{Transaction, Write};
 use crate::cache::command::Selector;
 use crate::cache::removal::Scope;
-use crate::name::Name;
+use crate::protocol::name::Name;
 use crate::resp::step::{End, SetReply, Step, When};
 
 impl Model for Setup {

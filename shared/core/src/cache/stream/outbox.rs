@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::late;
 use super::message::{Late, Request, SenderId, Write, WriteBatch, WriteResult};
-use crate::tunable_limit::TunableLimit;
+use crate::limits::tunable_limit::TunableLimit;
 
 /// A batch takes no further write once it has this size. With a last transaction of the maximum
 /// size, it still fits into a log entry.

@@ -7,7 +7,7 @@ use crate::cache::machine::{BackingMachine, Batch};
 use crate::cache::op::{Action, Key, Op, Outcome, VALUE_MAX};
 use crate::cache::removal::Scope;
 use crate::cache::view::{ORDERED_RUN, View};
-use crate::name::Name;
+use crate::protocol::name::Name;
 use crate::raft::LogPosition;
 use crate::resp::step::{End, SetReply, Step, When};
 use crate::resp::step_result::StepResult;

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::Format;
-use crate::fault::{Code, Fault};
 use crate::node::Role;
+use crate::protocol::fault::{Code, Fault};
 
 /// A member of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,8 +7,8 @@ use crate::config::Key;
 use crate::doctor::{
     Departure, DialClass, ExitReport, LookUp, NodeProblem, NodeReport, RedisObservation, SelfReport,
 };
-use crate::error::CausedFault;
 use crate::problem::{About, Condition, Explanation, Fix, FixKind, NOT_SERVING, Problem};
+use crate::protocol::error::CausedFault;
 use crate::redis::errors::KnownError;
 
 /// The separator between the problem and its fix in a message.

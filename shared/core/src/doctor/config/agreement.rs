@@ -1,7 +1,7 @@
 //! Compares the lists of nodes. A cluster forms only if all its nodes have the same members, each of
 //! them included: see `raft::formation`.
 
-use crate::vec_map::VecSet;
+use crate::collections::vec_map::VecSet;
 use std::collections::BTreeSet;
 
 /// The members of a cluster according to one node.

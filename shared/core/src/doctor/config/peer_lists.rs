@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::agreement::{Difference, Members, differences};
+use crate::collections::vec_map::VecSet;
 use crate::config::{NodeConfig, Store, spelt};
 use crate::doctor::{Check, list};
 use crate::node::Role;
-use crate::vec_map::VecSet;
 
 /// A valid node file.
 #[derive(Debug)]

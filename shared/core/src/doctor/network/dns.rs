@@ -1,6 +1,6 @@
 //! Lookups of host names: slow or failing name servers.
 
-use crate::released_texts::doctor as released;
+use crate::compat::released_texts::doctor as released;
 use serde::{Deserialize, Serialize};
 
 use super::super::Check;

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::super::observations::{NodeObservation, Observations};
 use super::super::{Check, ExitReport, UNNAMED, list, replicas};
 use super::{duplicate_ids, who};
+use crate::compat::released_texts::doctor::parse_exit_reason_from_log;
 use crate::config::spelt;
 use crate::problem::{Condition, Fix};
-use crate::released_texts::doctor::parse_exit_reason_from_log;
 
 /// The time between two questions to a node, by which the ages in its answers may differ.
 const SKEW_MS: u64 = 3_000;

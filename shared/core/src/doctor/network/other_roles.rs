@@ -4,7 +4,7 @@ use super::super::dial::{AddressSource, DialClass};
 use super::super::observations::{NodeObservation, Observations};
 use super::super::{Check, list};
 use super::{absent, exit_reason, who, with_container};
-use crate::vec_map::VecMap;
+use crate::collections::vec_map::VecMap;
 
 /// Nodes that were reachable before have failed. If nobody has heard of a node, it may not exist
 /// yet.

@@ -3,7 +3,7 @@
 use super::redis::with;
 use super::*;
 use crate::Code;
-use crate::error::CausedFault;
+use crate::protocol::error::CausedFault;
 
 #[track_caller]
 fn root(observed: &Observations, id: &str, node: &str) -> RootCause {

@@ -2,9 +2,9 @@
 //! and the root cause.
 
 use super::*;
+use crate::compat::released_texts::doctor as released;
 use crate::node::{ClusterId, Role};
 use crate::redis::errors::KnownError;
-use crate::released_texts::doctor as released;
 
 mod cause;
 mod config;
@@ -236,7 +236,9 @@ fn a_queue_whose_counts_are_wrong_is_a_warning() {
     let mut observed = healthy();
     let why = "leases and holders: 2 against 1".to_owned();
     let queues = observed.queues.as_mut().unwrap();
-    queues.findings.push((crate::name::Name::parse("queue", "mails").unwrap(), vec![why]));
+    queues
+        .findings
+        .push((crate::protocol::name::Name::parse("queue", "mails").unwrap(), vec![why]));
     let report = root_is(&observed, Verdict::Degraded, "DS-QUEUE-001", None);
     let root = report.root_cause.unwrap();
     assert!(root.summary.contains("mails") && root.fix.contains("export mails"), "{root:?}");
@@ -247,7 +249,7 @@ fn a_queue_whose_counts_are_wrong_is_a_warning() {
 /// What was not checked is said, with the reason.
 #[test]
 fn queues_that_were_not_all_checked() {
-    let late = Some(crate::name::Name::parse("queue", "mails").unwrap());
+    let late = Some(crate::protocol::name::Name::parse("queue", "mails").unwrap());
     for (queues, status, says) in [
         (
             QueuesObservation { audited: 100, more: true, ..QueuesObservation::default() },

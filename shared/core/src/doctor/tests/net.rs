@@ -1,5 +1,5 @@
 use super::*;
-use crate::format::{Format, Member, Upgrade};
+use crate::compat::format::{Format, Member, Upgrade};
 
 #[test]
 fn a_stopped_node() {

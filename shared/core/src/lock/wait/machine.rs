@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::{Call, End, Limits, Next, Reply, Status, Take, Withdrawal};
-use crate::fault::{Code, Effect, Fault};
 use crate::lock::{
     Command, Grant, Lease, LockSpec, Lookup, Outcome, Request, RequestKey, SessionId,
 };
+use crate::protocol::fault::{Code, Effect, Fault};
 
 /// Maximum duration of one long poll. It is short so that an unresponsive node is noticed soon.
 const POLL_MAX: Duration = Duration::from_secs(3);

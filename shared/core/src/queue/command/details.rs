@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Backoff, Fence, JobView};
-use crate::name::Name;
+use crate::protocol::name::Name;
 use crate::queue::Settings;
 
 /// The result of looking up a job by id.

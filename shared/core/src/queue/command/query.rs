@@ -4,11 +4,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{JobDetails, JobLookup, QueueDetails, ScheduleFilter, StoredSchedule, Submission};
 use crate::access::Right;
-use crate::format::{Format, Rule};
-use crate::name::Name;
+use crate::compat::format::{Format, Rule};
+use crate::protocol::name::Name;
+use crate::protocol::spec::{Idempotency, RequestKind, Spec};
 use crate::queue::export::{CensusPage, Fetched, JobKey};
 use crate::queue::{JobId, QueueFacts, QueueMemory, State, Stats};
-use crate::spec::{Idempotency, RequestKind, Spec};
 
 /// A read-only request about queues or their jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

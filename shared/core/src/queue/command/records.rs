@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Command, JobResult, NewJob, ScheduleSwap, Submission, TraceContext};
-use crate::format::{Format, Rule};
-use crate::name::Name;
+use crate::compat::format::{Format, Rule};
+use crate::compat::record::{OptionalFields, Record};
+use crate::protocol::name::Name;
 use crate::queue::Receipt;
-use crate::record::{OptionalFields, Record};
 
 /// Adds jobs, in order.
 #[doc(hidden)]

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use super::{Abandon, Command, Fire, IfExists, JobChange, Postpone, Push, Submission, Suspend};
 use crate::access::Right;
-use crate::format::{Format, Rule};
-use crate::name::Name;
-use crate::priority_queue::OrderKey;
+use crate::collections::priority_queue::OrderKey;
+use crate::compat::format::{Format, Rule};
+use crate::compat::record::{OptionalFields, Record};
+use crate::protocol::name::Name;
+use crate::protocol::spec::{Idempotency, RequestKind, Spec};
 use crate::queue::reply_cache::SLICE_MS;
 use crate::queue::{DEDUP_MS, DEFAULT_LEASE_MS, JobId, POP_MEMORY_MS, Receipt};
-use crate::record::{OptionalFields, Record};
-use crate::spec::{Idempotency, RequestKind, Spec};
 use crate::superseded_queue_command;
 use crate::work::failure::class_only;
 

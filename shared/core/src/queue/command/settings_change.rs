@@ -1,9 +1,9 @@
 //! A partial update of a queue's limits and settings, which the store merges into the current ones.
 #![expect(clippy::option_option, reason = "a setting stays, is removed, or is set")]
 
-use crate::format::{Format, Rule};
+use crate::compat::format::{Format, Rule};
+use crate::compat::record::Record;
 use crate::queue::{Backoff, Limits, Overflow, Rate, Settings, SqsSettings};
-use crate::record::Record;
 
 /// A partial update of [`Limits`], [`Settings`] and [`SqsSettings`]. `None` leaves a field
 /// unchanged, and `Some(None)` removes a setting.

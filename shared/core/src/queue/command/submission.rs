@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::NewJob;
-use crate::name::Name;
+use crate::protocol::name::Name;
 use crate::queue::{DELAY_MAX_MS, Settings};
 
 /// The header that tells a consumer the group of a job.

@@ -7,8 +7,8 @@
 use std::borrow::Cow;
 
 use super::{Ack, Command, Push};
-use crate::format::{Format, Rule};
-use crate::record::Record;
+use crate::compat::format::{Format, Rule};
+use crate::compat::record::Record;
 
 /// Expands to a pattern that matches every variant that [`Command::into_current`] replaces.
 #[macro_export]

@@ -107,8 +107,8 @@ impl Command {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::Format;
-    use crate::name::Name;
+    use crate::compat::format::Format;
+    use crate::protocol::name::Name;
 
     const TRACE: &str = "0123456789abcdef0123456789abcdef";
 

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{Counted, JobKey};
-use crate::name::Name;
+use crate::protocol::name::Name;
 use crate::queue::State;
 
 /// Indexes of jobs whose relative order should be preserved.

@@ -4,7 +4,7 @@
 //! A job is admitted only when a slot is free, even if it sorts before a job that holds one.
 
 use super::{Admission, Ticket};
-use crate::name::Name;
+use crate::protocol::name::Name;
 use crate::queue::state::{Job, JobNo, Queue};
 
 pub(super) struct ByFreePlaces;

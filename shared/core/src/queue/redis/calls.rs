@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use super::decode::{PartialOutcome, ScriptResult, decode_piece, is_partial};
 use super::encode::encode_at;
-use crate::format::Format;
-use crate::name::Name;
+use crate::compat::format::Format;
+use crate::protocol::name::Name;
 use crate::queue::reply_cache::SLICE_MS;
 use crate::queue::{Ack, Command, Outcome};
 use crate::redis::{Call, Reply};

@@ -8,8 +8,8 @@ use super::options::{
     encode_push_item, encode_settings_change, is_plain, name_bytes, schedule_bytes, settings_bytes,
 };
 use super::{names_key, partition, queue_key};
-use crate::format::{Format, Rule};
-use crate::name::Name;
+use crate::compat::format::{Format, Rule};
+use crate::protocol::name::Name;
 use crate::queue::by_id::forced_text;
 use crate::queue::{
     Abandon, Ack, Command, JobChange, JobId, Limits, NewJob, Overflow, Postpone, PushItem, Receipt,

@@ -3,7 +3,7 @@
 use super::decode::state;
 use super::options::{STANDINGS, name, schedule, settings};
 use super::query::{stats, view};
-use crate::name::Name;
+use crate::protocol::name::Name;
 use crate::queue::export::{CensusPage, Counted, Exported, Fetched, JobKey};
 use crate::queue::{
     Discarded, Fence, Footprint, JobDetails, JobEnd, JobId, JobLookup, JobResult, QueryResult,

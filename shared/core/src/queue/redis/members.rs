@@ -1,6 +1,6 @@
 //! Heartbeats: encodes the calls of the member script, and decodes its replies.
 
-use crate::name::Name;
+use crate::protocol::name::Name;
 use crate::queue::{BEAT_LIFE_MS, Heartbeat};
 use crate::redis::Call;
 use crate::redis::reply::{Read, Reply};

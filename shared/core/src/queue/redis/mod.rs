@@ -46,7 +46,7 @@ pub use query::{decode_query, encode_query, go_on};
 pub use crate::redis::{Call, Reply};
 
 use super::{PARTITIONS, partition_of};
-use crate::name::Name;
+use crate::protocol::name::Name;
 
 /// Maximum number of queues in one partition. With ten thousand queues, no partition comes close to
 /// it.
@@ -155,7 +155,7 @@ mod tests {
             format!("BATCH_BYTES_MAX = {BATCH_BYTES_MAX}\n"),
             format!(
                 "HEADER_WEIGHT = (format >= {}) and {} ",
-                crate::format::Rule::WeightedHeaders.since(),
+                crate::compat::format::Rule::WeightedHeaders.since(),
                 crate::queue::pop::HEADER_WEIGHT
             ),
             format!("ERRORS_KEPT = {ERRORS_KEPT}\n"),

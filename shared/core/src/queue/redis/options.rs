@@ -3,13 +3,13 @@
 
 use super::encode::{encode_job, job_head, limits_bytes};
 use super::record::Record;
-use crate::format::Format;
-use crate::name::Name;
+use crate::compat::format::Format;
+use crate::compat::record::Record as _;
+use crate::protocol::name::Name;
 use crate::queue::{
     Backoff, DELAY_MAX_MS, History, IfExists, JobOptions, Limits, NewJob, PushItem, Rate, Settings,
     SettingsChange, SqsSettings, Standing, StoredSchedule, Submission,
 };
-use crate::record::Record as _;
 use crate::redis::bytes::{Bytes, put, put_sized};
 use crate::redis::reply::Read;
 

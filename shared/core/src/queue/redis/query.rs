@@ -9,7 +9,7 @@ use super::lookup::{
 use super::options::{name_bytes, successor};
 use super::record::{DeliveryHistory, Life, Record, consumer, limits, state};
 use super::{PARTITIONS, names_key, partition, prefix, queue_key};
-use crate::name::{NAME_MAX, Name};
+use crate::protocol::name::{NAME_MAX, Name};
 use crate::queue::export::FETCH_MAX;
 use crate::queue::view::fitting;
 use crate::queue::{

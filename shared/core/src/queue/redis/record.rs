@@ -1,6 +1,6 @@
 //! The format of jobs in Redis: the Rust side of RECORD and MARKS in `lua/common.lua`.
 
-use crate::name::Name;
+use crate::protocol::name::Name;
 use crate::queue::{Backoff, JobId, Limits, Overflow, Totals};
 use crate::redis::bytes::Bytes;
 use crate::redis::reply::Read;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{InFlightDelivery, QueueState, RUNNING_MAX, Tally, Timing, delivery_key, queue_key};
-use crate::name::Name;
+use crate::protocol::name::Name;
 use crate::queue::{Command, Delivery, NewJob, Pushed, Receipt, Settled};
 use crate::work::failure;
 

@@ -8,7 +8,7 @@ mod render;
 
 use std::fmt::Write as _;
 
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use dsync_core::lock::{Batch, HolderDetails, LockMachine, Settings, Snapshot};
 use dsync_core::raft::LogPosition;
 use parse::{Line, Read};

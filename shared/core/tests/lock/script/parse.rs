@@ -18,7 +18,7 @@ use dsync_core::lock::{
     Batch, Command, LockSpec, Mode, Policy, Request, RequestKey, SELF_RENEWING_LABELS, SessionId,
     Settings, Token,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 /// What a line asks for.
 #[derive(Debug)]
@@ -184,7 +184,7 @@ fn take(words: &Words<'_>) -> Command {
         line: words.value("line").into_iter().flat_map(ids).collect(),
     };
     if words.has("keeps") {
-        take.with_keeper_named().encoded_for(dsync_core::format::Format(3))
+        take.with_keeper_named().encoded_for(dsync_core::compat::format::Format(3))
     } else {
         take
     }

@@ -5,7 +5,7 @@ use dsync_core::lock::{
     Applied, Batch, Command, LockMachine, LockSpec, Mode, Outcome, Policy, Request, RequestKey,
     SessionId, Token,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use proptest::prelude::*;
 
 /// One thing that happens. The numbers choose among what there is.

@@ -1,13 +1,13 @@
 //! A driver of one wait in the simulated [`World`], which checks what the wait reports.
 
 use dsync_core::Fault;
-use dsync_core::format::Rule;
+use dsync_core::compat::format::Rule;
 use dsync_core::lock::wait::{Call, End, Limits, Next, Reply, Status, Take, Wait, Withdrawal};
 use dsync_core::lock::{
     Acquire, Command, Grant, Lease, LockSpec, NewSession, Outcome, Request, RequestKey, Requester,
     SessionId,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 use super::network::{LOCKS, World};
 use super::{ms, name, wants};

@@ -7,7 +7,7 @@ mod rules;
 use std::time::Duration;
 
 use dsync_core::lock::{LockSpec, Mode};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)

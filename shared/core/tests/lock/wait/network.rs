@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dsync_core::format::Format;
+use dsync_core::compat::format::Format;
 use dsync_core::lock::wait::{Call, Reply};
 use dsync_core::lock::{
     Applied, Batch, Command, LockMachine, Lookup, Outcome, Request, RequestKey, Token,

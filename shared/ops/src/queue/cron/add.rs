@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::JobId;
 use dsync_core::schedule::{Missed, Schedule, ScheduleChange, Timing};
 

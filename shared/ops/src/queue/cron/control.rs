@@ -1,7 +1,7 @@
 //! `queue cron pause`, `resume`, `run` and `delete`.
 
 use clap::Args;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::JobId;
 use dsync_core::schedule::ScheduleChange;
 

@@ -1,6 +1,6 @@
 //! Schedules in documents and tables.
 
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{JobId, Submission};
 use dsync_core::schedule::{NO_OVERLAP_HEADER, ScheduleStatus, ScheduleView, Timing};
 use schemars::JsonSchema;

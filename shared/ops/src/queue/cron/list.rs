@@ -1,7 +1,7 @@
 //! `queue cron list`.
 
 use clap::Args;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::JobId;
 use schemars::JsonSchema;
 use serde::Serialize;

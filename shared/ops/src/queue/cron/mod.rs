@@ -10,7 +10,7 @@ pub use control::{Delete, Pause, Resume, Run};
 pub use documents::QueueScheduleChange;
 use dsync::api::{QueueReply, QueueRequest};
 use dsync_core::Code;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::JobId;
 use dsync_core::schedule::{ScheduleChange, ScheduleReply, ScheduleRequest, ScheduleView};
 pub use list::{List, QueueScheduleList};

@@ -1,7 +1,7 @@
 //! Selects dead letters by kind and error, the two keys that [`Errors`](super::Errors) groups by.
 
 use clap::Args;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{JobView, State};
 use dsync_core::work::failure;
 

@@ -1,7 +1,7 @@
 //! `queue dlq list`.
 
 use clap::Args;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{JobView, PEEK_BYTES, State};
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use dsync_core::Code;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{JobId, State};
 
 use crate::queue::peek::{QueueJobView, job};

@@ -12,7 +12,7 @@ use crate::queue::job::Due;
 use crate::queue::service::execute;
 use crate::view::View;
 use crate::{Answer, Backend, Error, Operation, Parameters, Reason, Result, Route, parse};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 /// Cancel a job: it is removed for good
 ///

@@ -10,7 +10,7 @@ pub use show::{QueueJobEnd, Show, Wait};
 pub use status::QueueJobStatus;
 
 use clap::Args;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::JobId;
 
 use super::django_id;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use dsync_core::Code;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{JobId, JobLookup, Query, QueryResult, State};
 use dsync_core::work::explain_job;
 use schemars::JsonSchema;

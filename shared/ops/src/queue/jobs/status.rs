@@ -1,7 +1,7 @@
 //! The document of one job, before and after its end.
 
 use dsync_core::Code;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::queue::{JobDetails, JobEnd, JobId, JobResult, State};
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -1,7 +1,7 @@
 //! Requests about keys of any length, and their forms for earlier versions.
 
 use dsync_core::cache::stream::Transaction;
-use dsync_core::format::{Format, Rule};
+use dsync_core::compat::format::{Format, Rule};
 use dsync_core::public_api::cache::{Action, LongKey, LongKeyView, Selector};
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! Tests of the error that ends a call.
 
-use dsync_core::error::Cause;
+use dsync_core::protocol::error::Cause;
 
 use super::*;
 use crate::ClientConfig;

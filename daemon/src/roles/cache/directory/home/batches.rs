@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use dsync::peer::{CacheAnswer, HomeAnswer, HomeCall};
 use dsync_core::cache::view::View;
-use dsync_core::error::CausedFault;
-use dsync_core::name::Name;
+use dsync_core::protocol::error::CausedFault;
+use dsync_core::protocol::name::Name;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;

@@ -7,7 +7,7 @@ use dsync_core::cache::command::{Command, CommandResult};
 use dsync_core::cache::item::Session;
 use dsync_core::cache::op::Key;
 use dsync_core::cache::view::partition_of;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
@@ -43,7 +43,7 @@ impl Cache {
     }
 
     /// Fences off a session in all partitions of the home of `key`, and skips versions once: a skip
-    /// for each partition would put them minutes ahead of the [clock](dsync_core::unique_numbers).
+    /// for each partition would put them minutes ahead of the [clock](dsync_core::protocol::unique_numbers).
     ///
     /// A cache line assigns at most `skip` versions above its base, which is a version that the
     /// backing store had reached: at a grant, or at a write of the session. An ended session gets no

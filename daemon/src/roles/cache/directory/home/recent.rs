@@ -9,7 +9,7 @@ use dsync_core::cache::cost;
 use dsync_core::cache::item::Item;
 use dsync_core::cache::op::{Key, Value};
 use dsync_core::cache::store::{Config, Limits, Policy, Shard, Verdict};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 use super::{Home, HomeWork, SHARDS};
 

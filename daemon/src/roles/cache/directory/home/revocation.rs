@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dsync::peer::{CacheAnswer, CacheCall};
 use dsync_core::cache::op::Key;
-use dsync_core::format::Rule;
+use dsync_core::compat::format::Rule;
 use tokio::time::Instant;
 
 use super::revocation_batches::PendingRevocation;

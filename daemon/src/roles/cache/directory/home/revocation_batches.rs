@@ -9,8 +9,8 @@ use dsync_core::cache::cost;
 use dsync_core::cache::line_events::Revocation;
 use dsync_core::cache::op::Key;
 use dsync_core::cache::view::Member;
-use dsync_core::format::Rule;
-use dsync_core::name::Name;
+use dsync_core::compat::format::Rule;
+use dsync_core::protocol::name::Name;
 use tokio::time::Instant;
 
 use super::RecentItem;

@@ -105,10 +105,10 @@ fn what_was_given_by_a_session_is_taken_back_before_there_is_another() {
 fn the_newest_keys_stay_when_there_are_too_many() {
     // The first seed that leaves each part of the directory room for a few keys, but more than one.
     let seed = (1..1_000).find(|seed| {
-        let _drawn = dsync_core::tunable_limit::draw(*seed);
+        let _drawn = dsync_core::limits::tunable_limit::draw(*seed);
         (4..8).contains(&ENTRIES_MAX.get())
     });
-    let _drawn = dsync_core::tunable_limit::draw(seed.unwrap());
+    let _drawn = dsync_core::limits::tunable_limit::draw(seed.unwrap());
     let (node, address) = (name("home"), "127.0.0.1:1".to_owned());
     let me = Member { node, incarnation: 1, address, lease_ms: 10, writes_back: false };
     let (home, node) = (Home::new(&me, 7), name("n"));

@@ -2,7 +2,7 @@
 
 use dsync_core::cache::item::Session;
 use dsync_core::cache::op::Key;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 use super::{Home, KeyEntry};
 use crate::roles::cache::directory::local::lost_writes::UnwrittenKey;

@@ -5,7 +5,7 @@ use dsync_core::cache::item::Session;
 use dsync_core::cache::line_events::Revocation;
 use dsync_core::cache::merge::Merged;
 use dsync_core::cache::op::{Key, Outcome};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 /// What a home does in the backing store once no node has a copy of the key.
 #[derive(Debug, Clone)]

@@ -18,8 +18,8 @@ use std::path::Path;
 use dsync_core::cache::line_events::DirtyJournal;
 use dsync_core::cache::losses::{LOST_MAX, Losses, LostKey, Note};
 use dsync_core::cache::op::Key;
+use dsync_core::limits::tunable_limit::TunableLimit;
 use dsync_core::logs::NodeEvent;
-use dsync_core::tunable_limit::TunableLimit;
 use parking_lot::Mutex;
 
 use self::file::NoteFile;
@@ -180,7 +180,7 @@ mod tests {
     use std::io::Write as _;
     use std::path::PathBuf;
 
-    use dsync_core::name::Name;
+    use dsync_core::protocol::name::Name;
 
     use super::*;
 

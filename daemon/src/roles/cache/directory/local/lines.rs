@@ -10,7 +10,7 @@ use dsync_core::cache::line_events::{Effect, LineState, Waiter};
 use dsync_core::cache::merge::Merged;
 use dsync_core::cache::op::{Key, Value};
 use dsync_core::cache::store::{Config, Proposed, Shard, Verdict};
-use dsync_core::tunable_limit::TunableLimit;
+use dsync_core::limits::tunable_limit::TunableLimit;
 use tokio::sync::{Notify, oneshot};
 
 use super::journal::{Journal, KeyJournal};

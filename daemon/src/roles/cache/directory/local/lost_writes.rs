@@ -7,7 +7,7 @@ use dsync_core::cache::op::Key;
 use dsync_core::cache::view::View;
 use dsync_core::doctor::is_probe;
 use dsync_core::logs::NodeEvent;
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 use crate::roles::cache::shared::{Cache, count};
 use crate::telemetry::wall_ms;

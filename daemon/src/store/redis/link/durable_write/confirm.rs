@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use dsync::api::Durability;
 use dsync_core::config::Redis;
-use dsync_core::error::CausedFault;
+use dsync_core::protocol::error::CausedFault;
 use redis::{RedisResult, Value};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};

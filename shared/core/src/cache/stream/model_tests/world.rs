@@ -8,9 +8,9 @@ use crate::cache::machine::{BackingMachine, Batch};
 use crate::cache::op::Key;
 use crate::cache::stream::{BatchResult, Outbox, SenderId, Ticket, Transaction, Write, WriteBatch};
 use crate::cache::view::{ORDERED_RUN, View};
+use crate::limits::tunable_limit::draw;
 use crate::raft::LogPosition;
 use crate::resp::step::{End, SetReply, Step, When};
-use crate::tunable_limit::draw;
 
 const TTL_MS: i64 = 1_000;
 

@@ -14,7 +14,7 @@ use dsync_core::lock::{
     Applied, Batch, Command, Event, EventKind, Grant, Holder, LockMachine, LockView, Mode, Outcome,
     RequestKey, SessionId, Token,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::raft::LogPosition;
 
 use super::history::{NESTED, name};

@@ -6,7 +6,7 @@ use dsync_core::lock::{
     Applied, Batch, Command, CycleStep, EventKind, Holder, LockView, Mode, Outcome, RequestKey,
     SessionId, Waiter,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 use super::super::suite::Violation;
 use super::{Checkers, Waiting, conflict, fit, is_nested, is_upgrade, violation};

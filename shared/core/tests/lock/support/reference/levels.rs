@@ -1,7 +1,7 @@
 //! Commands inside others, and their levels of a grant.
 
 use dsync_core::lock::{EventKind, Grant, LockSpec, Outcome, SessionId, Token};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 use super::requests::covers;
 use super::{HeldGrant, Keeper, Reference, Session, Standing, Ticket};

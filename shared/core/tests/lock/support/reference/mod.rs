@@ -12,7 +12,7 @@ use dsync_core::lock::{
     Applied, Batch, Event, EventKind, LockSpec, Mode, Outcome, RequestKey, SessionId, Settings,
     Token,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 use dsync_core::raft::LogPosition;
 
 #[derive(Debug, Clone)]

@@ -3,7 +3,7 @@
 use dsync_core::lock::{
     Command, Grant, LockSpec, Mode, Outcome, Policy, Request, RequestKey, SessionId, Token,
 };
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 use super::{Keeper, Kind, Reference, Session, Standing, Ticket};
 

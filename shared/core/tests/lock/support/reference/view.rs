@@ -1,7 +1,7 @@
 //! What the reference model shows.
 
 use dsync_core::lock::{Delay, Holder, LockView, Outcome, SessionView, Waiter};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 use super::{HeldGrant, Reference, Standing, Ticket, conflict};
 

@@ -1,7 +1,7 @@
 //! Queues of the reference model.
 
 use dsync_core::lock::{EventKind, Grant, LockSpec, Mode, Outcome, Policy, RequestKey, Token};
-use dsync_core::name::Name;
+use dsync_core::protocol::name::Name;
 
 use super::{HeldGrant, Kind, Reference, Standing, Ticket, conflict, go_together};
 
