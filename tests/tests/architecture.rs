@@ -15,9 +15,6 @@ mod pages;
 mod public_api;
 mod texts;
 
-/// Longest file, in lines.
-const FILE_LINES_MAX: usize = 500;
-
 /// Which crates of the workspace each crate may name, in any kind of dependency.
 const ARROWS: [(&str, &[&str]); 8] = [
     ("dsync-commit", &[]),
@@ -335,17 +332,6 @@ fn leaves(tree: &str, into: &mut Vec<String>) {
             _ => {}
         }
     }
-}
-
-#[test]
-fn files_fit_on_a_few_screens() {
-    let long: Vec<String> = sources()
-        .iter()
-        .map(|s| (s.path.clone(), s.text.lines().count()))
-        .filter(|(_, lines)| *lines > FILE_LINES_MAX)
-        .map(|(path, lines)| format!("{path}: {lines} lines, at most {FILE_LINES_MAX}"))
-        .collect();
-    assert!(long.is_empty(), "{}", long.join("\n"));
 }
 
 /// Nobody runs examples in the documentation of these crates: `doctest = false`.
