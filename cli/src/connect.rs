@@ -28,6 +28,7 @@ pub(crate) fn patient(net: &Net, endpoints: &[String]) -> Client {
 }
 
 fn of(net: &Net, endpoints: &[String], connect_timeout: Duration) -> Client {
-    let (endpoints, name) = (endpoints.to_vec(), "dsctl".to_owned());
+    let endpoints = endpoints.to_vec();
+    let name = "dsctl".to_owned();
     Client::new(ClientConfig { endpoints, connect_timeout, name }, Arc::clone(net))
 }

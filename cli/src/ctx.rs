@@ -38,7 +38,9 @@ impl Ctx {
     pub(crate) fn new(settings: Settings, out: Output) -> Self {
         let request_id = settings.request_id.unwrap_or_else(random_id);
         let until = Mutex::new(Instant::now() + settings.timeout);
-        let (net, client, agreed) = (OnceLock::new(), OnceLock::new(), AtomicBool::new(false));
+        let net = OnceLock::new();
+        let client = OnceLock::new();
+        let agreed = AtomicBool::new(false);
         Self { settings, out, request_id, until, net, client, agreed }
     }
 

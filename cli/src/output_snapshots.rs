@@ -98,7 +98,8 @@ fn holder(owner: &str, token: u64, mode: Mode) -> Holder {
 
 fn noted() -> Holders {
     let LockView { name: lock, holders, .. } = held();
-    let (note, held_ms) = (Some("build 4711\n\u{1b}[31m".to_owned()), Some(185_000));
+    let note = Some("build 4711\n\u{1b}[31m".to_owned());
+    let held_ms = Some(185_000);
     let details = |holder| HolderDetails {
         lock: lock.clone(),
         holder,
@@ -173,14 +174,17 @@ fn steps() -> Vec<CycleStep> {
 #[test]
 fn lock_results() {
     let grant = grant();
-    let (lease, session) = (Duration::from_secs(30), SessionId(9_007_199_254_740_993));
-    let (owner, left) = (name("ci@build7"), Duration::from_millis(29_996));
+    let lease = Duration::from_secs(30);
+    let session = SessionId(9_007_199_254_740_993);
+    let owner = name("ci@build7");
+    let left = Duration::from_millis(29_996);
     record(
         "lock-acquire",
         &LockGrant::of(&grant, &owner, session, lease, left, "node-lock-2").view(),
     );
     record("lock-release", &LockRelease::of(&grant.lock, grant.token, 0).view());
-    let (lock, token) = (|| grant.lock.to_string(), Long(4711));
+    let lock = || grant.lock.to_string();
+    let token = Long(4711);
     let renewal = LockRenewal { name: lock(), token, session: Long(12), expires_in_ms: 30_000 };
     record("lock-renew", &renewal.view());
     record("lock-convert", &LockConversion::of(&grant).view());

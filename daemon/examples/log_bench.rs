@@ -129,7 +129,9 @@ impl Log {
     }
 
     fn entry(&self) -> Entry {
-        let (t_ms, nonce, data) = (self.index, self.index, self.data.clone());
+        let t_ms = self.index;
+        let nonce = self.index;
+        let data = self.data.clone();
         let payload = EntryPayload::Normal(Proposal { t_ms, nonce, data });
         Entry { log_id: LogId::new_term_index(1, self.index), payload }
     }
@@ -137,13 +139,16 @@ impl Log {
 
 /// Both in turn, in short slices, so that a disk whose pace changes treats them alike.
 async fn compare(folder: &Path, batch: usize, slices: u32) -> Result<(), Failure> {
-    let (path, log) = (folder.join("plain"), folder.join("log"));
-    let (mut plain, mut ours) = (Plain::new(&path, batch)?, Log::new(&log, batch)?);
+    let path = folder.join("plain");
+    let log = folder.join("log");
+    let mut plain = Plain::new(&path, batch)?;
+    let mut ours = Log::new(&log, batch)?;
     for _ in 0..slices {
         plain.run(SLICE)?;
         ours.run(SLICE).await?;
     }
-    let (base, rate) = (plain.tally.rate(), ours.tally.rate());
+    let base = plain.tally.rate();
+    let rate = ours.tally.rate();
     let watch = ours.store.watch();
     let sync = watch.sync_latency();
     let per_sync = f64::from(ours.tally.count) / f64::from(u32::try_from(sync.total)?);

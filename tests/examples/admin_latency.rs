@@ -18,13 +18,15 @@ async fn main() -> ExitCode {
     let mut number = |default: u64| {
         arguments.next().map_or(default, |text| text.parse().expect("a whole number"))
     };
-    let (records, lasts) = (number(1_000_000), Duration::from_secs(number(5)));
+    let records = number(1_000_000);
+    let lasts = Duration::from_secs(number(5));
     let only = arguments.next().and_then(|text| Role::parse(&text));
     println!(
         "| cluster | beside | it took | p99 of small writes | of that of the empty cluster | longest | refused |"
     );
     println!("|---|---|---|---|---|---|---|");
-    let (mut faults, mut memory) = (0, Vec::new());
+    let mut faults = 0;
+    let mut memory = Vec::new();
     for (role, on_redis) in [
         (Role::Lock, false),
         (Role::Queue, false),
@@ -54,7 +56,8 @@ async fn measure(name: &str, served: &mut LatencyRig, records: u64) -> (usize, S
     let mut faults = row(name, "nothing, empty", &empty, empty.p99);
     let (before, _) = served.memory();
     served.fill(records).await;
-    let (full, leader) = (served.memory().0, served.leader().await);
+    let full = served.memory().0;
+    let leader = served.leader().await;
     let full_one = served.beside(None).await;
     faults += row(name, "nothing", &full_one, empty.p99);
     for command in served.commands() {
@@ -72,8 +75,10 @@ async fn measure(name: &str, served: &mut LatencyRig, records: u64) -> (usize, S
 
 fn row(name: &str, command: &str, beside: &WriteLatencies, empty: Duration) -> usize {
     let times = beside.p99.as_secs_f64() / empty.as_secs_f64();
-    let (ms, refused) = (beside.p99.as_secs_f64() * 1_000.0, beside.refused.len());
-    let (took, longest) = (beside.lasted.as_secs_f64(), beside.longest.as_secs_f64() * 1_000.0);
+    let ms = beside.p99.as_secs_f64() * 1_000.0;
+    let refused = beside.refused.len();
+    let took = beside.lasted.as_secs_f64();
+    let longest = beside.longest.as_secs_f64() * 1_000.0;
     println!(
         "| {name} | `{command}` | {took:.1} s | {ms:.1} ms | {times:.1}x | {longest:.0} ms | {refused} |"
     );

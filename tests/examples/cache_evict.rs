@@ -67,8 +67,10 @@ fn trace(skew: f64) -> Vec<String> {
 async fn hits(on_redis: bool, skew: f64) {
     let limit = if on_redis { "5MiB" } else { "2500KiB" };
     let nodes = Nodes::start(on_redis, false, &format!("CACHE_MEMORY_BYTES={limit}\n")).await;
-    let (caches, trace) = ([0, 1, 2].map(|node| nodes.client(node)), trace(skew));
-    let (mut hits, mut held) = (0, Vec::new());
+    let caches = [0, 1, 2].map(|node| nodes.client(node));
+    let trace = trace(skew);
+    let mut hits = 0;
+    let mut held = Vec::new();
     for ((at, keys), cache) in trace.chunks(BATCH).enumerate().zip(caches.iter().cycle()) {
         let reads = cache.get_many(keys).await.expect("they are read");
         let missed = keys.iter().zip(reads).filter(|(_, read)| read.value.is_none());
@@ -100,7 +102,9 @@ async fn lfu(trace: &[String], keys: f64) -> (usize, f64) {
         command.arg(words.split(' ').collect::<Vec<_>>()).query(&mut redis).expect("it is there")
     };
     run("CONFIG SET maxmemory-policy allkeys-lfu");
-    let (mut limit, mut hits, mut held) = (keys.mul_add(180.0, 1_200_000.0), 0, Vec::new());
+    let mut limit = keys.mul_add(180.0, 1_200_000.0);
+    let mut hits = 0;
+    let mut held = Vec::new();
     let value = "x".repeat(100);
     for (at, key) in trace.iter().enumerate() {
         if at % 500 == 0 {
@@ -142,7 +146,8 @@ fn nodes_mib(nodes: &Nodes) -> f64 {
 
 /// Sets so many new keys, and gives the rate.
 async fn write(nodes: &Nodes, (next, count): (&AtomicU32, u32), set: impl Fn(u32) -> Set) -> f64 {
-    let (begun, end) = (Instant::now(), next.load(Ordering::Relaxed) + count);
+    let begun = Instant::now();
+    let end = next.load(Ordering::Relaxed) + count;
     let caches = [0, 1, 2].map(|node| nodes.client(node));
     let client = async |cache: &CacheClient| {
         let numbers = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
@@ -159,7 +164,9 @@ async fn churn(on_redis: bool) {
     const MIB: u32 = 64;
     let lines = format!("CACHE_MEMORY_BYTES={MIB}MiB\n");
     let nodes = Nodes::start(on_redis, false, &lines).await;
-    let (idle, next, value) = (store_mib(&nodes), AtomicU32::new(0), |_| Set::new(vec![0; 2_000]));
+    let idle = store_mib(&nodes);
+    let next = AtomicU32::new(0);
+    let value = |_| Set::new(vec![0; 2_000]);
     write(&nodes, (&next, 2_000), value).await;
     let usage = nodes.any().usage().await.expect("it has a usage");
     let fit = u32::try_from(usage.size.limit / (usage.size.bytes / usage.size.keys)).expect("few");

@@ -68,7 +68,9 @@ async fn held(rounds: usize) {
             sets.0.push(begun.elapsed());
         }
     }
-    let (write, hop, set) = (writes.median(), hops.median(), sets.median());
+    let write = writes.median();
+    let hop = hops.median();
+    let set = sets.median();
     println!(
         "held     write p50={write:.3}ms, Redis SET p50={set:.3}ms, one hop (a local hit) \
          p50={hop:.3}ms: {:.2}x of SET and a hop (aim: 1.5x of SET and a hop: {:.3}ms)",
@@ -80,7 +82,8 @@ async fn held(rounds: usize) {
 /// Reads of keys that another node has alone: time, and calls between nodes and to the memory.
 async fn remote(rounds: usize) {
     let nodes = Nodes::start(true, false, "LOG_LEVEL=warn\n").await;
-    let (owner, reader) = (nodes.at(0), nodes.at(1));
+    let owner = nodes.at(0);
+    let reader = nodes.at(1);
     let mut times = Times::default();
     let keys: Vec<String> = (0..rounds).map(|number| format!("remote/{number}")).collect();
     for key in &keys {
@@ -94,7 +97,8 @@ async fn remote(rounds: usize) {
         reader.get(key).await.expect("it is read");
         times.0.push(begun.elapsed());
     }
-    let (after, took) = (calls(&nodes).await, begun.elapsed().as_secs_f64());
+    let after = calls(&nodes).await;
+    let took = begun.elapsed().as_secs_f64();
     let count = u32::try_from(rounds).map_or(f64::INFINITY, f64::from);
     let all = (after - before) / count;
     println!(

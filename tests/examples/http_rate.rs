@@ -26,7 +26,9 @@ async fn main() {
     let number = |at, usual| {
         given.get(at).map_or(usual, |text: &String| text.parse().expect("a whole number"))
     };
-    let (clients, seconds, etcd) = (number(0, 16), number(1, 5), given.get(2));
+    let clients = number(0, 16);
+    let seconds = number(1, 5);
+    let etcd = given.get(2);
     let dev = Dev::start();
     let time = Duration::from_secs(seconds);
     for what in ["lock", "job", "read"] {
@@ -38,7 +40,8 @@ async fn main() {
             own += rate(clients, time, |at, until| ours(&dev, what, at, until)).await;
             web += rate(clients, time, |at, until| http(&dev, what, at, until)).await;
         }
-        let (own, web) = (own / 3.0, web / 3.0);
+        let own = own / 3.0;
+        let web = web / 3.0;
         println!("{what:5} {own:9.0}/s by the library, {web:9.0}/s over HTTP: {:.2}x", web / own);
         if peer > 0.0 {
             println!("{what:5} {peer:9.0}/s through etcd's gateway: {:.1}x", web / peer);
@@ -60,7 +63,8 @@ async fn rate<F: Future<Output = u32>>(
 
 /// Each client has a connection of its own, as over HTTP.
 async fn ours(dev: &Dev, what: &str, at: u64, until: Instant) -> u32 {
-    let (name, mut rounds) = (format!("own-{at}"), 0);
+    let name = format!("own-{at}");
+    let mut rounds = 0;
     let client = |address: &str| client_of(vec![address.to_owned()], &name);
     match what {
         "lock" => {
@@ -108,7 +112,8 @@ async fn gateway(etcd: &str, at: u64, until: Instant) -> u32 {
         answer.json()
     };
     let lease = ask("lease/grant", json!({"TTL": 60})).await.get("ID").cloned();
-    let (name, mut rounds) = (STANDARD.encode(format!("web-{at}")), 0);
+    let name = STANDARD.encode(format!("web-{at}"));
+    let mut rounds = 0;
     while Instant::now() < until {
         let held = ask("lock/lock", json!({"name": name, "lease": lease})).await;
         ask("lock/unlock", json!({"key": held.get("key")})).await;
@@ -118,7 +123,8 @@ async fn gateway(etcd: &str, at: u64, until: Instant) -> u32 {
 }
 
 async fn http(dev: &Dev, what: &str, at: u64, until: Instant) -> u32 {
-    let (name, mut rounds) = (format!("web-{at}"), 0);
+    let name = format!("web-{at}");
+    let mut rounds = 0;
     let address = match what {
         "lock" => &dev.lock,
         "job" => &dev.queue,

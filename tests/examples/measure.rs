@@ -226,7 +226,8 @@ async fn connect(times: u64) {
         let cluster = Cluster::start_plan(Plan { size: 1, lines, ..Plan::default() }).await;
         let token = net.token().map(|token| token.expose().to_owned());
         let hello = ClientHello { auth: token, ..hail(Plane::Client) };
-        let (address, limit) = (cluster.endpoints(), Duration::from_secs(5));
+        let address = cluster.endpoints();
+        let limit = Duration::from_secs(5);
         let mut took = Vec::new();
         for _ in 0..times {
             let begin = Instant::now();

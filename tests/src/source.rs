@@ -199,8 +199,8 @@ fn item_end(code: &str, begin: usize) -> usize {
 pub fn pages(folder: &str) -> Vec<String> {
     let mut all = Vec::new();
     for entry in fs::read_dir(root().join(folder)).expect("the folder is there").flatten() {
-        let (file, path) =
-            (entry.path(), format!("{folder}/{}", entry.file_name().to_string_lossy()));
+        let file = entry.path();
+        let path = format!("{folder}/{}", entry.file_name().to_string_lossy());
         if file.is_dir() {
             all.extend(pages(&path));
         } else if file.extension().is_some_and(|end| end == "md") {

@@ -276,7 +276,8 @@ fn no_two_folders_of_dsctl_need_each_other() {
     let folder = |module: &str| module.split("::").next().unwrap_or_default().to_owned();
     for (from, direct) in &needs {
         for to in direct.iter().filter(|to| folder(to) != folder(from)) {
-            let (mut reached, mut next) = (BTreeSet::new(), vec![to]);
+            let mut reached = BTreeSet::new();
+            let mut next = vec![to];
             while let Some(at) = next.pop() {
                 next.extend(needs[at].iter().filter(|one| reached.insert(*one)));
             }

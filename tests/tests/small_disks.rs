@@ -60,7 +60,8 @@ fn writes_a_snapshot(data_dir: &Path) -> bool {
 }
 
 async fn kill_writers(cluster: &mut Cluster) -> usize {
-    let (mut killed, until) = (0, Instant::now() + WITHIN);
+    let mut killed = 0;
+    let until = Instant::now() + WITHIN;
     while killed < KILLS && Instant::now() < until {
         let writer = cluster.nodes.iter().position(|node| writes_a_snapshot(&node.data_dir));
         let Some(at) = writer else {

@@ -11,7 +11,8 @@ use crate::output::{Cell, Table, View};
 
 /// The result of `init`.
 pub(crate) fn init(secret: &Path, authority: Fingerprint, context: Option<&str>) -> View {
-    let (file, authority) = (secret.display().to_string(), authority.to_string());
+    let file = secret.display().to_string();
+    let authority = authority.to_string();
     let fields = json!({"secret_file": file, "authority": authority, "context": context});
     View::document("Init", fields)
         .columns("SECRET:secret_file,AUTHORITY:authority,CONTEXT:context")
@@ -21,7 +22,8 @@ pub(crate) fn init(secret: &Path, authority: Fingerprint, context: Option<&str>)
 
 /// A new token.
 pub(crate) fn token(name: &str, right: Right, token: &Token, ends_s: Option<u64>) -> View {
-    let (role, token) = (right.as_str(), token.expose());
+    let role = right.as_str();
+    let token = token.expose();
     let fields = json!({"name": name, "role": role, "token": token, "expires_s": ends_s});
     View::document("Token", fields).columns("NAME:name,ROLE:role,TOKEN:token").named("token")
 }

@@ -72,7 +72,8 @@ fn expand_command_alias(raw: &[OsString], error: &clap::Error) -> Option<Vec<OsS
     habits.iter().filter(|(typed, _)| typed.contains(&unknown.as_str())).find_map(
         |(typed, meant)| {
             let at = raw.windows(typed.len()).position(|words| words == typed.as_slice())?;
-            let (before, after) = (raw.get(..at)?, raw.get(at + typed.len()..)?);
+            let before = raw.get(..at)?;
+            let after = raw.get(at + typed.len()..)?;
             let line = before.iter().cloned().chain(meant.split(' ').map(OsString::from));
             let line: Vec<_> = line.chain(after.iter().cloned()).collect();
             let parsed = Cli::command().try_get_matches_from(&line);

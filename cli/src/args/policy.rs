@@ -44,7 +44,8 @@ pub(crate) enum Subject {
 /// Returns the queue or lock that the command operates on, and the display names of all arguments
 /// that were given an empty value.
 pub(crate) fn find_resource_and_blank_args(matches: &ArgMatches) -> (Subject, Vec<String>) {
-    let (mut path, mut own) = (Vec::new(), matches);
+    let mut path = Vec::new();
+    let mut own = matches;
     while let Some((name, sub)) = own.subcommand() {
         path.push(name);
         own = sub;

@@ -136,7 +136,8 @@ fn invalid_data_error(why: impl Into<String>) -> io::Error {
 /// # Errors
 /// Fails if the file cannot be read, is not a dsync backup, or is damaged.
 pub(super) fn read(file: &File) -> io::Result<Vec<Part>> {
-    let (mut archive, mut parts) = (tar::Archive::new(file), Vec::new());
+    let mut archive = tar::Archive::new(file);
+    let mut parts = Vec::new();
     let mut contents = FIRST_LINE.to_owned();
     let foreign = |parts: &[Part]| {
         invalid_data_error(if parts.is_empty() {
@@ -171,7 +172,9 @@ pub(super) fn read(file: &File) -> io::Result<Vec<Part>> {
 /// Computes the hash of a part. For a snapshot, also verifies the trailing checksum that the node
 /// wrote.
 fn hash_and_verify_part(bytes: &mut impl Read, Part { kind, size, .. }: Part) -> io::Result<Xxh3> {
-    let (mut hash, mut buffer, mut trailer) = (Xxh3::new(), vec![0; 256 * 1024], Vec::new());
+    let mut hash = Xxh3::new();
+    let mut buffer = vec![0; 256 * 1024];
+    let mut trailer = Vec::new();
     let mut body = bytes.by_ref().take(size.saturating_sub(CHECKSUM_SIZE));
     while let count @ 1.. = body.read(&mut buffer)? {
         hash.update(buffer.get(..count).unwrap_or_default());

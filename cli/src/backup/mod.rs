@@ -182,7 +182,9 @@ pub(crate) async fn restore(file: &Path, ctx: &Ctx) -> Result<Exit> {
         names.join(", ")
     );
     output::confirm(&question, ctx.settings.yes)?;
-    let (mut items, mut results, mut signals) = (Vec::new(), Vec::new(), Signals::ending()?);
+    let mut items = Vec::new();
+    let mut results = Vec::new();
+    let mut signals = Signals::ending()?;
     for (at, part) in parts.iter().enumerate() {
         let done = names.get(..at).unwrap_or_default();
         let restored = tokio::select! {

@@ -53,10 +53,8 @@ pub(super) async fn restore(text: &str, ctx: &Ctx) -> Result<(Option<u64>, Strin
         ));
     }
     let now = merge_into_cluster(&list, ctx).await?.unwrap_or_default();
-    let (added, revoked) = (
-        token_names_missing_from_other(&now, &before),
-        token_names_missing_from_other(&before, &now),
-    );
+    let added = token_names_missing_from_other(&now, &before);
+    let revoked = token_names_missing_from_other(&before, &now);
     let changes = [("added", &added), ("revoked", &revoked)];
     let changes = changes.iter().filter(|(_, names)| !names.is_empty());
     let changes: Vec<_> =

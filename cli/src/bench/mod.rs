@@ -129,7 +129,8 @@ impl Measured {
                     let gone = (now + warmup).saturating_duration_since(self.from);
                     bar.set_position(human::millis(gone));
                     let counters = self.counters.borrow();
-                    let (done, errors) = (counters.operations(), counters.errors());
+                    let done = counters.operations();
+                    let errors = counters.errors();
                     bar.set_message(format!("{done} {what}, {errors} errors"));
                 }
                 () = tokio::time::sleep_until(self.until + self.grace) => break loops.len(),

@@ -82,7 +82,8 @@ async fn with_workers(
     signals: &mut Signals,
 ) -> std::result::Result<(usize, Duration), Fault> {
     let used = connections.get(..usize::try_from(clients).unwrap_or(0)).unwrap_or(connections);
-    let (queue, owner) = (plan.queue.as_str(), plan.consumer.as_str());
+    let queue = plan.queue.as_str();
+    let owner = plan.consumer.as_str();
     let workers = &Workers::new(used, queue, owner, clients * plan.batch, plan.timeout)?;
     let loops = (0..clients).zip(workers.producers.iter().cycle()).map(|(_, producer)| {
         measured.repeat(async || workers.cycle(producer, &plan.payload, plan.batch).await)

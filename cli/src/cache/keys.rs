@@ -30,7 +30,8 @@ pub(crate) struct Keys {
 impl Execute for Keys {
     async fn execute(self, ctx: &Ctx) -> Result<Exit> {
         let is_stream = matches!(ctx.settings.output, Format::Jsonl | Format::Plain | Format::Name);
-        let (mut verb, mut left) = (self.verb, self.limit.unwrap_or(u64::MAX));
+        let mut verb = self.verb;
+        let mut left = self.limit.unwrap_or(u64::MAX);
         let mut found = Vec::new();
         let more = loop {
             // A long list takes time, so each page gets the full timeout.

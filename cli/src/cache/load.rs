@@ -53,7 +53,9 @@ pub(super) async fn run(
             let is_stored = stored.is_ok();
             let (version, served_by) =
                 stored.map(|changed| (changed.version, changed.served_by)).unwrap_or_default();
-            let (value, source, ttl) = (Some(value), Source::Fetched, ttl.filter(|_| is_stored));
+            let value = Some(value);
+            let source = Source::Fetched;
+            let ttl = ttl.filter(|_| is_stored);
             let read = Read { value, tags, version, source, ttl, served_by };
             CacheValue::loaded(key, &read, is_stored)
         }

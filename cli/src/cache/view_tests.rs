@@ -77,7 +77,8 @@ fn changes() {
     let served_by = || "cache-node-2".to_owned();
     let set = CacheSet { key: "user/17".to_owned(), version: Long(LARGE), served_by: served_by() };
     record("cache-set", &set.view());
-    let (key, number) = ("visits".to_owned(), i64::MIN.to_string());
+    let key = "visits".to_owned();
+    let number = i64::MIN.to_string();
     record(
         "cache-incr",
         &CacheSum { key, number, version: Long(3), served_by: served_by() }.view(),
@@ -209,8 +210,8 @@ fn what_was_lost() {
         node: "cache-node-3".to_owned(),
         certain,
     };
-    let (a, b) =
-        (one("user/17", 1_795_580_340_000, true), one("user/18", 1_795_580_330_000, false));
+    let a = one("user/17", 1_795_580_340_000, true);
+    let b = one("user/18", 1_795_580_330_000, false);
     let less = LostKey { version: 7, certain: false, ..a.clone() };
     let all = [said(1, Ok(vec![a.clone()])), said(2, Ok(vec![less, a, b])), refused(3)];
     record("cache-lost", &CacheLostList::of(&all, 1_795_580_345_000).view());

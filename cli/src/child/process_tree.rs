@@ -31,7 +31,8 @@ pub(super) struct Process {
 impl Process {
     /// Reads `/proc/PID/stat`. Returns `None` if there is no such process.
     pub(super) fn read(id: i32) -> Option<Self> {
-        let (mut path, mut stat) = ([0; 32], [0; 512]);
+        let mut path = [0; 32];
+        let mut stat = [0; 512];
         write!(path.as_mut_slice(), "/proc/{id}/stat").ok()?;
         let path = std::ffi::CStr::from_bytes_until_nul(&path).ok()?;
         let file = open(path, OFlags::CLOEXEC, Mode::empty()).ok()?;

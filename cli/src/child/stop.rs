@@ -288,8 +288,9 @@ impl Child {
     fn report_leftover_processes(&self, verb: &str, leftovers: &[Process]) {
         let code = self.status.and_then(|status| termination_signal(status).and(status.code()));
         let why = code.map(|code| format!(" with exit code {code}, which usually means a signal"));
-        let (label, why, leftovers) =
-            (&self.label, why.unwrap_or_default(), describe_processes(leftovers));
+        let label = &self.label;
+        let why = why.unwrap_or_default();
+        let leftovers = describe_processes(leftovers);
         self.out.note_aside(format!(
             "{label} has ended{why}; {verb} its remaining processes: {leftovers}"
         ));

@@ -65,7 +65,8 @@ async fn begin<V>(verb: V, unknown_for: Duration, ctx: &Ctx) -> Result<ClusterMe
 where
     V: Operation<Answer = ClusterMembers> + Clone,
 {
-    let (begun, mut is_in_doubt) = (Instant::now(), false);
+    let begun = Instant::now();
+    let mut is_in_doubt = false;
     loop {
         let mut error = match verb.clone().run(ctx).await {
             Ok(members) => return Ok(members),
@@ -89,7 +90,8 @@ fn is_passing(error: &Error) -> bool {
 
 /// Waits for as long as the change goes on: a large state takes its time.
 async fn finish(mut members: ClusterMembers, ctx: &Ctx) -> Result<Exit> {
-    let (advice, mut said) = (std::mem::take(&mut members.advice), String::new());
+    let advice = std::mem::take(&mut members.advice);
+    let mut said = String::new();
     let bar = progress::steps(&ctx.out, members.last_index, String::new());
     // The endpoints may all be nodes that are leaving.
     let others = Ctx::new(

@@ -82,7 +82,8 @@ pub(crate) fn waited(goal: Goal, met: &str, waited_ms: u64) -> View {
 async fn run(args: &Wait, ctx: &Ctx) -> Result<Exit> {
     let given = ctx.settings.timeout;
     let spinner = progress::spinner(&ctx.out, "looking".to_owned());
-    let (mut last, mut advice) = (String::new(), None);
+    let mut last = String::new();
+    let mut advice = None;
     loop {
         match look(args, ctx).await {
             Ok(met) => {

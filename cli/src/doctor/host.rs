@@ -122,7 +122,8 @@ mod tests {
     use super::*;
 
     fn file(node: &str, address: &str, listen: &str) -> Expected {
-        let (address, listen) = (address.to_owned(), Some(listen.to_owned()));
+        let address = address.to_owned();
+        let listen = Some(listen.to_owned());
         Expected { node: Some(node.to_owned()), role: None, address, listen }
     }
 
@@ -158,7 +159,8 @@ mod tests {
 
     #[test]
     fn a_node_that_lets_nobody_in_is_no_other_program() {
-        let (one, other) = ("l1".to_owned(), "l3".to_owned());
+        let one = "l1".to_owned();
+        let other = "l3".to_owned();
         let of = |class, node: Option<&str>| {
             let dial = Dial { class, detail: "said".to_owned(), node: node.map(str::to_owned) };
             occupied(Some(dial), &[&one, &other])

@@ -75,7 +75,9 @@ pub(crate) fn nagios(report: &Report) -> String {
     );
     let count =
         |status: Status| report.checks.iter().filter(|check| check.status == status).count();
-    let (pass, warn, fail) = (count(Status::Pass), count(Status::Warn), count(Status::Fail));
+    let pass = count(Status::Pass);
+    let warn = count(Status::Warn);
+    let fail = count(Status::Fail);
     let line = format!("DSYNC {word} - {why}").replace(['|', '\n'], " ");
     format!("{line} | pass={pass} warn={warn} fail={fail}\n")
 }

@@ -53,7 +53,8 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
     let mut samples = NodeSamples::take(&examinees, writes_redis).await;
     // Nodes of earlier versions would show the probes in their listings.
     let probes = (writes_redis || plan.writes && covers(Scope::Write)) && samples.have_all_reported;
-    let (infos, nodes) = (met.iter().map(|one| &one.info).collect::<Vec<_>>(), &samples.nodes);
+    let infos = met.iter().map(|one| &one.info).collect::<Vec<_>>();
+    let nodes = &samples.nodes;
     let lacks_redis =
         |node: &NodeObservation| node.problems.iter().any(|it| it.about == About::Store);
     let is_missed = doctor::is_missed(&reach, nodes) || nodes.iter().any(lacks_redis);
@@ -99,7 +100,8 @@ fn check_installed_file(
     // Other users cannot read the secret that the file names.
     let is_used = ctx.settings.has_default_endpoints && rustix::process::geteuid().is_root();
     let installed = is_used.then(Installed::find)??;
-    let (own, join) = (installed.endpoints().into_iter().next()?, installed.join_addresses());
+    let own = installed.endpoints().into_iter().next()?;
+    let join = installed.join_addresses();
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     Some(doctor::check_installed_file(
         node_file::read(NODE_FILE),
@@ -150,7 +152,8 @@ pub(crate) fn hail() -> ClientHello {
 
 /// Connects to the endpoints of the command, and asks every node there for its information.
 async fn meet_endpoints(ctx: &Ctx) -> (Vec<DialResult>, Vec<ReachedNode>) {
-    let (endpoints, expected) = (&ctx.settings.endpoints, &ctx.settings.expected);
+    let endpoints = &ctx.settings.endpoints;
+    let expected = &ctx.settings.expected;
     let listed = if ctx.settings.has_default_endpoints {
         AddressSource::Default
     } else {

@@ -36,7 +36,8 @@ async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
     };
     let mut ask = args.verb.options.request(ctx, vec![args.verb.name], meta)?;
     ctx.extend(ask.wait);
-    let (around, id) = (&ctx.settings.lock_ids, args.common.id.as_ref());
+    let around = &ctx.settings.lock_ids;
+    let id = args.common.id.as_ref();
     if !around.is_empty() || id.is_some() {
         ask.line = owner::line(around, id, ctx.request_id);
     }

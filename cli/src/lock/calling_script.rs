@@ -35,7 +35,8 @@ impl Process {
         // Skip the program name, which is in parentheses and may contain any character.
         let fields: Vec<_> = stat.rsplit_once(')')?.1.split_whitespace().collect();
         let [state, parent, _, _, _, foreground, ..] = fields.as_slice() else { return None };
-        let (parent, started) = (parent.parse().ok()?, fields.get(19)?.parse().ok()?);
+        let parent = parent.parse().ok()?;
+        let started = fields.get(19)?.parse().ok()?;
         (*state != "Z").then_some(Self {
             id,
             parent,

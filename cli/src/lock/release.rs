@@ -60,7 +60,8 @@ impl Execute for Release {
 impl Release {
     /// The token of what this owner holds.
     async fn own_token(&self, ctx: &Ctx) -> Result<Token> {
-        let (name, owner) = (&self.verb.name, ctx.settings.owner(self.owner.as_ref())?);
+        let name = &self.verb.name;
+        let owner = ctx.settings.owner(self.owner.as_ref())?;
         let holders = find(ctx, name).await?.map(|lock| lock.holders).unwrap_or_default();
         let grant = only_grant(name, &owner, &holders)?;
         // Inside `lock run`, a lock that was entered once more is left once.
@@ -157,7 +158,8 @@ mod tests {
 
     #[test]
     fn without_a_token_the_owners_only_grant_is_meant() {
-        let (lock, me) = (name("deploy"), name("me@here"));
+        let lock = name("deploy");
+        let me = name("me@here");
         let holders = [holder("a", 1), holder("me@here", 2)];
         let found = only_grant(&lock, &me, &holders).unwrap();
         assert_eq!(found.token, Token(2));

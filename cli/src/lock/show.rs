@@ -118,7 +118,8 @@ mod tests {
             event(EventKind::Granted { grant, owner: name("a@x"), session: SessionId(session) })
         };
         let deadlock = |lock| {
-            let (waiter, holder) = (name("a@x"), name("b@x"));
+            let waiter = name("a@x");
+            let holder = name("b@x");
             let step = CycleStep { waiter, session: SessionId(1), lock: name(lock), holder };
             event(EventKind::Deadlock(vec![step]))
         };

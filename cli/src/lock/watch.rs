@@ -31,8 +31,8 @@ pub(super) trait Watched {
 /// Prints the locks and then streams their events, until the reader of stdout goes away. After the
 /// first listing has succeeded, requests are retried through any outage.
 pub(super) async fn follow(ctx: &Ctx, mut watched: impl Watched) -> Result<Exit> {
-    let (mut next, mut in_outage) =
-        (print_state_or_next_events(ctx, None, &mut watched).await?, false);
+    let mut next = print_state_or_next_events(ctx, None, &mut watched).await?;
+    let mut in_outage = false;
     loop {
         // A watch runs until it is stopped, so the time limit applies to each page.
         ctx.renew_time();

@@ -86,7 +86,8 @@ fn next_ping(addr: &str, ping: (String, u64)) -> View {
     let [first, second, last] = ["NODE", "ASKED AT", "ROUND TRIP"].map(str::len);
     // The time is aligned to the right.
     let gap = last.saturating_sub(human::us(us).len());
-    let (first, second) = (first.max(node.len()), second.max(addr.len()) + gap);
+    let first = first.max(node.len());
+    let second = second.max(addr.len()) + gap;
     let addr = addr.to_owned();
     view.line(vec![Cell::Padded(node, first), Cell::Padded(addr, second), Cell::Us(us)])
 }
@@ -101,7 +102,8 @@ mod tests {
     #[test]
     fn pings_are_below_each_other() {
         let all = [("node-lock-1".to_owned(), 850), ("node-lock-1".to_owned(), 12_345)];
-        let (first, [_, second]) = (all.get(..1).unwrap(), all.clone());
+        let first = all.get(..1).unwrap();
+        let [_, second] = all.clone();
         let each = [pings("h:1", first), next_ping("h:1", second)];
         for format in [Format::Table, Format::Plain, Format::Jsonl, Format::Name] {
             let text = |view: &View| text_for_test(view, format);

@@ -16,7 +16,8 @@ pub(super) fn apply_display_rules(
     width: usize,
     text: fn(&Cell) -> String,
 ) -> (Table, Vec<&'static str>) {
-    let (mut shown, mut left_out) = (table.clone(), Vec::new());
+    let mut shown = table.clone();
+    let mut left_out = Vec::new();
     for (heading, look) in &table.for_people {
         let Some(at) = column_index(&shown, heading) else { continue };
         let mut cells = shown.rows.iter_mut().filter_map(|row| row.get_mut(at));

@@ -29,7 +29,8 @@ pub(crate) async fn wait_with_spinner<T>(
 ) -> T {
     const NOTE_DELAY: Duration = Duration::from_secs(1);
     out.detail(&text);
-    let (bar, mut wait) = (spinner(out, text.clone()), std::pin::pin!(wait));
+    let bar = spinner(out, text.clone());
+    let mut wait = std::pin::pin!(wait);
     let end = tokio::time::timeout(NOTE_DELAY, &mut wait).await.ok();
     if end.is_none() && !(is_silent || out.progress() || out.is_verbose()) {
         out.note_aside(text);

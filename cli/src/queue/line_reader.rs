@@ -62,7 +62,8 @@ impl<R: BufRead> LineReader<R> {
     }
 
     fn utf8(&mut self) -> io::Result<Option<String>> {
-        let (mut line, most) = (Vec::new(), u64::try_from(LINE_MAX + 1).unwrap_or(u64::MAX));
+        let mut line = Vec::new();
+        let most = u64::try_from(LINE_MAX + 1).unwrap_or(u64::MAX);
         self.from.by_ref().take(most).read_until(b'\n', &mut line)?;
         check_length(line.len())?;
         Ok(String::from_utf8(line).ok())

@@ -238,7 +238,8 @@ impl Stream<'_> {
         self.under_way = false;
         let done = pushed.map_err(|mut error| {
             // The id of the whole run is the one to repeat it with.
-            let (batch, run) = (hex_id(call.id), hex_id(self.ctx.request_id));
+            let batch = hex_id(call.id);
+            let run = hex_id(self.ctx.request_id);
             error.fault.message = error.fault.message.replace(&batch, &run);
             self.stopped_at(&numbers, error.into())
         })?;

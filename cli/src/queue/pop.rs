@@ -64,7 +64,8 @@ async fn wait(args: &queue::Pop, ctx: &Ctx) -> Result<QueueJobList> {
     let start = Instant::now();
     let until = start + args.wait;
     let certain = || UnknownOutcome::new(Duration::from_millis(POP_MEMORY_MS));
-    let (mut doubt, mut heard) = (certain(), None);
+    let mut doubt = certain();
+    let mut heard = None;
     loop {
         let left = until.saturating_duration_since(Instant::now());
         let slice = left.min(if args.ack { ACK_WAIT } else { LONGEST });
@@ -126,14 +127,17 @@ async fn reached_limit(args: &queue::Pop, ctx: &Ctx) -> Option<String> {
 
 /// The limit that explains why a pop got no job.
 fn limit_of(stats: &Stats, details: &QueueDetails) -> Option<String> {
-    let (limits, settings) = (&stats.limits, details.settings.unwrap_or_default());
-    let (most, rate) = (u64::from(limits.max_in_flight), rate_of(limits, &settings));
+    let limits = &stats.limits;
+    let settings = details.settings.unwrap_or_default();
+    let most = u64::from(limits.max_in_flight);
+    let rate = rate_of(limits, &settings);
     if stats.ready > 0 && most > 0 && stats.leased >= most {
         Some(format!("its limit of jobs in flight, {most} ({} ready)", stats.ready))
     } else if stats.ready > 0 && rate.0.is_some() {
         Some(format!("its rate of {rate} ({} ready)", stats.ready))
     } else {
-        let (most, waiting) = (settings.max_per_group, details.waiting_for_group);
+        let most = settings.max_per_group;
+        let waiting = details.waiting_for_group;
         (waiting > 0).then(|| format!("its limit of jobs per group, {most} ({waiting} waiting)"))
     }
 }

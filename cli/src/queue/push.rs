@@ -51,7 +51,8 @@ pub(crate) struct Push {
 
 impl Execute for Push {
     async fn execute(self, ctx: &Ctx) -> Result<Exit> {
-        let (mut verb, given) = (self.verb, self.payload.as_deref());
+        let mut verb = self.verb;
+        let given = self.payload.as_deref();
         // Wrong flags are refused before the user types the payload.
         verb.fields.template(ctx)?;
         if self.jsonl || self.lines {

@@ -116,7 +116,8 @@ mod tests {
 
     #[test]
     fn rates_are_what_changed_since_the_look_before() {
-        let (mut before, start) = (PreviousSample::default(), Instant::now());
+        let mut before = PreviousSample::default();
+        let start = Instant::now();
         assert!(before.rates(&[stats("a", 10, 5)], start).is_empty(), "nothing to compare with");
         let later = start + Duration::from_secs(2);
         let rates = before.rates(&[stats("a", 30, 6), stats("new", 9, 9)], later);

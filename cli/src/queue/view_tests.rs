@@ -89,7 +89,8 @@ fn popped(jobs: &[Delivery]) -> View {
 }
 
 fn paused(reason: Option<&str>) -> View {
-    let (paused, reason) = (reason.is_some(), reason.map(str::to_owned));
+    let paused = reason.is_some();
+    let reason = reason.map(str::to_owned);
     QueuePause { queue: mails().into(), paused, reason }.view()
 }
 
@@ -115,7 +116,8 @@ fn pushes() {
 fn deliveries_and_what_became_of_them() {
     let jobs = [delivery("order-17", "héllo\nada".as_bytes()), delivery("b", &[0, 255])];
     record("queue-pop", &popped(&jobs));
-    let (one, two) = (receipt("order-17", 4_711), receipt("b", 4_712));
+    let one = receipt("order-17", 4_711);
+    let two = receipt("b", 4_712);
     let done = [(&one, Settled::Done), (&two, Settled::Dead)];
     record("queue-nack", &QueueReceiptList::of(&mails(), "nack", &done).view());
 }

@@ -278,7 +278,8 @@ async fn ask_and_stay(
 }
 
 fn document(kind: &'static str, file: &Path, bytes: u64, role: Role, by: &str) -> Document {
-    let (file, role) = (file.display().to_string(), role.as_str());
+    let file = file.display().to_string();
+    let role = role.as_str();
     Document::new(kind, json!({"file": file, "bytes": bytes, "served_by": by, "role": role}))
 }
 

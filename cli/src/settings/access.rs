@@ -120,7 +120,8 @@ impl Access {
     pub(crate) fn network(access: Option<&Self>) -> Net {
         let plain: Net = Arc::new(TcpNetwork);
         let Some(access) = access else { return plain };
-        let (keys, cluster) = (access.authorities.clone(), access.cluster.clone());
+        let keys = access.authorities.clone();
+        let cluster = access.cluster.clone();
         let trust = Trust { keys, cluster, ..Trust::default() };
         Arc::new(SecureNetwork::for_client(plain, trust, access.token.clone()))
     }

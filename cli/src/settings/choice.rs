@@ -41,7 +41,8 @@ fn is_same_address(own: &str, loopback: &str) -> bool {
 /// Returns the first address at which a dsync node answers. It sends no credentials.
 fn first_dsync_node(addresses: Vec<String>) -> Option<String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-    let (net, hello) = (connect::network(None), hail());
+    let net = connect::network(None);
+    let hello = hail();
     let checks = addresses.iter().map(|to| dsync::dial::check(&net, to, &hello, GREETING_TIMEOUT));
     let reports = runtime.block_on(join_all(checks));
     let is_node = |class: &str| {

@@ -41,7 +41,8 @@ pub(crate) fn read(name: &str) -> NodeFile {
 /// What `dsd` refuses at its start although the configuration is valid: a secret that is none, and a
 /// list of tokens that is missing.
 fn refused(one: &NodeFile, line: &EnvLine) -> Option<Problem> {
-    let (key, value) = (line.key.as_str(), line.value.as_str());
+    let key = line.key.as_str();
+    let value = line.value.as_str();
     let text = || one.texts.iter().find(|(path, _)| path == value)?.1.as_deref().ok();
     let place = format!("{}:{}", one.file.name, line.number);
     let secret = match key {

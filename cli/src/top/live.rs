@@ -114,7 +114,8 @@ impl FetchContext<'_> {
     }
 
     async fn at_queues(&self) {
-        let (mut pace, mut before) = (self.pace(), queue::stats::PreviousSample::default());
+        let mut pace = self.pace();
+        let mut before = queue::stats::PreviousSample::default();
         while let Some(ctx) = self.next(&mut pace).await {
             let mut found = fetch::queues(&ctx).await;
             if let Ok(queues) = &mut found {
@@ -125,7 +126,8 @@ impl FetchContext<'_> {
     }
 
     async fn at_caches(&self) {
-        let (mut pace, mut before) = (self.pace(), cache::stats::PreviousSample::default());
+        let mut pace = self.pace();
+        let mut before = cache::stats::PreviousSample::default();
         while let Some(ctx) = self.next(&mut pace).await {
             let mut found = Box::pin(fetch::caches(&ctx)).await;
             if let Ok(caches) = &mut found {

@@ -176,7 +176,8 @@ fn loaded(resolved: Resolved) -> Loaded {
              --redis-acl` makes the new password"
         );
         warnings.push(Warning::new(Key::RedisPassword.name(), why));
-        let (key, source) = (OLD_REDIS_PASSWORD.to_owned(), "file system".to_owned());
+        let key = OLD_REDIS_PASSWORD.to_owned();
+        let source = "file system".to_owned();
         Setting { key, value: of.to_owned(), source }
     });
     let settings = resolved
@@ -268,7 +269,8 @@ fn cause(path: &Path, error: &io::Error) -> String {
     let me = rustix::process::geteuid().as_raw();
     match std::fs::metadata(path) {
         Ok(data) => {
-            let (owner, mode) = (data.uid(), data.mode() & 0o777);
+            let owner = data.uid();
+            let mode = data.mode() & 0o777;
             format!(
                 "dsd runs as user {me}, but the file belongs to user {owner} and has mode {mode:o}"
             )

@@ -37,7 +37,8 @@ pub(super) fn previous_data_dir(config: &NodeConfig) -> Option<String> {
 /// A warning if the node begins without data, although what it had at its last start is still there. A whole cluster
 /// that is started in another working directory is healthy, and empty.
 pub(super) fn left_behind(config: &NodeConfig) -> Option<Explanation> {
-    let (before, now) = (previous_data_dir(config)?, &config.data_dir);
+    let before = previous_data_dir(config)?;
+    let now = &config.data_dir;
     let first = |dir: &str| {
         let roles = NodeConfig { data_dir: dir.to_owned(), ..config.clone() }.roles();
         roles.into_iter().next().map(|role| PathBuf::from(role.data_dir))
@@ -58,13 +59,16 @@ pub(super) fn left_behind(config: &NodeConfig) -> Option<Explanation> {
 /// Returns an error if DATA_DIR was written by a node with one role and this node has all roles, or
 /// vice versa. The layouts differ, so this node would not find the data.
 pub(super) fn node_type_mismatch(config: &NodeConfig) -> Option<Explanation> {
-    let (dir, fs) = (Path::new(&config.data_dir), &RealFs);
+    let dir = Path::new(&config.data_dir);
+    let fs = &RealFs;
     let found = if config.has_all_roles {
         Owner::of(fs, dir).map(|owner| owner.role.as_str())
     } else {
         Owner::of(fs, &dir.join(Role::Lock.as_str())).map(|_| ALL_ROLES)
     };
-    let (found, dir, wanted) = (found.ok()?, dir.display(), config.node_type());
+    let found = found.ok()?;
+    let dir = dir.display();
+    let wanted = config.node_type();
     let what =
         format!("DATA_DIR {dir} has the data of NODE_TYPE={found}, not of NODE_TYPE={wanted}");
     Some(Explanation::new(what).advise(Fix::start(format!(
@@ -75,12 +79,13 @@ pub(super) fn node_type_mismatch(config: &NodeConfig) -> Option<Explanation> {
 /// Adds the key and the owner of the folder to an error of the system, which has neither.
 pub(super) fn with_advice(config: &NodeConfig, why: Explanation) -> Explanation {
     let Condition::FileError { is_denied } = why.condition else { return why };
-    let (dir, me) = (Path::new(&config.data_dir), rustix::process::geteuid().as_raw());
+    let dir = Path::new(&config.data_dir);
+    let me = rustix::process::geteuid().as_raw();
     let there = dir.ancestors().find_map(|path| Some((path, fs::metadata(path).ok()?.uid())));
     match there.filter(|(_, owner)| *owner != me && is_denied) {
         Some((path, owner)) => {
-            let (above, dir_name) =
-                (shell_word(&path.to_string_lossy()), shell_word(&config.data_dir));
+            let above = shell_word(&path.to_string_lossy());
+            let dir_name = shell_word(&config.data_dir);
             let how = match dir.try_exists() {
                 Ok(true) => format!("chown -R {me} {dir_name}"),
                 Ok(false) => format!("mkdir -p {dir_name} && chown -R {me} {dir_name}"),

@@ -83,7 +83,9 @@ async fn note(config: &NodeConfig, why: &Explanation) -> Option<()> {
     let there = dsync::dial::check(&net, &format!("127.0.0.1:{port}"), &hail, LOOK).await;
     (there.class == DialClass::Refused.as_str()).then_some(())?;
     make_folder();
-    let (node, address, reason) = (node_id.clone(), advertise.clone(), why.clone());
+    let node = node_id.clone();
+    let address = advertise.clone();
+    let reason = why.clone();
     let exit = ExitReport { node, role: *role, address, ms_ago: 0, reason };
     fs::write(notes::file(*port)?, notes::encode(exit)?).ok()
 }

@@ -22,7 +22,8 @@ pub(super) async fn free_ports(nodes: usize) -> Result<Ports, String> {
             ports.push(port);
         }
         if ports.len() == 3 * nodes {
-            let (cache, queue) = (ports.split_off(2 * nodes), ports.split_off(nodes));
+            let cache = ports.split_off(2 * nodes);
+            let queue = ports.split_off(nodes);
             return Ok(Ports { lock: ports, queue, cache });
         }
     }

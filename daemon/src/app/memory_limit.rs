@@ -12,7 +12,8 @@ pub(super) fn budget(configured: Option<u64>) -> u64 {
     let lowest = lowest_memory_limit(|file| std::fs::read_to_string(file).ok());
     let (allowed, source) = lowest.filter(|(limit, _)| *limit < machine.0).unwrap_or(machine);
     let budget = configured.unwrap_or_else(|| default_budget(allowed));
-    let (budget_mib, allowed_mib) = (budget >> 20, allowed >> 20);
+    let budget_mib = budget >> 20;
+    let allowed_mib = allowed >> 20;
     let origin = match configured {
         Some(_) => "set by MAX_MEMORY_BYTES".to_owned(),
         None => format!("90 % of the {allowed_mib} MiB of {source}"),

@@ -67,7 +67,8 @@ fn again<'a>(part: impl Fn() -> BoxFuture<'a, Done> + Send + 'a) -> BoxFuture<'a
 }
 
 fn client_of(nodes: &[String]) -> Client {
-    let (endpoints, name) = (nodes.to_vec(), "sample".to_owned());
+    let endpoints = nodes.to_vec();
+    let name = "sample".to_owned();
     Client::new(ClientConfig { endpoints, connect_timeout: SECOND, name }, Arc::new(TcpNetwork))
 }
 
@@ -114,7 +115,8 @@ async fn schedule(client: &Client) -> Done {
 }
 
 async fn produce(client: &Client, queue: &str, rate: f64) -> Done {
-    let (producer, begun) = (Producer::new(client, queue)?, Instant::now());
+    let producer = Producer::new(client, queue)?;
+    let begun = Instant::now();
     for number in 1..u32::MAX {
         let payload = match queue {
             "mails" => json!({ "to": format!("user{number}@example.org"), "template": "receipt" }),

@@ -66,7 +66,8 @@ impl ShutdownNotice {
 
     async fn send(&self, to: &[String], reason: Explanation, since: Format) {
         let hail = OwnHello::new(self.node.as_str()).hail(Plane::Peer);
-        let (node, address) = (self.node.to_string(), self.address.clone());
+        let node = self.node.to_string();
+        let address = self.address.clone();
         let exit = ExitReport { node, role: self.role, address, ms_ago: 0, reason };
         let telling = to.iter().map(|address| async {
             // Unreachable nodes are skipped.

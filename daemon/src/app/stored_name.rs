@@ -87,7 +87,8 @@ pub(super) fn record_default_data_dir(resolved: &Resolved) {
 /// A node without other members and without a secret is exempt, because test scripts start such
 /// nodes in a new directory each time. It logs the warning of [`data_dir::left_behind`] instead.
 pub(super) fn check_no_data_in_previous_dir(resolved: &Resolved) -> Result<(), Refused> {
-    let (config, now) = (&resolved.config, &resolved.config.data_dir);
+    let config = &resolved.config;
+    let now = &resolved.config.data_dir;
     if !config.has_all_roles || !resolved.is_default(Key::DataDir) || Path::new(now).exists() {
         return Ok(());
     }

@@ -61,9 +61,12 @@ impl DedicatedRuntime {
     }
 
     async fn start(name: &'static str, mut builder: Builder, span: Span) -> io::Result<Self> {
-        let ((started, handle), (end, ended)) = (oneshot::channel(), oneshot::channel::<()>());
+        let (started, handle) = oneshot::channel();
+        let (end, ended) = oneshot::channel::<()>();
         std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-            let (_within, first, last) = (span.enter(), span.clone(), span.clone());
+            let _within = span.enter();
+            let first = span.clone();
+            let last = span.clone();
             set_thread_span(&span);
             builder
                 .enable_all()

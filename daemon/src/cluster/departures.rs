@@ -41,9 +41,11 @@ pub(super) struct Departures(Mutex<Vec<Entry>>);
 impl Departures {
     pub(super) fn add(&self, exit: ExitReport, shared: Shared) {
         let short = |text: &str| text.chars().take(WORDS_MAX).collect();
-        let (address, reason) = (short(&exit.address), exit.reason.map_texts(short));
+        let address = short(&exit.address);
+        let reason = exit.reason.map_texts(short);
         let exit = ExitReport { address, reason, ..exit };
-        let (new, mut all) = (Entry { at: Instant::now(), exit, shared }, self.0.lock());
+        let new = Entry { at: Instant::now(), exit, shared };
+        let mut all = self.0.lock();
         all.retain(|old| !new.is_of(&old.exit.node, &old.exit.address));
         all.insert(0, new);
         all.truncate(KEPT);

@@ -179,7 +179,8 @@ impl OwnHello {
 
     /// The first line of a connection.
     pub fn hail(&self, plane: Plane) -> ClientHello {
-        let (id, version) = (self.node.clone(), self.version.clone());
+        let id = self.node.clone();
+        let version = self.version.clone();
         ClientHello { plane, id, version, auth: None }
     }
 }

@@ -167,7 +167,8 @@ impl Discovery {
         members: &BTreeSet<String>,
         beside: BTreeSet<String>,
     ) -> BTreeSet<String> {
-        let (inner, peers) = (&self.inner, self.listed());
+        let inner = &self.inner;
+        let peers = self.listed();
         let mut before = inner.moved.lock();
         let slots = inner.slots.lock();
         let listed = || peers.iter().chain(&inner.others);
@@ -298,7 +299,8 @@ impl Discovery {
 
     /// Handles the notice of a node that it has stopped, with the reason.
     pub fn ended(&self, exit: ExitReport) {
-        let (node, inner) = (exit.node.as_str(), &self.inner);
+        let node = exit.node.as_str();
+        let inner = &self.inner;
         if exit.reason.condition == Condition::Stopped {
             inner.nodes.leave(node, &exit.address);
             return;

@@ -61,7 +61,8 @@ pub struct Forwarder {
 impl Forwarder {
     /// Forwards requests in the name of this node.
     pub fn new(net: Net, own_hello: OwnHello, config: &NodeConfig, nodes: Arc<Nodes>) -> Self {
-        let (node, address) = (config.node_id.clone(), config.advertise.clone());
+        let node = config.node_id.clone();
+        let address = config.advertise.clone();
         Self { net, own_hello, node, role: config.role, address, nodes, routes: Mutex::default() }
     }
 

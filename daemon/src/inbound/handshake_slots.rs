@@ -84,7 +84,8 @@ pub(crate) struct TooMany;
 
 impl HandshakeSlots {
     pub(crate) fn new(limit: usize, per_address: usize, grace: Duration) -> Arc<Self> {
-        let (inside, freed) = (Mutex::default(), tokio::sync::Notify::new());
+        let inside = Mutex::default();
+        let freed = tokio::sync::Notify::new();
         Arc::new(Self { limit, per_address, grace, inside, freed })
     }
 
@@ -144,7 +145,8 @@ impl HandshakeSlots {
             }
             *from_there += 1;
         }
-        let (number, leave) = (inside.next, CancellationToken::new());
+        let number = inside.next;
+        let leave = CancellationToken::new();
         inside.next += 1;
         let since = Instant::now();
         inside.slots.push_back(PendingHandshake { number, since, address, leave: leave.clone() });

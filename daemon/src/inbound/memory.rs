@@ -44,7 +44,8 @@ impl Budgets {
     /// fails.
     pub(crate) fn new(on_exhausted: impl Fn(&'static str) + Clone + Send + Sync + 'static) -> Self {
         let budget = |sizes, name| {
-            let (on_exhausted, ledger) = (on_exhausted.clone(), Mutex::new(Ledger::new(sizes)));
+            let on_exhausted = on_exhausted.clone();
+            let ledger = Mutex::new(Ledger::new(sizes));
             Arc::new(Budget {
                 ledger,
                 freed: Notify::new(),
@@ -58,7 +59,8 @@ impl Budgets {
     /// Opens the request and reply accounts for a connection.
     pub(crate) fn open(&self, connection: u64) -> Accounts {
         let of = |budget| {
-            let (budget, holds) = (Arc::clone(budget), AtomicUsize::new(0));
+            let budget = Arc::clone(budget);
+            let holds = AtomicUsize::new(0);
             Arc::new(Account { budget, id: connection, holds, turn: tokio::sync::Mutex::new(()) })
         };
         Accounts {
@@ -180,7 +182,8 @@ impl Share {
 
     /// Releases any reserved bytes in excess of `size`.
     pub(crate) fn shrink_to(&self, size: usize) {
-        let (account, less) = (&self.account, self.bytes().saturating_sub(size));
+        let account = &self.account;
+        let less = self.bytes().saturating_sub(size);
         if less == 0 {
             return;
         }

@@ -78,7 +78,8 @@ pub(crate) async fn call_within_reply_memory_budget<'a, R: Budgeted>(
         let answer = ask(request).await;
         return if kept.try_grow(size(&answer)) { answer } else { lost(answer, Effect::Unknown) };
     }
-    let (reserved, mut dropped) = (kept.account().new_reservation(), None);
+    let reserved = kept.account().new_reservation();
+    let mut dropped = None;
     loop {
         let mut answer = ask(request.clone()).await;
         if let (Err(fault), Some(_), false) = (&mut answer.result, dropped, is_read) {

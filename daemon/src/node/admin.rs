@@ -130,7 +130,9 @@ impl RoleService {
         piece: backup::Upload,
         within: Duration,
     ) -> Result<AdminReply, CausedFault> {
-        let (parts, done, until) = (&*self.parts, piece.done, Instant::now() + within);
+        let parts = &*self.parts;
+        let done = piece.done;
+        let until = Instant::now() + within;
         let written = Box::pin(parts.storage.require_raft()?.write_backup(piece, within)).await?;
         if done && let RunningRole::Cache(role) = &parts.role {
             role.wait_for_restore(until.saturating_duration_since(Instant::now())).await?;

@@ -70,8 +70,8 @@ impl RoleService {
     pub(super) async fn greet_untried_addresses(&self) -> Option<(Hello, Vec<PeerAnswer>)> {
         let mut last = None;
         for _ in 0..EXTRA_ROUNDS_MAX {
-            let (me, cluster) =
-                (self.hello_of_mine().await, self.parts.me.config.cluster.iter().cloned());
+            let me = self.hello_of_mine().await;
+            let cluster = self.parts.me.config.cluster.iter().cloned();
             if self
                 .extra_addresses_to_greet(&me)
                 .into_iter()
@@ -87,10 +87,12 @@ impl RoleService {
 
     /// Greets all nodes once. Returns this node's greeting, and the answers relevant to its role.
     pub(super) async fn greet(&self) -> (Hello, Vec<PeerAnswer>) {
-        let (parts, me) = (&*self.parts, self.hello_of_mine().await);
+        let parts = &*self.parts;
+        let me = self.hello_of_mine().await;
         let members: BTreeSet<String> = parts.storage.member_names().into_iter().collect();
         if let Some((peers, raft)) = self.peers_in_force().zip(parts.storage.raft()) {
-            let (mut gone, roster) = (parts.discovery.follow(peers), raft.roster());
+            let mut gone = parts.discovery.follow(peers);
+            let roster = raft.roster();
             // Forget only the former peers that joined the cluster and were then removed. The
             // others may still be running, at a new address or waiting to be added.
             gone.retain(|hello| hello.cluster.is_some() && roster.has_removed_id(hello.raft_id));
@@ -118,7 +120,8 @@ impl RoleService {
     /// Returns the addresses to greet in addition to the peers. Unlike peers, these nodes are not
     /// reported as missing if they do not answer.
     fn extra_addresses_to_greet(&self, me: &Hello) -> BTreeSet<String> {
-        let (parts, members) = (&*self.parts, self.parts.storage.member_names());
+        let parts = &*self.parts;
+        let members = self.parts.storage.member_names();
         let mut seeds: BTreeSet<String> =
             parts.me.config.seeds().cloned().chain(self.former_peers()).collect();
         for role in self.other_roles().chain([me.role]) {
@@ -169,7 +172,8 @@ impl RoleService {
     /// Returns the nodes that the directory must never forget: the names of the members, and the
     /// addresses of configured nodes and (with `JOIN`) of the other roles' voters.
     fn nodes_exempt_from_expiry(&self) -> BTreeSet<String> {
-        let (parts, config) = (&*self.parts, &self.parts.me.config);
+        let parts = &*self.parts;
+        let config = &self.parts.me.config;
         let peers = self.peers_in_force().unwrap_or_else(|| config.peers.clone());
         let mut all: BTreeSet<String> =
             parts.storage.member_names().into_iter().chain(peers).collect();

@@ -25,7 +25,8 @@ impl RoleService {
     pub(super) async fn disk_facts(&self) -> DiskFacts {
         static FACTS: DiskProbe<DiskFacts> = DiskProbe::new();
         let parts = self.parts();
-        let (dir, fs) = (Path::new(&parts.me.config.data_dir), Arc::clone(&parts.fs));
+        let dir = Path::new(&parts.me.config.data_dir);
+        let fs = Arc::clone(&parts.fs);
         let look = move |dir: &Path| {
             Some(DiskFacts {
                 space: RealFs.space(dir),

@@ -34,7 +34,8 @@ pub async fn watch(
     mut leadership: watch::Receiver<Leadership>,
     stop: CancellationToken,
 ) {
-    let (mut leader, mut follows) = (None, true);
+    let mut leader = None;
+    let mut follows = true;
     while !stop.is_cancelled() {
         let now = leadership.borrow_and_update().clone();
         let id = now.leader.as_ref().map(|(id, _)| *id);
@@ -57,8 +58,8 @@ pub async fn watch(
 /// not scraped.
 pub async fn update_metrics_on_each_scrape(service: RoleService) {
     let Parts { role, telemetry, security, me, .. } = service.parts();
-    let (metrics, mut scrapes) =
-        (&telemetry.metrics.work, telemetry.metrics.work.subscribe_to_scrapes());
+    let metrics = &telemetry.metrics.work;
+    let mut scrapes = telemetry.metrics.work.subscribe_to_scrapes();
     let start_time = (wall_ms() / 1_000).saturating_sub(me.started.elapsed().as_secs());
     while scrapes.changed().await.is_ok() {
         let begun = Instant::now();
@@ -83,7 +84,8 @@ pub async fn update_metrics_on_each_scrape(service: RoleService) {
 }
 
 async fn update_process_metrics(service: &RoleService, start_time: u64) {
-    let (parts, space) = (service.parts(), service.disk_facts().await.space);
+    let parts = service.parts();
+    let space = service.disk_facts().await.space;
     let process = &parts.telemetry.metrics.process;
     process.resident_memory.set(resident_memory());
     process.start_time.set(Some(start_time));

@@ -113,7 +113,8 @@ impl NodeHandler for RoleService {
         // Submit the ack and the pop together, so that they share a log entry or a Redis script
         // call. The ack goes first, because it may let more jobs pass a limit. As separate
         // requests, they keep their own priorities and metrics, and older nodes can decode them.
-        let (pop, one) = (both.pop(), |request| self.handle_queue_request(&call, &head, request));
+        let pop = both.pop();
+        let one = |request| self.handle_queue_request(&call, &head, request);
         let (acked, mut answer) = Box::pin(join(one(both.into_ack()), one(pop))).await;
         if let Ok(QueueReply::Outcome { outcome: queue::Outcome::Settled(settled), .. }) =
             acked.result
@@ -132,7 +133,8 @@ impl NodeHandler for RoleService {
         request: CacheRequest,
     ) -> NodeAnswer<CacheReply> {
         let begun = Instant::now();
-        let (kind, request) = (request.spec().kind, request.widened());
+        let kind = request.spec().kind;
+        let request = request.widened();
         let keys = count_redis_keys(&request);
         let answer = if head.hops == 0
             && let Some(fault) = reserved_key(&request)

@@ -25,15 +25,16 @@ impl RoleService {
     pub(super) async fn init(&self, until: Instant) -> Result<AdminReply, CausedFault> {
         let (_, plan) = self.choose_founding_members().await?;
         let asked = plan.iter().map(|Founders { role, first, .. }| async {
-            let (head, request) =
-                (RequestHeader::default(), AdminRequest::Found(RoleRequest { role: *role }));
+            let head = RequestHeader::default();
+            let request = AdminRequest::Found(RoleRequest { role: *role });
             self.parts
                 .forwarder
                 .ask_node(&first.address, &head, request, answer_by(until))
                 .await?
                 .result
         });
-        let (mut done, mut failed) = (Vec::new(), None);
+        let mut done = Vec::new();
+        let mut failed = None;
         for result in join_few(asked).await {
             match result {
                 Ok(AdminReply::Done(text)) => done.push(text),
@@ -89,7 +90,8 @@ impl RoleService {
     }
 
     async fn choose_founding_members(&self) -> Result<(Hello, Vec<Founders>), CausedFault> {
-        let (parts, me) = (&*self.parts, self.hello_of_mine().await);
+        let parts = &*self.parts;
+        let me = self.hello_of_mine().await;
         if !parts.me.config.has_join_addresses() {
             let text = format!(
                 "{} has no JOIN: its cluster forms automatically from PEER_ADDRESSES",

@@ -15,7 +15,8 @@ impl RoleService {
         let me = &self.parts.me;
         let wait = Duration::from_millis(wait_ms.min(LOGS_WAIT_MAX_MS));
         let until = until.min(Instant::now() + wait);
-        let (lines, node) = (self.parts.telemetry.recent.lines(), &me.config.node_id);
+        let lines = self.parts.telemetry.recent.lines();
+        let node = &me.config.node_id;
         let page = tokio::select! {
             page = lines.page(node, filter, until) => page,
             // This includes the last line, which says that the node is stopping.

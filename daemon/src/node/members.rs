@@ -26,7 +26,8 @@ impl RoleService {
         &self,
         request: MemberRequest,
     ) -> Result<AdminReply, CausedFault> {
-        let (storage, discovery) = (&self.parts.storage, &self.parts.discovery);
+        let storage = &self.parts.storage;
+        let discovery = &self.parts.discovery;
         let (me, peers) = match &request {
             // A newcomer may have greeted only a follower so far.
             MemberRequest::Add(_) => self.greet().await,
@@ -75,7 +76,8 @@ impl RoleService {
     /// this node uses `JOIN`, an unknown address is tried too, because all nodes listed in `JOIN`
     /// may be gone. The error then does not reveal whether something else listens at that address.
     async fn greet_new_member(&self, given: &str, me: &Hello) -> Result<PeerAnswer, CausedFault> {
-        let (parts, config) = (&*self.parts, &self.parts.me.config);
+        let parts = &*self.parts;
+        let config = &self.parts.me.config;
         if let Some(entry) = parts.nodes.find(given) {
             return Ok(parts.discovery.meet(&entry.address, me).await);
         }
@@ -109,7 +111,8 @@ impl RoleService {
     /// because the node uses `JOIN` or the membership has changed. Before a cluster exists, returns
     /// the addresses of its potential founders.
     pub(crate) fn peers_in_force(&self) -> Option<Vec<String>> {
-        let (parts, config) = (&*self.parts, &self.parts.me.config);
+        let parts = &*self.parts;
+        let config = &self.parts.me.config;
         let raft = parts
             .storage
             .raft()
@@ -138,7 +141,8 @@ impl RoleService {
 
     /// The same for the doctor, which compares the nodes' lists.
     pub(super) fn peers_as_setting(&self) -> Option<Setting> {
-        let (key, source) = (PEERS_IN_FORCE.to_owned(), "Raft log".to_owned());
+        let key = PEERS_IN_FORCE.to_owned();
+        let source = "Raft log".to_owned();
         Some(Setting { key, value: self.peers_in_force()?.join(","), source })
     }
 
@@ -159,7 +163,8 @@ impl RoleService {
     /// process keeps running until it is removed from every group, because the other groups may
     /// need its vote to commit the removal.
     pub(super) fn partial_removal_problem(&self) -> Option<Problem> {
-        let (config, raft) = (&self.parts.me.config, self.parts.storage.raft()?);
+        let config = &self.parts.me.config;
+        let raft = self.parts.storage.raft()?;
         (config.has_all_roles && raft.removal().is_cancelled()).then(|| {
             let what = format!(
                 "this node was removed from the {} nodes, but not from all roles",
@@ -174,7 +179,8 @@ impl RoleService {
     /// reused. The doctor needs them because configuration files may still list them.
     pub(super) fn removed_members(&self) -> Vec<ExitReport> {
         let Some(raft) = self.parts.storage.raft() else { return Vec::new() };
-        let (roster, members) = (raft.roster(), raft.addresses());
+        let roster = raft.roster();
+        let members = raft.addresses();
         let is_in_use = |node: &str, address: &str| {
             members.iter().any(|(name, at)| name == node || at == address)
         };

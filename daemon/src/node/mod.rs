@@ -168,7 +168,8 @@ impl RoleService {
         let parts = &*self.parts;
         let me = &parts.me;
         let members = me.config.members();
-        let (fingerprint, voters) = (formation::fingerprint(&members), parts.storage.voters());
+        let fingerprint = formation::fingerprint(&members);
+        let voters = parts.storage.voters();
         Hello {
             node: me.name.clone(),
             role: me.config.role,

@@ -63,7 +63,8 @@ impl RoleService {
 
     /// Updates the cluster used for each other role, and saves any change with blocking I/O.
     pub(super) fn update_forwarding_targets(&self) -> io::Result<()> {
-        let (parts, supports_cluster_pinning) = (&*self.parts, self.supports_cluster_pinning());
+        let parts = &*self.parts;
+        let supports_cluster_pinning = self.supports_cluster_pinning();
         let mut stored = parts.served.text.lock();
         let text = parts.nodes.with_clusters(|all, now| {
             self.other_roles().for_each(|role| all.refresh(now, role, supports_cluster_pinning));
@@ -80,8 +81,8 @@ impl RoleService {
 
     /// Returns the addresses to try for a request to `role`, in order.
     async fn addresses_of(&self, role: Role) -> Vec<String> {
-        let (nodes, supports_cluster_pinning) =
-            (&self.parts.nodes, self.supports_cluster_pinning());
+        let nodes = &self.parts.nodes;
+        let supports_cluster_pinning = self.supports_cluster_pinning();
         let way = || {
             nodes.with_clusters(|all, now| {
                 (all.served(role), all.route_for(now, role, supports_cluster_pinning))
@@ -112,7 +113,8 @@ impl RoleService {
         request: R,
         until: Instant,
     ) -> NodeAnswer<R::Reply> {
-        let (forwarder, mut last) = (&self.parts.forwarder, None);
+        let forwarder = &self.parts.forwarder;
+        let mut last = None;
         for address in self.addresses_of(role).await.iter().take(FORWARD_ATTEMPTS_MAX) {
             let left = until.saturating_duration_since(Instant::now());
             // Reserve a tenth of the remaining time to try another node if this one does not
@@ -130,7 +132,9 @@ impl RoleService {
     /// Builds the error for a request that reached no node of `role`. `last` is the error of the
     /// last attempt, if any.
     fn unreachable_role_fault(&self, role: Role, last: Option<CausedFault>) -> CausedFault {
-        let (me, config, nodes) = (&self.parts.me.name, &self.parts.me.config, &self.parts.nodes);
+        let me = &self.parts.me.name;
+        let config = &self.parts.me.config;
+        let nodes = &self.parts.nodes;
         if let Some(Problem { what, .. }) =
             nodes.with_clusters(|all, now| all.detect_multiple_clusters(now, role, None))
         {
@@ -154,10 +158,8 @@ impl RoleService {
             .filter(|address| nodes.with_clusters(|all, _| all.at(address).is_none()));
         let tried: Vec<&str> = config.cluster.iter().chain(unheard).map(String::as_str).collect();
         if tried.is_empty() {
-            let (own, key) = (
-                config.role,
-                if config.has_join_addresses() { "JOIN" } else { "CLUSTER_ADDRESSES" },
-            );
+            let own = config.role;
+            let key = if config.has_join_addresses() { "JOIN" } else { "CLUSTER_ADDRESSES" };
             let text = format!("{me} is a {own} node and has no address of a {role} node");
             let hint =
                 format!("add a {role} node to its {key}, or use a {role} node as the endpoint");
@@ -181,7 +183,8 @@ impl RoleService {
             return Err(CausedFault::new(Code::WrongRole, text));
         }
         // Greet the nodes again, so that one that has just stopped does not count as running.
-        let (me, heard) = (self.hello_of_mine().await, parts.nodes.running(role));
+        let me = self.hello_of_mine().await;
+        let heard = parts.nodes.running(role);
         let again = join_few(heard.iter().map(|(one, _)| parts.discovery.meet(&one.address, &me)));
         let (answers, _) = tokio::join!(again, self.greet());
         self.greet_untried_addresses().await;
@@ -204,7 +207,8 @@ impl RoleService {
 
     /// Returns a failure for each role for which this node knows of more than one cluster.
     pub(super) fn split_cluster_problems(&self) -> Vec<Problem> {
-        let (nodes, own) = (&self.parts.nodes, self.parts.me.config.role);
+        let nodes = &self.parts.nodes;
+        let own = self.parts.me.config.role;
         nodes.with_clusters(|all, now| {
             let of_others =
                 self.other_roles().filter_map(|role| all.detect_multiple_clusters(now, role, None));

@@ -45,7 +45,8 @@ struct Probe<'a> {
 impl RoleService {
     /// Uses a role through this node.
     pub(super) async fn probe(&self, role: Role, within: Duration) -> Result<(), CausedFault> {
-        let (begun, within) = (Instant::now(), within.min(LONGEST));
+        let begun = Instant::now();
+        let within = within.min(LONGEST);
         let name = Name::parse("name", PROBE_NAME)?;
         let probe = Probe { node: self, name, begun, until: begun + within };
         let done = async {
@@ -91,7 +92,9 @@ impl Probe<'_> {
             let result = if served_by == me.as_str() { result.map(drop) } else { Ok(()) };
             NodeAnswer::new(served_by, address, result)
         }
-        let (node, me, until) = (self.node, &self.node.parts().me.name, self.until);
+        let node = self.node;
+        let me = &self.node.parts().me.name;
+        let until = self.until;
         let send = |head| async move {
             match role {
                 Role::Lock => {
@@ -176,7 +179,8 @@ impl Probe<'_> {
             }
             other => return Err(refused(other)),
         }
-        let (request, consumer) = (rand::random(), self.name.clone());
+        let request = rand::random();
+        let consumer = self.name.clone();
         let pop = queue::Command::Pop {
             request,
             max: LEFTOVERS,
@@ -223,7 +227,8 @@ impl Probe<'_> {
     /// One key for each node: on a common one they would wait for each other, and new ones would push out those of users.
     async fn cache(&self) -> Result<(), CausedFault> {
         let key = Name::parse("key", &format!("{PROBE_NAME}/{}", self.node.parts().me.name))?;
-        let (value, condition) = (Value::default(), Condition::Always);
+        let value = Value::default();
+        let condition = Condition::Always;
         let set = Action::Set { value, condition, ttl_ms: Some(LIFE_MS) };
         self.cache_request(&CacheRequest::Do { changes: vec![(key.clone(), set)] }).await?;
         let keys = vec![key];

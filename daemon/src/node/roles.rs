@@ -31,7 +31,8 @@ impl RoleDispatcher {
     /// Returns the service for `role`. If no role is given or this process does not run it, returns
     /// the first service in the list.
     pub fn service_for(&self, role: impl Into<Option<Role>>) -> &RoleService {
-        let ((first, others), role) = (&*self.0, role.into());
+        let (first, others) = &*self.0;
+        let role = role.into();
         others.iter().find(|one| Some(one.parts.me.config.role) == role).unwrap_or(first)
     }
 

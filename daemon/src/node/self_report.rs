@@ -84,7 +84,8 @@ impl RoleService {
             );
             Problem { since_ms: millis(lasting), ..Problem::warning("DS-HOST-006", what) }
         }));
-        let (problems, exits) = (self.lasting_problems(), parts.discovery.exit_reports());
+        let problems = self.lasting_problems();
+        let exits = parts.discovery.exit_reports();
         NodeReport {
             problems,
             local_problems,
@@ -96,7 +97,8 @@ impl RoleService {
     }
 
     fn current_load(&self, disk: &DiskFacts) -> NodeLoad {
-        let (config, raft) = (&self.parts().me.config, self.parts().storage.raft());
+        let config = &self.parts().me.config;
+        let raft = self.parts().storage.raft();
         NodeLoad {
             leads: raft.is_some_and(|raft| raft.leads() && raft.has_leader()),
             position: raft.map(|raft| {
@@ -111,7 +113,8 @@ impl RoleService {
 
     /// Returns the DNS lookup status and the last connection failure for each peer.
     pub(super) async fn peer_reports(&self) -> Vec<PeerReport> {
-        let (parts, until) = (self.parts(), Instant::now() + LOOK);
+        let parts = self.parts();
+        let until = Instant::now() + LOOK;
         let reports = parts.discovery.view().into_iter().map(|peer| async move {
             let address = peer.address;
             // Resolve the address again, because the last lookup may be as old as the connection.
@@ -144,7 +147,8 @@ impl RoleService {
 
     fn near_limits(&self, disk: &DiskFacts) -> Vec<Problem> {
         let parts = self.parts();
-        let (clients, most) = (parts.counters.read().clients, parts.clients_max);
+        let clients = parts.counters.read().clients;
+        let most = parts.clients_max;
         let mut found = Vec::new();
         let dir = &parts.me.config.data_dir;
         if let Some(fix) = disk.inode_hint {

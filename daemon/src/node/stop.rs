@@ -22,7 +22,8 @@ impl RoleService {
             return;
         }
         // A probe is an empty entry, and leaders of every version write one.
-        let (head, until) = (RequestHeader::default(), Instant::now() + NOTED_WITHIN);
+        let head = RequestHeader::default();
+        let until = Instant::now() + NOTED_WITHIN;
         let probe = Box::pin(self.serve_admin(&head, AdminRequest::RaftProbe, until));
         if !tokio::time::timeout_at(until, probe).await.is_ok_and(|answer| answer.result.is_ok()) {
             tracing::debug!("the shutdown time may not have been recorded in the Raft log");

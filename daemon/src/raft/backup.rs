@@ -147,7 +147,8 @@ impl Transfers {
         upload: Upload,
         within: Duration,
     ) -> Result<String, CausedFault> {
-        let (id, is_first) = (upload.id, upload.offset == 0);
+        let id = upload.id;
+        let is_first = upload.offset == 0;
         let written = self.write_piece(engine, role, upload, within).await;
         written.map_err(|fault| {
             drop(self.into.end(id));
@@ -163,7 +164,9 @@ impl Transfers {
         upload: Upload,
         within: Duration,
     ) -> Result<String, CausedFault> {
-        let (id, done, until) = (upload.id, upload.done, Instant::now() + within);
+        let id = upload.id;
+        let done = upload.done;
+        let until = Instant::now() + within;
         if upload.offset == 0 {
             let slot = self.into.take_exclusive(id).await?;
             if engine.has_unfinished_restore() {
@@ -279,10 +282,8 @@ async fn take(
     // An untrimmed backup is better than none, for example if the disks are full.
     drop(tokio::time::timeout(within / 4, engine.free_memory_for_backup()).await);
     let (index, t_ms, state) = engine.backup();
-    let (backup, core) = (
-        with_header_and_checksum(&Header { format: FORMAT, role, index, t_ms }, state),
-        engine.clone(),
-    );
+    let backup = with_header_and_checksum(&Header { format: FORMAT, role, index, t_ms }, state);
+    let core = engine.clone();
     // Encoding a large state takes long, so it must block neither the state nor the runtime. The
     // slot stays taken until that ends, even if the client has gone.
     let encode = move || {

@@ -59,7 +59,8 @@ impl RaftGroup {
         seed: u64,
         noop: &M::Command,
     ) -> Self {
-        let (engine, noop) = (Core::clone(engine), encode(Kind::Command, noop));
+        let engine = Core::clone(engine);
+        let noop = encode(Kind::Command, noop);
         engine.peer_reports().attach_identity(identity);
         Self {
             members: Arc::new(Members::new(
@@ -325,7 +326,8 @@ impl RaftGroup {
             let allowance = self.engine.extra_commit_timeout().min(WRITE_TIMEOUT);
             self.members.hand_over(within + allowance).await;
             // Once its server stops, it cannot learn what became of the entries that callers wait for.
-            let (last, mut applied) = (self.engine.extents().0.index, self.engine.applied());
+            let last = self.engine.extents().0.index;
+            let mut applied = self.engine.applied();
             let settled = applied.wait_for(|state| state.last.is_some_and(|id| id.index() >= last));
             drop(tokio::time::timeout(within / 2, settled).await);
         }

@@ -66,7 +66,8 @@ impl Members {
         seed: u64,
         noop: Result<Vec<u8>, ProposeError>,
     ) -> Self {
-        let (said, changing) = (Mutex::new(String::new()), Arc::default());
+        let said = Mutex::new(String::new());
+        let changing = Arc::default();
         let (asking, driving, taken_in) = <_>::default();
         Self { engine, identity, role, seed, noop, said, changing, asking, driving, taken_in }
     }
@@ -408,7 +409,8 @@ fn log_cluster_formation(
 ) {
     let names: Vec<&str> = members.values().map(|n| n.node.as_str()).collect();
     let members = names.join(", ");
-    let (event, dir) = (NodeEvent::ClusterFormed, dir.display());
+    let event = NodeEvent::ClusterFormed;
+    let dir = dir.display();
     if names.len() == 1 && !me.uses_join_list() {
         let why = "this node has no JOIN and no peers: forming a cluster of one node";
         tracing::warn!(%event, %cluster, members, "{why}, new and empty, in DATA_DIR {dir}");

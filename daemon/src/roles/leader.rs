@@ -157,7 +157,8 @@ impl<M: Machine> LeaderClient<M> {
         // The directory may have the address of the leader's earlier process. Then the address in
         // the log is used.
         let mut astray = false;
-        let (begun, mut unknown) = (Instant::now(), UnknownOutcome::new(call.known_for()));
+        let begun = Instant::now();
+        let mut unknown = UnknownOutcome::new(call.known_for());
         loop {
             let sent = begun.elapsed();
             let outcome = match self.route() {
@@ -325,7 +326,8 @@ impl<M: Machine> LeaderClient<M> {
     }
 
     fn alone(&self, age: Duration) -> CausedFault {
-        let (me, role) = (self.forwarder.node(), self.role);
+        let me = self.forwarder.node();
+        let role = self.role;
         CausedFault::unavailable(format!(
             "{me} leads, but its last quorum acknowledgement is {} ms old",
             age.as_millis()

@@ -68,7 +68,8 @@ pub(super) fn ping_timeout(engine: &Core) -> Duration {
 async fn keep_others(engine: Core, forwarder: Arc<Forwarder>) {
     loop {
         tokio::time::sleep(KEEP).await;
-        let (leader, forwarder) = (engine.leader().map(|(id, _)| id), &forwarder);
+        let leader = engine.leader().map(|(id, _)| id);
+        let forwarder = &forwarder;
         let others = others(&engine).into_iter().filter(|(id, _)| Some(*id) != leader);
         join_few(others.map(|(_, other)| async move {
             forwarder.keep_open(&forwarder.address_of(&other), &other.node, KEEP).await
@@ -79,7 +80,8 @@ async fn keep_others(engine: Core, forwarder: Arc<Forwarder>) {
 
 /// The members except this node.
 pub(super) fn others(engine: &Core) -> Vec<(RaftId, RaftNode)> {
-    let (metrics, me) = (engine.metrics(), engine.transport().raft_id());
+    let metrics = engine.metrics();
+    let me = engine.transport().raft_id();
     let others = metrics.membership_config.membership().nodes().filter(|(id, _)| **id != me);
     others.map(|(id, node)| (*id, node.clone())).collect()
 }
@@ -148,7 +150,8 @@ impl LeaderRoute {
             return None;
         }
         let serves = |address: String| async move {
-            let (head, until) = (RequestHeader::default(), Instant::now() + self.ping_timeout);
+            let head = RequestHeader::default();
+            let until = Instant::now() + self.ping_timeout;
             let asked =
                 self.forwarder.forward_request(&address, &head, AdminRequest::NodeInfo, until);
             let Ok(AdminReply::Node(info)) = asked.await.ok()?.result else { return None };

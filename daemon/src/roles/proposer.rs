@@ -207,7 +207,8 @@ impl<M: Batched> Proposer<M> {
         deadline: Option<Instant>,
     ) -> Result<impl Future<Output = Result<M::Outcome, NotProposed>> + use<M>, NotProposed> {
         let (reply, answer) = oneshot::channel();
-        let (size, place) = (M::size(&item), M::place(&item));
+        let size = M::size(&item);
+        let place = M::place(&item);
         let permits = u32::try_from(size.max(REQUEST_BYTES_MIN)).unwrap_or(u32::MAX);
         let memory = Arc::clone(place.0.select(&self.memory));
         let memory = memory.try_acquire_many_owned(permits).map_err(|_| NotProposed::QueueFull)?;
@@ -285,9 +286,10 @@ impl<M: Batched> Task<M> {
     }
 
     fn may_send(&self, in_flight: usize) -> bool {
-        let (last, waiting) = (self.last_requests, self.waiting.len());
-        let (is_full, last_commit) =
-            (Self::is_full(waiting, self.bytes), self.engine.last_commit_latency());
+        let last = self.last_requests;
+        let waiting = self.waiting.len();
+        let is_full = Self::is_full(waiting, self.bytes);
+        let last_commit = self.engine.last_commit_latency();
         Pipeline { in_flight, last, waiting, is_full, last_commit }.has_room()
     }
 
@@ -320,7 +322,9 @@ impl<M: Batched> Task<M> {
     /// Dequeues the requests for one entry, starting with those that were [delayed to fill a
     /// batch](Batched::lingers). Also returns the number of other requests in the entry.
     fn take_batch(&mut self, now_ms: u64) -> (Vec<Job<M>>, usize) {
-        let (mut jobs, mut requests, mut bytes) = (Vec::new(), 0, 0);
+        let mut jobs = Vec::new();
+        let mut requests = 0;
+        let mut bytes = 0;
         while !Self::is_full(requests, bytes)
             && let Some(job) =
                 self.lingering.pop_front().or_else(|| self.waiting.pop(Priority::Work))

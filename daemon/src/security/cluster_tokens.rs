@@ -82,7 +82,8 @@ impl Security {
         list: &str,
         may_create: bool,
     ) -> Result<TokenReport, CausedFault> {
-        let (more, (before, _)) = (parse(list)?, self.tokens.cluster_tokens_and_digest());
+        let more = parse(list)?;
+        let (before, _) = self.tokens.cluster_tokens_and_digest();
         let after = before.merged(&more);
         if after.has_tokens_not_in(&before) && !may_create {
             let text = "cluster-wide tokens need format 4, but the upgrade is not finished";
@@ -96,10 +97,8 @@ impl Security {
         if !more.is_empty() {
             self.persist_tokens_if_changed().await?;
         }
-        let (list, accepted) = (
-            self.tokens.cluster_tokens_and_digest().0.print(),
-            self.tokens.unrevoked_tokens().print(),
-        );
+        let list = self.tokens.cluster_tokens_and_digest().0.print();
+        let accepted = self.tokens.unrevoked_tokens().print();
         Ok(TokenReport { list, accepted })
     }
 
@@ -153,7 +152,8 @@ impl Security {
 
     /// Keeps storing the tokens received from other nodes. Never returns.
     pub(super) async fn keep_storing_tokens(self: &Arc<Self>) {
-        let (mut changes, mut has_failed) = (self.tokens.changes(), false);
+        let mut changes = self.tokens.changes();
+        let mut has_failed = false;
         loop {
             let failure = self.persist_tokens_if_changed().await.err();
             if let Some(fault) = failure.as_ref().filter(|_| !has_failed) {

@@ -41,7 +41,8 @@ pub(super) fn authority(secret: &ClusterSecret) -> Result<Authority, Failure> {
 
 /// The certificates of both authorities, in PEM.
 pub(super) fn authorities(secret: &ClusterSecret) -> Result<String, Failure> {
-    let (web, nodes) = (authority(secret)?.1, node_cert::of_nodes(secret)?.1);
+    let web = authority(secret)?.1;
+    let nodes = node_cert::of_nodes(secret)?.1;
     Ok([web.der(), nodes.der()].map(|one| pem(one)).concat())
 }
 

@@ -62,7 +62,8 @@ fn plain() -> Net {
 
 #[tokio::test]
 async fn nodes_of_one_secret_know_each_other_by_name() {
-    let (a, b) = (security("a", 1, None), security("b", 1, None));
+    let a = security("a", 1, None);
+    let b = security("b", 1, None);
     let (seen, met) = shake(&a, b.dialing(plain())).await;
     assert_eq!(seen.map(|m| (m.role, m.node)), Some((Role::Lock, "b".to_owned())));
     assert_eq!(met.unwrap().map(|m| m.node), Some("a".to_owned()));
@@ -70,7 +71,8 @@ async fn nodes_of_one_secret_know_each_other_by_name() {
 
 #[tokio::test]
 async fn strangers_are_told_why() {
-    let (a, stranger) = (security("a", 1, None), security("b", 2, None));
+    let a = security("a", 1, None);
+    let stranger = security("b", 2, None);
     let (seen, met) = shake(&a, stranger.dialing(plain())).await;
     assert_eq!(seen, None);
     assert!(met.unwrap_err().contains("a different CLUSTER_SECRET"));
@@ -90,8 +92,10 @@ async fn strangers_are_told_why() {
 #[tokio::test]
 async fn a_secret_is_changed_in_two_rounds() {
     // First each node trusts the new one, then each uses it: all meet all at every moment.
-    let (old, first) = (security("a", 1, None), security("b", 1, Some(2)));
-    let (second, new) = (security("c", 2, Some(1)), security("d", 2, None));
+    let old = security("a", 1, None);
+    let first = security("b", 1, Some(2));
+    let second = security("c", 2, Some(1));
+    let new = security("d", 2, None);
     for (one, other) in [(&old, &first), (&first, &second), (&second, &new)] {
         for (server, client) in [(one, other), (other, one)] {
             let (seen, met) = shake(server, client.dialing(plain())).await;

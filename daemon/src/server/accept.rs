@@ -94,7 +94,8 @@ fn message_budget(
     log_throttle: &Arc<LogThrottle>,
 ) -> MessageBudget {
     MessageBudget::new(bytes, |bytes| {
-        let (counters, log_throttle) = (Arc::clone(counters), Arc::clone(log_throttle));
+        let counters = Arc::clone(counters);
+        let log_throttle = Arc::clone(log_throttle);
         InboundBudget::new(bytes, move || {
             count(&counters.waited);
             if log_throttle.now("arriving") {
@@ -258,7 +259,8 @@ async fn accept<N: NodeHandler, P: PeerHandler>(
         count(&shared.counters.accepted);
         let Some(slot) = find_place(shared, from).await else { continue };
         number += 1;
-        let (shared, connection) = (Arc::clone(shared), number);
+        let shared = Arc::clone(shared);
+        let connection = number;
         let connecting = async move {
             tokio::select! {
                 () = connect(&shared, stream, from, slot, connection) => {}

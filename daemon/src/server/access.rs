@@ -143,7 +143,8 @@ impl<N: NodeHandler> NodeAuthenticator<N> {
             connection: self.connection,
             admission,
         };
-        let (identity, counters) = (Arc::clone(&self.identity), Arc::clone(&self.counters));
+        let identity = Arc::clone(&self.identity);
+        let counters = Arc::clone(&self.counters);
         let scope = Scope {
             protocol: self.protocol,
             caller: Arc::new(caller),

@@ -56,7 +56,8 @@ pub(super) async fn connect<N: NodeHandler, P: PeerHandler>(
     let slot = matches!(&began, Accepted::Http(http) if http.slot_permit.is_none()).then_some(slot);
     let names_role = matches!(&began, Accepted::Greeted(rpc) if rpc.hail.role.is_some());
     let placement = Placement::new(shared);
-    let (server, placed) = (Arc::clone(shared), placement.clone());
+    let server = Arc::clone(shared);
+    let placed = placement.clone();
     let serving = match began {
         Accepted::Greeted(mut rpc) => {
             rpc.stream = placed.wrap(rpc.stream);
@@ -232,7 +233,8 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
         }
         Ok((_, HandshakeResult::Refused(refusal))) => refusal,
         Ok((_, HandshakeResult::Foreign(protocol))) => {
-            let (has_secret, has_resp) = (shared.lock.is_some(), shared.limits.resp);
+            let has_secret = shared.lock.is_some();
+            let has_resp = shared.limits.resp;
             let counters = &shared.counters;
             rejected_connections::record_wrong_protocol(
                 counters, from, protocol, has_secret, has_resp,
@@ -264,7 +266,8 @@ async fn receive<N, P>(
     shared: &Shared<N, P>,
     mut stream: Stream,
 ) -> Result<(Option<Stream>, HandshakeResult), Elapsed> {
-    let (limit, mut head) = (shared.limits.greet, BytesMut::new());
+    let limit = shared.limits.greet;
+    let mut head = BytesMut::new();
     if let Some(lock) = &shared.lock {
         let Some(head) = timeout(limit, handshake::first_bytes(&mut stream)).await? else {
             return Ok((None, HandshakeResult::Gone));
@@ -281,7 +284,8 @@ async fn receive<N, P>(
         // Some Redis clients say nothing until their first command, and take a closed connection for a failure.
         head = handshake::first_bytes(&mut stream).await.unwrap_or_default();
     }
-    let (node, answers_resp) = (shared.identity.node.as_str(), shared.limits.resp);
+    let node = shared.identity.node.as_str();
+    let answers_resp = shared.limits.resp;
     let handshake =
         timeout(limit, handshake::receive(&mut stream, head, node, answers_resp)).await?;
     Ok((Some(stream), handshake))
@@ -399,7 +403,9 @@ async fn serve_plane<N: NodeHandler, P: PeerHandler>(
     link: Link,
     scope: &Scope,
 ) -> io::Result<()> {
-    let (limits, caller, scope) = (&shared.limits, &scope.caller, scope.clone());
+    let limits = &shared.limits;
+    let caller = &scope.caller;
+    let scope = scope.clone();
     let (frame_max, in_flight) = match caller.plane {
         Plane::Client => (FRAME_MAX_CLIENT, limits.in_flight_client),
         Plane::Forward | Plane::Peer | Plane::Bulk => (FRAME_MAX_PEER, limits.in_flight_peer),

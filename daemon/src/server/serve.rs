@@ -74,7 +74,8 @@ impl Scope {
         head: &RequestHeader,
         request: &impl ServiceRequest,
     ) -> Result<(), CausedFault> {
-        let (has, needs) = (self.caller.admission.right, request.rules().needs);
+        let has = self.caller.admission.right;
+        let needs = request.rules().needs;
         if has >= needs {
             // Forwarded requests were already logged by the first node.
             if self.caller.plane == Plane::Client
@@ -183,7 +184,8 @@ impl Scope {
         request: R,
         handle: impl FnOnce(RequestHeader, R) -> F,
     ) -> NodeAnswer<R::Reply> {
-        let (spec, name) = (request.spec(), request.name().cloned());
+        let spec = request.spec();
+        let name = request.name().cloned();
         let name = name.as_ref().map(AsRef::as_ref);
         let _memory = match self
             .allow(&head, &request)
@@ -199,7 +201,8 @@ impl Scope {
         if self.placement.is_thread_move_pending() && self.protocol == "http" {
             tokio::task::yield_now().await;
         }
-        let (what, id) = (role.map_or("admin", Role::as_str), Some(head.request_id));
+        let what = role.map_or("admin", Role::as_str);
+        let id = Some(head.request_id);
         // Only reads and pops may be delayed for fairness. Writes must start in order, and their
         // cost is bounded by their size, which was counted when they were decoded.
         let may_wait = spec.idempotency == Idempotency::ReadOnly || spec.kind == RequestKind::Pop;
@@ -238,7 +241,9 @@ impl Scope {
             && R::IS_FOR_A_ROLE
             && *plane == Plane::Client
         {
-            let (code, why, fix) = (fault.code, &fault.message, fault.hint.as_deref());
+            let code = fault.code;
+            let why = &fault.message;
+            let fix = fault.hint.as_deref();
             self.counters.refusals.record(
                 *address,
                 admission.token_name(),
@@ -296,7 +301,8 @@ impl<N: NodeHandler> ClientService<N> {
     pub(super) async fn cancel_lock_conversions(&self) {
         let all = std::mem::take(&mut *self.scope.conversions.lock());
         for target in all {
-            let (key, command) = (new_key(), Command::Cancel { target });
+            let key = new_key();
+            let command = Command::Cancel { target };
             let request = LockRequest::Do(Request { key, first_outstanding: 0, command });
             let until = Instant::now() + CANCEL_CONVERSION_TIMEOUT;
             if let Err(fault) = self.lock(until, RequestHeader::default(), request).await.result {

@@ -85,9 +85,11 @@ mod tests {
 
     #[tokio::test]
     async fn other_tasks_do_not_wait_for_a_burst_nor_a_burst_for_silent_clients() {
-        let (turns, done) = (Arc::new(Turns::new()), Arc::new(AtomicUsize::new(0)));
+        let turns = Arc::new(Turns::new());
+        let done = Arc::new(AtomicUsize::new(0));
         let start = |is_silent: bool| {
-            let (turns, done) = (Arc::clone(&turns), Arc::clone(&done));
+            let turns = Arc::clone(&turns);
+            let done = Arc::clone(&done);
             let work = async move {
                 if is_silent {
                     std::future::pending::<()>().await;

@@ -62,8 +62,8 @@ fn authenticator<N: NodeHandler, P>(
 pub(super) fn start_sampler<N: NodeHandler, P>(shared: &Shared<N, P>) {
     if shared.limits.http && shared.identity_of(Some(Role::Queue)).role == Role::Queue {
         // Accepted connections are numbered from 1.
-        let (address, memory) =
-            (SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), shared.budgets.open(0));
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        let memory = shared.budgets.open(0);
         let authenticator =
             authenticator(shared, "http", address, 0, &memory, &Placement::default());
         shared.sampler.start(authenticator, shared.stop.clone());

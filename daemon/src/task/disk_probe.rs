@@ -58,7 +58,8 @@ impl<T: Clone + Send + Sync + 'static> DiskProbe<T> {
         let unknown = || watch::Sender::new(Latest { result: None, is_running: false });
         let latest = self.0.lock().entry(path.to_owned()).or_insert_with(unknown).clone();
         if latest.send_if_modified(|it| !std::mem::replace(&mut it.is_running, true)) {
-            let (path, sender) = (path.to_owned(), latest.clone());
+            let path = path.to_owned();
+            let sender = latest.clone();
             let thread = std::thread::Builder::new().name("disk-probe".to_owned());
             let record = move || {
                 sender.send_replace(Latest { result: call(&path), is_running: false });
@@ -79,7 +80,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_previous_result_is_returned_while_a_call_hangs() {
-        let (probe, path) = (DiskProbe::new(), Path::new("disk"));
+        let probe = DiskProbe::new();
+        let path = Path::new("disk");
         while probe.current(path, |_| Some(1)).await.is_none() {}
 
         let (release, hang) = mpsc::sync_channel(1);

@@ -154,7 +154,8 @@ const fn fix(kind: io::ErrorKind) -> &'static str {
 
 /// Answers connections until the node stops, and then finishes those that are open.
 async fn serve(mut listener: Limited, pages: Pages, stop: CancellationToken) {
-    let (pages, connections) = (Arc::new(pages), TaskTracker::new());
+    let pages = Arc::new(pages);
+    let connections = TaskTracker::new();
     while let Some((stream, slot)) = stop.run_until_cancelled(listener.accept()).await {
         connections.spawn(serve_one(stream, slot, Arc::clone(&pages), stop.clone()));
     }
@@ -346,7 +347,8 @@ impl Limited {
                     }
                     self.silent.make_slot().await;
                     let Ok(slot) = self.silent.enter(from.ip()) else { continue };
-                    let (acceptor, speaking) = (self.acceptor.clone(), Arc::clone(&self.speaking));
+                    let acceptor = self.acceptor.clone();
+                    let speaking = Arc::clone(&self.speaking);
                     self.beginning.push(Box::pin(begin(acceptor, stream, slot, speaking, from)));
                 }
                 Err(error) => {

@@ -246,7 +246,8 @@ impl Metrics {
         registry.register("term", "Current term", self.raft_term.clone());
         registry.register("committed_index", "Last index committed", self.raft_committed.clone());
         registry.register("applied_index", "Last index applied", self.raft_applied.clone());
-        let (compared, differing) = (self.raft_compared.clone(), self.raft_differing.clone());
+        let compared = self.raft_compared.clone();
+        let differing = self.raft_differing.clone();
         registry.register("compared_index", "Last index at which states were compared", compared);
         registry.register("differing_members", "Members whose replicated state differs", differing);
         registry.register("voters", "Voters of the group", self.raft_voters.clone());
@@ -261,7 +262,8 @@ impl Metrics {
             "Age of the unfinished write to the log",
             pending,
         );
-        let (memory, limit) = (self.raft_memory.clone(), self.raft_memory_limit.clone());
+        let memory = self.raft_memory.clone();
+        let limit = self.raft_memory_limit.clone();
         registry.register("memory_bytes", "Memory used by the replicated data", memory);
         registry.register("memory_limit_bytes", "Memory limit for the replicated data", limit);
         registry.register(
@@ -300,7 +302,8 @@ impl Metrics {
             "Consumers waiting at this node",
             self.consumers.clone(),
         );
-        let (up, writes) = (self.redis_up.clone(), self.redis_takes_writes.clone());
+        let up = self.redis_up.clone();
+        let writes = self.redis_takes_writes.clone();
         registry.register("redis_up", "1 while Redis can be used", up);
         registry.register("redis_takes_writes", "1 while Redis accepts writes", writes);
     }
@@ -434,7 +437,8 @@ impl Metrics {
     /// # Errors
     /// None are known; the encoder's signature allows one.
     pub fn encode(&self) -> Result<String, fmt::Error> {
-        let (mut page, _guard) = (String::new(), self.work.update_lock.lock());
+        let mut page = String::new();
+        let _guard = self.work.update_lock.lock();
         text::encode_registry(&mut page, &self.standard_registry)?;
         text::encode(&mut page, &self.registry)?;
         Ok(page)
@@ -446,7 +450,8 @@ impl Metrics {
 pub(super) fn merge_metrics_pages(pages: &[String]) -> String {
     let mut metrics: VecMap<&str, Vec<&str>> = VecMap::new();
     for page in pages {
-        let (mut help, mut is_new) = ("", false);
+        let mut help = "";
+        let mut is_new = false;
         for line in page.split_inclusive('\n').filter(|line| !line.starts_with("# EOF")) {
             if line.starts_with("# HELP ") {
                 (help, is_new) = (line, !metrics.contains_key(&line));

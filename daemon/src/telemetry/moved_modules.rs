@@ -70,7 +70,8 @@ pub(super) fn translate_old_module_paths(filter: &Targets) -> Targets {
         directives.max_by_key(|(target, _)| target.len()).map(|(_, level)| level)
     };
     let translated = MOVED.iter().filter_map(|(released, current)| {
-        let (released, current) = (format!("dsd::{released}"), format!("dsd::{current}"));
+        let released = format!("dsd::{released}");
+        let current = format!("dsd::{current}");
         let level = level_for(&released, &current)?;
         level_for(&current, &released).is_none().then_some((current, level))
     });

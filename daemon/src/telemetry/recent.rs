@@ -98,7 +98,8 @@ impl Recent {
     }
 
     fn count(&self, message: &str, text: String) {
-        let (now, mut all) = (Instant::now(), self.series.lock());
+        let now = Instant::now();
+        let mut all = self.series.lock();
         all.retain(|one| now - one.last < PAUSE);
         if let Some(one) = all.iter_mut().find(|one| one.message == message) {
             (one.text, one.last, one.count) = (text, now, one.count.saturating_add(1));

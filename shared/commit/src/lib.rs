@@ -24,7 +24,8 @@ const GIVEN_MAX: usize = 40;
 #[proc_macro]
 pub fn version(_: TokenStream) -> TokenStream {
     let variable = |name| std::env::var(name).unwrap_or_default();
-    let (given, folder) = (variable(GIVEN), PathBuf::from(variable("CARGO_MANIFEST_DIR")));
+    let given = variable(GIVEN);
+    let folder = PathBuf::from(variable("CARGO_MANIFEST_DIR"));
     let is_fit = |letter: char| letter.is_ascii_alphanumeric() || ".-".contains(letter);
     let code = if given.len() > GIVEN_MAX || !given.chars().all(is_fit) {
         format!(r#"compile_error!("{GIVEN} must be at most {GIVEN_MAX} letters, digits, . and -")"#)

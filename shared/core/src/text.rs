@@ -48,7 +48,8 @@ pub(crate) fn abridged_after(text: &str, kept: usize, most: usize) -> String {
         return text.to_owned();
     }
     let half = most.saturating_sub(MARK.len()) / 2;
-    let (head, tail) = (half.max(kept), half.saturating_sub(kept.saturating_sub(half)));
+    let head = half.max(kept);
+    let tail = half.saturating_sub(kept.saturating_sub(half));
     let head = (0..=head).rev().find_map(|end| text.get(..end));
     let tail = (text.len() - tail..=text.len()).find_map(|begin| text.get(begin..));
     [head, Some(MARK), tail].into_iter().flatten().collect()

@@ -11,7 +11,8 @@ pub(crate) fn implement(input: &DeriveInput) -> Result<TokenStream> {
     };
     let fields = data.fields.iter().map(expand_field).collect::<Result<Vec<_>>>()?;
     let (specs, reads): (Vec<_>, Vec<_>) = fields.into_iter().unzip();
-    let (name, about) = (&input.ident, doc_summary(&input.attrs));
+    let name = &input.ident;
+    let about = doc_summary(&input.attrs);
     Ok(quote! {
         impl ::dsync_ops::Parameters for #name {
             const ABOUT: &'static str = #about;
@@ -54,7 +55,8 @@ enum Presence {
 
 /// Generates the parameter specs of a field, and the code that reads its value.
 fn expand_field(field: &Field) -> Result<(TokenStream, TokenStream)> {
-    let (ident, ty) = (&field.ident, &field.ty);
+    let ident = &field.ident;
+    let ty = &field.ty;
     let Options { name, about, default, range, place, presence } = parse_options(&field.attrs)?;
     match presence {
         Presence::Skipped => return Ok((quote!(Vec::new()), quote!(#ident: Default::default()))),

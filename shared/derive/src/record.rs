@@ -21,9 +21,11 @@ struct Field<'a> {
 }
 
 pub(crate) fn implement(input: &DeriveInput) -> Result<TokenStream> {
-    let (name, kind) = (&input.ident, parse_kind(input)?);
+    let name = &input.ident;
+    let kind = parse_kind(input)?;
     let fields = parse_fields(input, kind)?;
-    let (since, optional) = (expand_min_format(&fields), expand_optional_fields(&fields, kind));
+    let since = expand_min_format(&fields);
+    let optional = expand_optional_fields(&fields, kind);
     let serde = (kind != Kind::Stored).then(|| expand_serde_impls(name, &fields));
     Ok(quote! {
         impl ::dsync_core::compat::record::Record for #name {
@@ -84,7 +86,9 @@ fn parse_fields(input: &DeriveInput, kind: Kind) -> Result<Vec<Field<'_>>> {
 fn parse_field(source: &syn::Field) -> Result<Field<'_>> {
     let name = source.ident.as_ref();
     let name = name.ok_or_else(|| Error::new_spanned(source, "`Record` requires named fields"))?;
-    let (mut tag, mut since, mut is_nested) = (None, None, false);
+    let mut tag = None;
+    let mut since = None;
+    let mut is_nested = false;
     for attribute in attributes_named(&source.attrs, "record") {
         attribute.parse_nested_meta(|meta| {
             if meta.path.is_ident("tag") {

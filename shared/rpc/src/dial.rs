@@ -136,8 +136,8 @@ async fn try_dial(
     let slow = |_| unresolved(address, format!("DNS gave no answer in {}", whole_ms(limit)));
     let found = timeout(limit, net.addresses(address)).await.map_err(slow)?;
     let found = found.map_err(|error| dial_failure(&error))?;
-    let (mut left, mut failed) =
-        (u32::try_from(found.len()).unwrap_or(u32::MAX), None::<DialError>);
+    let mut left = u32::try_from(found.len()).unwrap_or(u32::MAX);
+    let mut failed = None::<DialError>;
     for one in &found {
         // Rounded down to milliseconds, so that messages show the configured limit.
         let spent = Duration::from_millis(millis(started.elapsed()));
@@ -222,7 +222,8 @@ fn vouch(stream: &Stream, greeting: &Greeting) -> Result<(), DialError> {
     if member.node == greeting.id && member.role == greeting.role {
         return Ok(());
     }
-    let (id, role) = (&greeting.id, greeting.role);
+    let id = &greeting.id;
+    let role = greeting.role;
     let text = format!(
         "the peer claims to be the {role} node {id}, but its certificate belongs to {member}"
     );
@@ -336,7 +337,8 @@ mod tests {
     async fn who_accepts_and_does_not_answer_is_silent_with_and_without_tls() {
         let hung = TcpNetwork.listen("127.0.0.1:0").await.unwrap();
         let address = hung.local_addr().unwrap().to_string();
-        let (id, version) = ("me".to_owned(), "1".to_owned());
+        let id = "me".to_owned();
+        let version = "1".to_owned();
         let hello = ClientHello { plane: Plane::Client, id, version, auth: None };
         let plain: Net = Arc::new(TcpNetwork);
         let closed: Net = Arc::new(SecureNetwork::new(Arc::clone(&plain), Trust::default(), None));

@@ -50,7 +50,8 @@ pub async fn await_change(
     token: Token,
     known: &GrantStatus,
 ) -> Option<GrantStatus> {
-    let (lock, known) = (lock.clone(), known.clone());
+    let lock = lock.clone();
+    let known = known.clone();
     let request = LockRequest::Holding { lock, token, known, wait_ms: millis(SLICE) };
     let options = CallOptions { timeout: 2 * SLICE, ..CallOptions::default() };
     let answer = client.lock(request, options).await;

@@ -155,7 +155,8 @@ impl AcquireRequest {
         may_be_repeated: bool,
         wait: &mut Wait,
     ) -> Result<PendingAcquire, S::Failure> {
-        let (sent, parks) = (waiter.now(), wait.limits().parks);
+        let sent = waiter.now();
+        let parks = wait.limits().parks;
         let opened = |session| wait.on_session_opened(session);
         let pending = if parks {
             // The ticket with which an HTTP client resumes its wait identifies only the session, so
@@ -232,7 +233,8 @@ impl AcquireRequest {
 
     /// Builds an acquire request that uses only the options of format 1.
     fn format1_acquire_request(&self, requester: Requester) -> Acquire {
-        let (wait_ms, policy) = (millis(self.wait), self.policy);
+        let wait_ms = millis(self.wait);
+        let policy = self.policy;
         Acquire { wait_ms, policy, ..Acquire::new(self.wants.clone(), requester) }
     }
 
@@ -280,7 +282,8 @@ impl AcquireRequest {
     }
 
     fn open(&self, lease: Duration) -> Command {
-        let (owner, meta) = (self.owner.clone(), self.meta.clone());
+        let owner = self.owner.clone();
+        let meta = self.meta.clone();
         Command::OpenSession { ttl_ms: millis(lease), owner, meta, ephemeral: true }
     }
 

@@ -72,7 +72,8 @@ impl TryFrom<&ExitReport> for ShutdownReason {
     type Error = dsync_core::Fault;
 
     fn try_from(exit: &ExitReport) -> Result<Self, Self::Error> {
-        let (node, why) = (Name::parse("NODE_ID", &exit.node)?, exit.reason.message.clone());
+        let node = Name::parse("NODE_ID", &exit.node)?;
+        let why = exit.reason.message.clone();
         Ok(Self { node, role: exit.role, address: exit.address.clone(), why })
     }
 }

@@ -215,7 +215,8 @@ impl Greeting {
         let need = |value: Option<String>, key: &str| {
             value.ok_or_else(|| rule(format!("the greeting has no {key}")))
         };
-        let (role, cluster) = (need(role, "role")?, need(cluster, "cluster")?);
+        let role = need(role, "role")?;
+        let cluster = need(cluster, "cluster")?;
         let proto = need(proto, "proto")?;
         let (low, high) =
             proto.split_once("..").ok_or_else(|| rule("the greeting's proto is not a range"))?;

@@ -3,7 +3,8 @@ use proptest::prelude::*;
 use super::*;
 
 fn hail(id: &str) -> ClientHello {
-    let (plane, version) = (Plane::Client, "0.1.0".into());
+    let plane = Plane::Client;
+    let version = "0.1.0".into();
     ClientHello { plane, id: id.into(), version, auth: None }
 }
 

@@ -425,7 +425,8 @@ impl WriteTimeoutStream {
             self.stalled = None;
             return result;
         }
-        let (limit, accepted) = (self.limit, &mut self.accepted);
+        let limit = self.limit;
+        let accepted = &mut self.accepted;
         let stalled = self.stalled.get_or_insert_with(|| {
             *accepted = 0;
             Box::pin(sleep(limit))

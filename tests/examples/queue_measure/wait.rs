@@ -25,7 +25,8 @@ pub(crate) async fn wake(store: Store, rounds: usize) {
     for round in 0..rounds {
         // A queue of its own each time, so that nobody knows yet which node is in charge of it.
         let queue = name(&format!("wake/{round}"));
-        let (consumer, producer) = (place.client_from(round), place.client_from(round + 1));
+        let consumer = place.client_from(round);
+        let producer = place.client_from(round + 1);
         let waiting = tokio::spawn({
             let queue = queue.clone();
             async move {
@@ -66,7 +67,8 @@ async fn redelivered(place: &Deployment, round: usize) -> Duration {
     // Not all at the same moment.
     sleep(Duration::from_millis(7 * u64::try_from(round % TOGETHER).unwrap_or(0))).await;
     let queue = name(&format!("lease/{round}"));
-    let (first, second) = (place.client_from(round), place.client_from(round + 1));
+    let first = place.client_from(round);
+    let second = place.client_from(round + 1);
     push(&first, &queue, vec![job(100)]).await;
     let sent = Instant::now();
     let lease_ms = u64::try_from(LEASE.as_millis()).unwrap_or(0);
@@ -87,13 +89,15 @@ pub(crate) async fn waiters(store: Store, count: usize, queues: usize) {
     let queue = |at: usize| name(&format!("waiters/{}", at % queues));
     let clients: Vec<_> = (0..9).map(|at| place.client_from(at)).collect();
     let waiting = clients.iter().cycle().take(count).enumerate().map(|(at, client)| {
-        let (client, queue) = (client.clone(), queue(at));
+        let client = client.clone();
+        let queue = queue(at);
         async move { pop(&client, &queue, (1, DEFAULT_LEASE_MS), WAIT).await.len() }
     });
     let waiting = tokio::spawn(join_all(waiting));
     sleep(Duration::from_secs(3)).await;
     let seconds = 5;
-    let (before, redis_before) = (place.usage(), place.redis_usage());
+    let before = place.usage();
+    let redis_before = place.redis_usage();
     sleep(Duration::from_secs(seconds)).await;
     let seconds = Duration::from_secs(seconds).as_secs_f64();
     let after = place.usage();

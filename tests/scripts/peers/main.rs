@@ -65,7 +65,8 @@ async fn repeat(
     mut operation: impl AsyncFnMut() -> Result<()>,
 ) -> Result<Times> {
     ready.wait().await;
-    let (begun, mut times) = (Instant::now(), Vec::new());
+    let begun = Instant::now();
+    let mut times = Vec::new();
     while begun.elapsed().as_secs() < seconds {
         let sent = Instant::now();
         operation().await?;
@@ -76,7 +77,8 @@ async fn repeat(
 
 async fn client(args: &Args, number: usize, ready: &tokio::sync::Barrier) -> Result<Times> {
     let server = &args.servers[number % args.servers.len()];
-    let (name, run) = (format!("bench-{number}"), (ready, args.seconds));
+    let name = format!("bench-{number}");
+    let run = (ready, args.seconds);
     let redis = async || -> Result<_> {
         let config = redis::AsyncConnectionConfig::new().set_response_timeout(None);
         Ok(redis::Client::open(format!("redis://{server}"))?
@@ -95,7 +97,8 @@ async fn client(args: &Args, number: usize, ready: &tokio::sync::Barrier) -> Res
             .await
         }
         Load::RedisList => {
-            let (mut redis, taken) = (redis().await?, format!("{name}-taken"));
+            let mut redis = redis().await?;
+            let taken = format!("{name}-taken");
             repeat(run, async || {
                 redis::cmd("LPUSH").arg(&name).arg(PAYLOAD).exec_async(&mut redis).await?;
                 let job: Vec<u8> =
@@ -105,7 +108,8 @@ async fn client(args: &Args, number: usize, ready: &tokio::sync::Barrier) -> Res
             .await
         }
         Load::RedisGet => {
-            let (mut redis, key) = (redis().await?, format!("{name}-value"));
+            let mut redis = redis().await?;
+            let key = format!("{name}-value");
             redis::cmd("SET").arg(&key).arg(PAYLOAD).exec_async(&mut redis).await?;
             repeat(run, async || Ok(redis::cmd("GET").arg(&key).exec_async(&mut redis).await?))
                 .await
@@ -117,7 +121,8 @@ async fn client(args: &Args, number: usize, ready: &tokio::sync::Barrier) -> Res
         Load::Rabbitmq => rabbitmq::jobs(server, run).await,
         Load::Jetstream => {
             let nats = async_nats::jetstream::new(async_nats::connect(server).await?);
-            let (retention, num_replicas) = (RetentionPolicy::WorkQueue, args.servers.len());
+            let retention = RetentionPolicy::WorkQueue;
+            let num_replicas = args.servers.len();
             let stream =
                 Config { name: name.clone(), retention, num_replicas, ..Config::default() };
             let worker = pull::Config { durable_name: Some(name.clone()), ..Default::default() };

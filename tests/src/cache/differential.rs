@@ -45,7 +45,8 @@ impl Differential {
             let loaded = redis::cmd("SCRIPT").arg("LOAD").arg(source).query(&mut connection);
             loaded.unwrap_or_else(|error| panic!("the script does not compile: {error}"))
         };
-        let (commands, reads) = (load(commands), load(READS));
+        let commands = load(commands);
+        let reads = load(READS);
         let machine = BackingMachine::new();
         let mut both = Self { machine, now_ms: 1_000, connection, commands, reads, index: 0 };
         both.begin();

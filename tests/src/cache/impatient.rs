@@ -27,7 +27,8 @@ pub(super) struct Impatient<'a> {
 impl Impatient<'_> {
     /// Performs a random action on key number `which`. `serial` makes its values unique.
     pub(super) async fn act(&self, rng: &mut StdRng, which: u32, serial: u64) {
-        let (user, key) = (self.user, &self.mix.name(which));
+        let user = self.user;
+        let key = &self.mix.name(which);
         let value = format!("{}:{serial}", self.name);
         let patience = Duration::from_millis(1 << rng.random_range(0..10));
         match rng.random_range(0..10) {

@@ -396,7 +396,8 @@ mod tests {
     use super::*;
 
     pub(super) fn entry(begun: u64, ended: u64, seen: Observed) -> Entry {
-        let (begun, ended) = (Duration::from_millis(begun), Duration::from_millis(ended));
+        let begun = Duration::from_millis(begun);
+        let ended = Duration::from_millis(ended);
         Entry { begun, ended, client: "c".to_owned(), seen }
     }
 

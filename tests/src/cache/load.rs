@@ -59,8 +59,8 @@ pub struct Work {
 pub async fn work(number: u32, seed: u64, mix: Mix, hands: Vec<CacheTestClient>, work: Arc<Work>) {
     let mut rng = StdRng::seed_from_u64(seed ^ u64::from(number));
     let client = format!("client-{number}");
-    let (mut serial, mut is_pinned) =
-        (0_u64, vec![!mix.evicts; usize::try_from(mix.counters).expect("few")]);
+    let mut serial = 0_u64;
+    let mut is_pinned = vec![!mix.evicts; usize::try_from(mix.counters).expect("few")];
     for which in (0..mix.keys).filter(|_| mix.evicts) {
         work.journal.note(&client, &mix.name(which), Duration::ZERO, Observed::PerhapsDeleted);
     }

@@ -178,7 +178,8 @@ impl Random {
             3 => {
                 let edit =
                     Edit { expiry: Expiry::At(wall_ms + 7_200_000), ..Edit::new(EditKind::Touch) };
-                let (by, id) = (self.by(now.serving), self.id());
+                let by = self.by(now.serving);
+                let id = self.id();
                 Command::Write {
                     key,
                     by,
@@ -202,7 +203,8 @@ impl Random {
         let condition = self.one(&[always, always, always, Condition::Absent, Condition::Present]);
         let fence = self.chance(40).then(|| self.one(&[9, 10, u64::MAX - 1, u64::MAX]));
         let action = Edit { kind, condition, expiry: self.one(&expiries), fence }.into();
-        let (by, id) = (self.by(now.serving), self.id());
+        let by = self.by(now.serving);
+        let id = self.id();
         let earlier =
             if can_merge(&action) && !is_set_if_absent(&action) { self.one(&[0, 3]) } else { 0 };
         Command::Write {
@@ -249,7 +251,8 @@ impl Random {
             },
             _ => {
                 let key = self.key();
-                let (by, id) = (self.by(now.serving), self.id());
+                let by = self.by(now.serving);
+                let id = self.id();
                 let version = version(&key);
                 Command::Write { key, by, id, write: self.write(version) }
             }

@@ -90,7 +90,8 @@ pub async fn work(number: u32, seed: u64, mix: Mix, mut hands: Vec<RespClient>, 
         let at = rng.random_range(0..hands.len());
         let user = hands.get_mut(at).expect("below the length");
         let [which, second, third] = [(); 3].map(|()| rng.random_range(0..mix.keys + mix.counters));
-        let (name, begun) = (mix.name(which), work.journal.now());
+        let name = mix.name(which);
+        let begun = work.journal.now();
         let note = |name: &str, seen| work.journal.note(&client, name, begun, seen);
         if rng.random_range(0..100) < mix.reads {
             let several = [name, mix.name(second), mix.name(third)];
@@ -157,7 +158,8 @@ impl Change {
     }
 
     async fn make(self, user: &mut RespClient, name: &str, value: String) -> Vec<Observed> {
-        let (mut seen, refused) = (Vec::new(), Observed::Refused(value.clone()));
+        let mut seen = Vec::new();
+        let refused = Observed::Refused(value.clone());
         let stored = |before| vec![Observed::Stored(value.clone(), before)];
         let result = match self {
             Self::Set(only, ttl_ms) => {
@@ -179,7 +181,8 @@ impl Change {
                 old.map(|old| stored(Some(content(old))))
             }
             Self::Transaction => {
-                let (get, set) = (format!("GET {name}"), format!("SET {name} {value}"));
+                let get = format!("GET {name}");
+                let set = format!("SET {name} {value}");
                 let replies = user.send(&["MULTI", &get, &set, &get, "EXEC"]).await;
                 replies.map(|(old, (), new): (_, _, String)| {
                     assert_eq!(new, value, "a transaction on {name} reads what it has written");

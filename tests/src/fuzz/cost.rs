@@ -32,7 +32,8 @@ impl Target {
         };
         let input = stretched(bytes);
         Meter.reset_peak_usage();
-        let (memory, time) = (Meter.current_usage(), processor_time());
+        let memory = Meter.current_usage();
+        let time = processor_time();
         (self.read)(&input);
         Cost {
             length: input.len(),
@@ -68,7 +69,8 @@ fn stretched(mut rest: &[u8]) -> Vec<u8> {
         && let Some((times, text)) = split(inside, ":")
     {
         all.extend(before);
-        let (numbered, times) = (split(text, "§"), String::from_utf8_lossy(times).parse());
+        let numbered = split(text, "§");
+        let times = String::from_utf8_lossy(times).parse();
         for number in 0..times.unwrap_or(1_usize) {
             if text.is_empty() || all.len() > STRETCHED_MAX {
                 break;

@@ -29,8 +29,8 @@ struct Machines(Arc<Mutex<(lock::LockMachine, queue::QueueMachine, u64)>>);
 
 impl Machines {
     fn new() -> Self {
-        let (mut locks, mut queues) =
-            (lock::LockMachine::default(), queue::QueueMachine::default());
+        let mut locks = lock::LockMachine::default();
+        let mut queues = queue::QueueMachine::default();
         locks.set_format(Format::LATEST);
         queues.set_format(Format::LATEST);
         Self(Arc::new(Mutex::new((locks, queues, 0))))
@@ -135,12 +135,14 @@ pub(super) fn talk(messages: impl Iterator<Item = Vec<u8>>, check: fn(&[u8])) {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_time().start_paused(true).build().expect("a runtime").block_on(async {
         let (connect, accept) = mpsc::channel(1);
-        let (listener, peers) = (Box::new(Pipes(accept.into())), Service::new("node", ""));
+        let listener = Box::new(Pipes(accept.into()));
+        let peers = Service::new("node", "");
         let server = TestServer::serving(listener, Limits::default(), peers, Machines::new());
         for message in messages {
             let (ours, theirs) = tokio::io::duplex(64 * 1024);
             connect.send(theirs).await.expect("the server runs");
-            let ((mut from, mut to), mut reply) = (tokio::io::split(ours), Vec::new());
+            let (mut from, mut to) = tokio::io::split(ours);
+            let mut reply = Vec::new();
             let read = async {
                 (&mut from).take(KEPT).read_to_end(&mut reply).await?;
                 tokio::io::copy(&mut from, &mut tokio::io::sink()).await
@@ -157,8 +159,8 @@ pub(super) fn talk(messages: impl Iterator<Item = Vec<u8>>, check: fn(&[u8])) {
 fn by_http(bytes: &[u8], head: fn(&str) -> String) {
     let request = |bytes: &[u8]| {
         let end = bytes.windows(2).position(|two| two == b"\n\n").unwrap_or(bytes.len());
-        let (lines, body) =
-            (bytes.get(..end).unwrap_or_default(), bytes.get(end + 2..).unwrap_or_default());
+        let lines = bytes.get(..end).unwrap_or_default();
+        let body = bytes.get(end + 2..).unwrap_or_default();
         let lines = String::from_utf8_lossy(lines);
         let mut lines = lines.lines();
         let first = head(lines.next().unwrap_or_default());

@@ -51,8 +51,10 @@ pub fn schedules(bytes: &[u8]) {
     else {
         return;
     };
-    let (calendar, from) = (|ms| times.after(ms), YEAR_2020_MS + ms(from));
-    let (next_ms, now) = (calendar(from), from + ms(behind));
+    let calendar = |ms| times.after(ms);
+    let from = YEAR_2020_MS + ms(from);
+    let next_ms = calendar(from);
+    let now = from + ms(behind);
     let record = Record {
         schedule,
         is_paused: false,

@@ -24,7 +24,9 @@ impl LoadedScripts for NoScripts {
 
 /// The commands and the refusals in a stream that arrives in pieces of this length.
 fn commands(stream: &[u8], piece: usize) -> Vec<Result<Vec<Vec<u8>>, Reply>> {
-    let (mut decoder, mut input, mut found) = (Decoder::default(), Vec::new(), Vec::new());
+    let mut decoder = Decoder::default();
+    let mut input = Vec::new();
+    let mut found = Vec::new();
     let mut pieces = stream.chunks(piece);
     loop {
         let used = match decoder.decode(&input) {

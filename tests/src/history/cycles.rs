@@ -131,7 +131,8 @@ impl<'a> View<'a> {
             let clash =
                 |h: &&Hold| h.lock == lock && h.owner != node.op.owner && apart(h.mode, mode);
             for hold in self.chains.iter().flatten().filter(clash) {
-                let (from, until) = (node.from.max(hold.from), node.until.min(hold.until));
+                let from = node.from.max(hold.from);
+                let until = node.until.min(hold.until);
                 if until <= from + IN_TIME {
                     continue;
                 }
@@ -169,9 +170,11 @@ impl<'a> View<'a> {
         path: &mut Vec<usize>,
         within: (Us, Us),
     ) -> Option<(Us, Us)> {
-        let (first, last) = (*path.first()?, *path.last()?);
+        let first = *path.first()?;
+        let last = *path.last()?;
         for wait in edges.get(last).into_iter().flatten() {
-            let (from, until) = (within.0.max(wait.from), within.1.min(wait.until));
+            let from = within.0.max(wait.from);
+            let until = within.1.min(wait.until);
             // Each cycle is found once, from its first member.
             let new = wait.to > first && !path.contains(&wait.to);
             let allowed = IN_TIME + self.history.outage_within(from, until.max(from));

@@ -95,7 +95,8 @@ impl Chain<'_> {
                 let token = grants.first().map_or(last.token, |g| g.token);
                 let until = self.lease.sure_until(at);
                 self.end(at);
-                let (mode, called) = (to, op.called);
+                let mode = to;
+                let called = op.called;
                 self.holds.push(Hold { mode, token, called, from: at, until, ..last });
             }
             _ => {}
@@ -234,7 +235,8 @@ mod tests {
         }
         assert_eq!(broken(&h), [""; 0]);
         let times: Vec<_> = h.chains()[0].iter().map(|h| (h.from, h.token, h.mode)).collect();
-        let (e, s) = (Mode::Exclusive, Mode::Shared);
+        let e = Mode::Exclusive;
+        let s = Mode::Shared;
         assert_eq!(times, [(S + 1, 1, e), (3 * S, 1, s), (8 * S + 1, 3, e)]);
         // Granted before the other even asked to go down.
         h.ops[2].called = 2 * S;

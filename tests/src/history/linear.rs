@@ -60,8 +60,10 @@ struct Operations<'a> {
 
 impl<'a> Operations<'a> {
     fn of(history: &'a History) -> Self {
-        let (mut owners, mut seen) = (BTreeMap::new(), BTreeSet::new());
-        let (mut of_token, mut released) = (BTreeMap::new(), BTreeSet::new());
+        let mut owners = BTreeMap::new();
+        let mut seen = BTreeSet::new();
+        let mut of_token = BTreeMap::new();
+        let mut released = BTreeSet::new();
         for op in &history.ops {
             let next = owners.len();
             owners.entry(op.owner.as_str()).or_insert(next);

@@ -97,7 +97,8 @@ mod tests {
 
     #[test]
     fn a_group_that_is_overtaken_or_torn_is_found() {
-        let (e, s) = (Mode::Exclusive, Mode::Shared);
+        let e = Mode::Exclusive;
+        let s = Mode::Shared;
         let group = |first, second, mode| {
             let got = grants(&[("a", mode, first), ("b", mode, second)]);
             let mut op = op(2, S + 5, 4 * S, wants(&[("a", mode), ("b", mode)]), got);

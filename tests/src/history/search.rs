@@ -55,7 +55,8 @@ impl Ring {
     }
 
     fn take(&mut self, at: usize) {
-        let (next, before) = (self.next[at], self.before[at]);
+        let next = self.next[at];
+        let before = self.before[at];
         self.next[before] = next;
         self.before[next] = before;
     }
@@ -80,15 +81,19 @@ pub(super) fn search<M: Model>(operations: &[Operation<M::Step>], most: u64) -> 
     }
     let mut ring = Ring::of(events.len());
     let mut ordered = vec![0_u64; operations.len().div_ceil(64)];
-    let (mut state, mut taken, mut tried) = (M::init(), Vec::new(), HashSet::new());
-    let (mut at, mut steps) = (ring.next[0], 0);
+    let mut state = M::init();
+    let mut taken = Vec::new();
+    let mut tried = HashSet::new();
+    let mut at = ring.next[0];
+    let mut steps = 0;
     while ring.next[0] != 0 {
         steps += 1;
         if steps > most {
             return Verdict::Unknown;
         }
         let (_, is_return, op) = events[at - 1];
-        let (word, bit) = (op / 64, 1 << (op % 64));
+        let word = op / 64;
+        let bit = 1 << (op % 64);
         if is_return {
             // It returned, and is not in the order: the step taken last was wrong.
             let Some((call, before)) = taken.pop() else { return Verdict::Impossible };

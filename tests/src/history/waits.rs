@@ -96,7 +96,8 @@ fn late(
 
 /// True when `op` may have waited for one who waited itself, and not just for the same holder.
 fn held_up_by(op: &Op, quitter: &Op) -> bool {
-    let (exclusive, group) = (Mode::Exclusive, quitter.is_group());
+    let exclusive = Mode::Exclusive;
+    let group = quitter.is_group();
     op.owner != quitter.owner
         && op.fresh().any(|grant| {
             quitter.wants().any(|(lock, _)| {

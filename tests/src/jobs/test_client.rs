@@ -157,7 +157,8 @@ impl QueueTestClient {
 
     /// Says that one delivery failed.
     pub async fn nack(&self, receipt: &Receipt, delay: Option<u64>, error: &str) -> Settled {
-        let (receipts, error) = (vec![receipt.clone()], error.to_owned());
+        let receipts = vec![receipt.clone()];
+        let error = error.to_owned();
         let settled = self.settle(Command::Nack { receipts, delay_ms: delay, error }).await;
         *settled.first().expect("one answer")
     }

@@ -232,7 +232,8 @@ impl Worker {
                 let extend = Command::Extend { receipts, lease_ms: 3_000 };
                 let done = self.call(extend, Duration::ZERO).await;
                 if done == Ok(Outcome::Settled(vec![Settled::Done])) {
-                    let (id, token) = (job.receipt.id.as_str(), job.receipt.token);
+                    let id = job.receipt.id.as_str();
+                    let token = job.receipt.token;
                     self.journal.extended(id, token, sent + Duration::from_secs(3));
                 }
                 self.ack(&job.receipt).await;
@@ -260,7 +261,8 @@ impl Worker {
 
     /// Acknowledges, and asks again while the answer is lost.
     async fn ack(&self, receipt: &Receipt) {
-        let (id, token) = (receipt.id.as_str(), receipt.token);
+        let id = receipt.id.as_str();
+        let token = receipt.token;
         self.journal.settling(id, token);
         let mut sent = Instant::now();
         for _ in 0..20 {

@@ -38,7 +38,8 @@ impl Load {
         let workers = (0..CLIENTS)
             .map(|number| {
                 let client = cluster.client(&format!("worker-{number}"));
-                let (recorder, stop) = (Arc::clone(&recorder), Arc::clone(&stop));
+                let recorder = Arc::clone(&recorder);
+                let stop = Arc::clone(&stop);
                 tokio::spawn(work(client, recorder, number, seed, mix, stop))
             })
             .collect();

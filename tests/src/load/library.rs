@@ -48,7 +48,8 @@ impl Ledger {
         if !guard.is_valid() {
             return;
         }
-        let (token, exclusive) = (guard.token().0, guard.mode() == Mode::Exclusive);
+        let token = guard.token().0;
+        let exclusive = guard.mode() == Mode::Exclusive;
         let mut locks = self.locks.lock();
         let entry = locks.entry(guard.name().to_string()).or_default();
         entry.inside.retain(|_, other| other.session.is_valid());

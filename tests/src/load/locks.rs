@@ -94,7 +94,8 @@ impl Session {
         let seq = self.next_seq();
         let action = Action::Release { lock: held.lock.clone(), token: held.token, all };
         let pending = self.called(seq, owner, action);
-        let (lock, token) = (name(&held.lock), Some(Token(held.token)));
+        let lock = name(&held.lock);
+        let token = Some(Token(held.token));
         let command = Command::Release { lock, token, owner: None, all };
         let reply = self.insist(&self.request(seq, seq, command), GIVE_UP).await;
         let (answer, result) = match reply {
@@ -143,7 +144,8 @@ impl Session {
     }
 
     fn called(&self, seq: u64, owner: &str, action: Action) -> Pending {
-        let (client, session) = (self.number, self.id.0);
+        let client = self.number;
+        let session = self.id.0;
         self.recorder.called(Invocation { client, session, request: seq, owner, action })
     }
 

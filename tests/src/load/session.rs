@@ -60,7 +60,8 @@ impl Session {
         recorder.opened(number, session.0, ttl_ms, sent);
         let keep = keep_alive(client.clone(), Arc::clone(&recorder), session, ttl_ms);
         let keeping = tokio::spawn(keep);
-        let (seq, random) = (AtomicU64::new(0), Mutex::new(random));
+        let seq = AtomicU64::new(0);
+        let random = Mutex::new(random);
         Some(Self { client, recorder, number, id: session, seq, random, keeping })
     }
 

@@ -100,7 +100,8 @@ impl Cluster {
 
     /// Nodes that were prepared in that folder, whatever their addresses; starts nothing.
     pub fn of(nodes: Vec<Node>, ports: Ports, folder: TempDir) -> Self {
-        let (faults, plan) = (Faults::new(0), Plan::default());
+        let faults = Faults::new(0);
+        let plan = Plan::default();
         Self { nodes, faults, plan, proxies: Vec::new(), ports, folder: Some(folder) }
     }
 

@@ -55,7 +55,9 @@ impl Dev {
         let banner = said.next().and_then(Result::ok);
         assert!(banner.is_some(), "it does not start: {}", log.lock());
         let at = |port: u16| format!("127.0.0.1:{port}");
-        let (lock, queue, cache) = (at(lock), at(queue), at(cache));
+        let lock = at(lock);
+        let queue = at(queue);
+        let cache = at(cache);
         Self { lock, queue, cache, child, log, _folder: folder, _ports: ports }
     }
 

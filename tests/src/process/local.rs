@@ -82,7 +82,8 @@ impl Local {
     pub async fn try_run(&mut self, at: usize) -> Result<(), String> {
         let fs = Arc::clone(self.disks.get(at).expect("a disk of that place"));
         let host = Host { engine: self.engine, fs, ..real_host(1, &LimitsConfig::default()) };
-        let (config, telemetry) = (self.config(at).clone(), Telemetry::new(Recent::default()));
+        let config = self.config(at).clone();
+        let telemetry = Telemetry::new(Recent::default());
         let node = RunningNode::start(config, Vec::new(), telemetry, host).await;
         if let Err(error) = &node {
             self.tell(at, &error.what).await;

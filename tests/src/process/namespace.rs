@@ -78,13 +78,16 @@ impl Namespace {
         let mut keeper = Command::new("unshare");
         keeper.args(["--net", "cat"]).stdin(Stdio::piped()).stdout(Stdio::null());
         let remote = Remote(keeper.spawn().unwrap_or_else(|error| panic!("{error}; {NEEDS}")));
-        let (pid, [own, _]) = (remote.0.id(), namespaces());
+        let pid = remote.0.id();
+        let [own, _] = namespaces();
         wait_until("a second network", async || {
             let theirs = std::fs::read_link(format!("/proc/{pid}/ns/net")).ok()?;
             (*theirs.to_string_lossy() != own).then_some(())
         })
         .await;
-        let (near, far, there) = (Remote::NEAR, Remote::FAR, format!("nsenter -t {pid} -n"));
+        let near = Remote::NEAR;
+        let far = Remote::FAR;
+        let there = format!("nsenter -t {pid} -n");
         let mut steps = vec![
             format!("ip link add name near type veth peer name remote netns {pid}"),
             format!("ip address add {near}/24 dev near"),
@@ -245,7 +248,8 @@ fn later(delay: Duration, work: impl FnOnce() + Send + 'static) {
 impl Zone {
     /// The answer to a query, as RFC 1035 has it.
     fn reply(&self, query: &[u8]) -> Option<Vec<u8>> {
-        let (mut labels, mut at) = (Vec::new(), 12);
+        let mut labels = Vec::new();
+        let mut at = 12;
         while let length @ 1.. = usize::from(*query.get(at)?) {
             labels.push(String::from_utf8_lossy(query.get(at + 1..=at + length)?));
             at += length + 1;

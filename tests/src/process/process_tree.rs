@@ -22,7 +22,8 @@ fn read(pid: u32) -> Option<Process> {
     let (begin, rest) = stat.rsplit_once(')')?;
     let (_, name) = begin.split_once('(')?;
     let mut words = rest.split_whitespace();
-    let (state, parent) = (words.next()?.chars().next()?, words.next()?.parse().ok()?);
+    let state = words.next()?.chars().next()?;
+    let parent = words.next()?.parse().ok()?;
     Some(Process { pid, parent, state, name: name.to_owned() })
 }
 

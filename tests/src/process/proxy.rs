@@ -123,7 +123,8 @@ impl Proxy {
     /// When the address cannot be listened on.
     pub async fn start(node: &str, listen: &str, target: &str, faults: Faults) -> io::Result<Self> {
         let listener = TcpListener::bind(listen).await?;
-        let (node, target) = (node.to_owned(), target.to_owned());
+        let node = node.to_owned();
+        let target = target.to_owned();
         let accepting = tokio::spawn(async move {
             let mut connections = tokio::task::JoinSet::new();
             loop {

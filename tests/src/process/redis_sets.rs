@@ -49,8 +49,8 @@ impl Sentinel {
     /// Starts one with more lines in its file, such as `requirepass …`.
     pub fn start_with(master: u16, more: &str) -> Self {
         let mut ports = Ports::claim();
-        let (folder, port) =
-            (TempDir::new().expect("the temporary folder is writable"), ports.take());
+        let folder = TempDir::new().expect("the temporary folder is writable");
+        let port = ports.take();
         let file = folder.path().join("sentinel.conf");
         let lines = format!(
             "port {port}\nbind 127.0.0.1\ndir {}\nlogfile {}\n\
@@ -228,7 +228,8 @@ impl Shards {
 
     /// The same with so many replicas of each master, and these arguments of all servers.
     pub async fn start_with(each: usize, more: &[&str]) -> Self {
-        let (mut servers, mut buses) = (Vec::new(), Ports::claim());
+        let mut servers = Vec::new();
+        let mut buses = Ports::claim();
         for _ in 0..3 * (1 + each) {
             let bus = buses.take();
             let words = ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0"];

@@ -78,12 +78,14 @@ impl Resp {
     }
 
     async fn lines(&mut self) -> Option<Vec<String>> {
-        let (mut lines, mut left) = (Vec::new(), 1);
+        let mut lines = Vec::new();
+        let mut left = 1;
         while left > 0 {
             let mut line = String::new();
             self.0.read_line(&mut line).await.ok()?;
             let (kind, number) = line.trim_end().split_at_checked(1)?;
-            let (kind, number) = (kind.to_owned(), number.parse::<usize>());
+            let kind = kind.to_owned();
+            let number = number.parse::<usize>();
             lines.push(line.strip_suffix("\r\n")?.to_owned());
             left -= 1;
             match (kind.as_str(), number) {

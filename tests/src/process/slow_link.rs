@@ -51,8 +51,8 @@ async fn carry(
 ) -> io::Result<()> {
     let mut server = TcpStream::connect(("127.0.0.1", target)).await?;
     client.set_nodelay(true).and(server.set_nodelay(true))?;
-    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
-        (client.split(), server.split());
+    let (mut from_client, mut to_client) = client.split();
+    let (mut from_server, mut to_server) = server.split();
     let there = async {
         let mut piece = Vec::with_capacity(16 * 1024);
         while let count @ 1.. = from_client.read_buf(&mut piece).await? {

@@ -46,7 +46,8 @@ impl Unit {
     /// # Panics
     /// If a credential is missing that has no stand-in.
     pub fn ready(&self, node: &mut Node) {
-        let (instance, unit) = (node.name.clone(), format!("dsd@{}.service", node.name));
+        let instance = node.name.clone();
+        let unit = format!("dsd@{}.service", node.name);
         let is_root = rustix::process::geteuid().is_root();
         let give = |path: &Path, mode: u32| {
             fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("it is the test's");

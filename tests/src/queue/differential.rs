@@ -128,7 +128,8 @@ impl<'a> Differential<'a> {
     /// Puts the machine's tokens in place of those of Redis, one for one.
     fn translate(&mut self, machine: &Popped, redis: &mut Popped) -> Result<(), String> {
         for (one, other) in machine.jobs.iter().zip(&mut redis.jobs) {
-            let (wanted, given) = (one.receipt.token, &mut other.receipt.token);
+            let wanted = one.receipt.token;
+            let given = &mut other.receipt.token;
             let known = *self.tokens.entry(wanted).or_insert(*given);
             if known != *given {
                 return Err(format!("token {wanted} is {known} and {given} in Redis"));

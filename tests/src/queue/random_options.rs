@@ -71,7 +71,8 @@ impl Random {
                 let standings =
                     [None, Some(Standing::Outside), Some(Standing::Joined), Some(Standing::Begun)];
                 let item = |submission| {
-                    let (redrive_ttl_ms, standing) = (self.one(&[0, 700]), self.one(&standings));
+                    let redrive_ttl_ms = self.one(&[0, 700]);
+                    let standing = self.one(&standings);
                     PushItem { submission, generation, redrive_ttl_ms, standing }
                 };
                 Command::push_items(jobs.into_iter().map(item).collect())

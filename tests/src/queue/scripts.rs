@@ -39,7 +39,8 @@ impl Scripts {
             let loaded = redis::cmd("SCRIPT").arg("LOAD").arg(source).query(&mut connection);
             loaded.unwrap_or_else(|error| panic!("the script does not compile: {error}"))
         };
-        let (commands, reads) = (load(commands), load(reads));
+        let commands = load(commands);
+        let reads = load(reads);
         Self { connection, commands, reads, calls: 0 }
     }
 

@@ -37,7 +37,8 @@ impl Opened {
         let redis = if on_redis {
             let files =
                 TempDir::with_prefix("dsync-test-").expect("a temporary folder can be made");
-            let (from, to) = ("redis/redis/appendonlydir", "appendonlydir");
+            let from = "redis/redis/appendonlydir";
+            let to = "appendonlydir";
             fs::rename(folder.path().join(from), files.path().join(to)).expect("Redis left files");
             let plan = RedisPlan { append_only: true, ..RedisPlan::default() };
             Some(Redis::start_in(files, plan).await)
@@ -120,7 +121,8 @@ fn node(folder: &Path, role: Role, number: u16, ports: &mut Ports, store: &str) 
     let others = (1..=3).filter(|other| *other != number).map(|other| address(role, other));
     let others: Vec<String> = others.map(|(host, port)| format!("{host}:{port}")).collect();
     let lines = format!("PEER_ADDRESSES={}\n{store}", others.join(","));
-    let (name, (host, port)) = (format!("{role}-{number}"), address(role, number));
+    let name = format!("{role}-{number}");
+    let (host, port) = address(role, number);
     let mut node = Node::prepare_at(folder, &name, (&host, port), ports.take(), &lines);
     node.role = role;
     let files = folder.join("raft").join(&name);

@@ -294,7 +294,8 @@ impl Locks {
     }
 
     fn of_a_program(&mut self) -> (RequestKey, Command) {
-        let (detached, seq) = (self.detached(), self.serial);
+        let detached = self.detached();
+        let seq = self.serial;
         let opens = self.rng.random_range(0..SESSIONS) >= self.sessions.len();
         let session = self.late(&self.sessions.clone()).filter(|_| !opens);
         match session {
@@ -332,7 +333,8 @@ impl Locks {
             }
             0..=54 => self.acquire(session),
             55..=56 => {
-                let (token, owner) = (None, Some(self.owner()));
+                let token = None;
+                let owner = Some(self.owner());
                 Command::Release { lock: self.lock(), token, owner, all: false }
             }
             57..=59 => self.cancel(session),
@@ -370,7 +372,8 @@ impl Locks {
                 Command::Convert { lock, token, to, wait_ms: self.one(&[0, 300, 2_000]) }
             }
             _ => {
-                let (actor, reason) = (name("root@ops"), "a test, é".to_owned());
+                let actor = name("root@ops");
+                let reason = "a test, é".to_owned();
                 Command::ForceRelease { lock, token, actor, reason }
             }
         }

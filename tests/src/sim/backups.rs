@@ -52,7 +52,9 @@ pub(super) async fn save_in_peace(client: &Client) -> Vec<u8> {
 
 /// A backup; `None`: a node failed meanwhile.
 async fn save(client: &Client) -> Option<Vec<u8>> {
-    let (mut id, mut backup, mut at) = (0, Vec::new(), None);
+    let mut id = 0;
+    let mut backup = Vec::new();
+    let mut at = None;
     loop {
         let offset = u64::try_from(backup.len()).ok()?;
         let request = AdminRequest::SnapshotRead { id, offset };
@@ -69,10 +71,13 @@ async fn save(client: &Client) -> Option<Vec<u8>> {
 /// Restores a backup; false: it may not have been.
 pub(super) async fn restore(client: &Client, backup: &[u8]) -> bool {
     assert!(!backup.is_empty(), "an empty backup");
-    let (id, mut offset, mut at) = (rand::random::<u64>().max(1), 0, None);
+    let id = rand::random::<u64>().max(1);
+    let mut offset = 0;
+    let mut at = None;
     for piece in backup.chunks(PIECE) {
         let next = offset + piece.len();
-        let (data, done) = (piece.to_vec(), next == backup.len());
+        let data = piece.to_vec();
+        let done = next == backup.len();
         let offset_64 = u64::try_from(offset).unwrap_or(u64::MAX);
         let request = AdminRequest::SnapshotWrite { id, offset: offset_64, data, done };
         let Some((AdminReply::Done(_), node)) = ask(client, request, at).await else {

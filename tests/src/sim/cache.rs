@@ -115,7 +115,9 @@ impl Faults {
 
 impl CacheSetup {
     fn plan(&self) -> Vec<(u64, Fault)> {
-        let (seed, until, lease) = (self.seed, self.until_ms, self.lease_ms);
+        let seed = self.seed;
+        let until = self.until_ms;
+        let lease = self.lease_ms;
         let mut plan = match self.faults {
             Faults::None | Faults::All => cache_schedule(seed, self.nodes, until, lease),
             Faults::Cuts => {
@@ -139,8 +141,9 @@ impl CacheSetup {
     /// A longer run, in which the members change.
     pub fn with_members(seed: u64, founding: Founding) -> Self {
         // Each removal makes writes wait for a lease, so few succeed before the changes end.
-        let (nodes, until_ms, faults) =
-            (MEMBERS, CHANGES_UNTIL_MS + 8_000, Faults::Members(founding));
+        let nodes = MEMBERS;
+        let until_ms = CHANGES_UNTIL_MS + 8_000;
+        let faults = Faults::Members(founding);
         Self { nodes, until_ms, faults, clients: 4, look_ms: 60, ..Self::new(seed) }
     }
 
@@ -364,7 +367,8 @@ fn watch(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, shared: &Arc<Work>) -> Arc<M
     let watchers = (0..hosts.nodes()).map(|at| {
         let user = CacheTestClient::new(hosts.client_at(&format!("watcher-{at}"), at));
         let user = user.within(Duration::from_millis(500));
-        let (views, shared) = (Arc::clone(&views), Arc::clone(shared));
+        let views = Arc::clone(&views);
+        let shared = Arc::clone(shared);
         let watching = async move {
             while !shared.stop.load(Ordering::Relaxed) {
                 if let Ok(view) = user.view().await {
@@ -384,9 +388,13 @@ fn watch(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, shared: &Arc<Work>) -> Arc<M
 /// logs have led to the same.
 fn finish(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, shared: &Arc<Work>, seed: u64) -> End {
     let end = Arc::new(Mutex::new(End::default()));
-    let (hands, any) = (hands(hosts, "asker", RECOVERY), hosts.client("asker"));
-    let (nodes, back) = (hosts.nodes(), hosts.write_back());
-    let (shared, into, trace) = (Arc::clone(shared), Arc::clone(&end), hosts.trace().clone());
+    let hands = hands(hosts, "asker", RECOVERY);
+    let any = hosts.client("asker");
+    let nodes = hosts.nodes();
+    let back = hosts.write_back();
+    let shared = Arc::clone(shared);
+    let into = Arc::clone(&end);
+    let trace = hosts.trace().clone();
     sim.client("asker", async move {
         let hands = hands.get(..nodes).unwrap_or_default();
         let mut found = Vec::new();

@@ -56,13 +56,16 @@ impl Setup {
     /// A run of the usual size.
     pub fn new(seed: u64) -> Self {
         let mix = Mix { pause_ms: 200, hold_ms: 200, locks: 6, ..Mix::default() };
-        let (faults_until_ms, until_ms, links) = (20_000, 32_000, false);
+        let faults_until_ms = 20_000;
+        let until_ms = 32_000;
+        let links = false;
         Self { seed, nodes: 3, clients: 5, faults_until_ms, until_ms, mix, links, members: None }
     }
 
     /// A longer run, in which the members change.
     pub fn with_members(seed: u64, founding: Founding) -> Self {
-        let (faults_until_ms, until_ms) = (CHANGES_UNTIL_MS, CHANGES_UNTIL_MS + 15_000);
+        let faults_until_ms = CHANGES_UNTIL_MS;
+        let until_ms = CHANGES_UNTIL_MS + 15_000;
         Self {
             nodes: MEMBERS,
             faults_until_ms,
@@ -133,13 +136,16 @@ pub fn run(setup: Setup) -> Run {
         let host = format!("client-{number}");
         let client =
             if number % 2 == 0 { world.hosts.client(&host) } else { world.hosts.user(&host) };
-        let (recorder, stop) = (Arc::clone(&recorder), Arc::clone(&stop));
+        let recorder = Arc::clone(&recorder);
+        let stop = Arc::clone(&stop);
         work(client, recorder, number, setup.seed, setup.mix, stop).boxed_local()
     });
     together(&mut sim, CLIENTS, clients.collect());
     let restores = Arc::new(AtomicU64::new(0));
-    let (operator, stopped) = (world.hosts.client("operator"), Arc::clone(&stop));
-    let (seed, count) = (setup.seed, Arc::clone(&restores));
+    let operator = world.hosts.client("operator");
+    let stopped = Arc::clone(&stop);
+    let seed = setup.seed;
+    let count = Arc::clone(&restores);
     sim.client("operator", async move {
         save_and_restore(&operator, seed, &stopped, &count).await;
         Ok(())
@@ -170,8 +176,10 @@ pub fn run(setup: Setup) -> Run {
     }
     changes.accepted().into_iter().for_each(|name| recorder.fired(name));
     let nodes = world.ask_all(&mut sim, &recorder);
-    let (history, simulated) = (recorder.history(), sim.elapsed());
-    let (trace, looks) = (world.hosts.trace().lines(), invariants.looks());
+    let history = recorder.history();
+    let simulated = sim.elapsed();
+    let trace = world.hosts.trace().lines();
+    let looks = invariants.looks();
     let restores = restores.load(Ordering::Relaxed);
     Run { history, trace, nodes, simulated, looks, restores }
 }
@@ -249,9 +257,12 @@ impl World {
     /// Asks every node for its Raft status, after all clients have ended.
     fn ask_all(&self, sim: &mut turmoil::Sim<'_>, recorder: &SharedHistory) -> Vec<RaftStatus> {
         let answers = Arc::new(Mutex::new(Vec::new()));
-        let (client, nodes) = (self.hosts.client("asker"), self.setup.nodes);
-        let (into, recorder) = (Arc::clone(&answers), Arc::clone(recorder));
-        let (trace, seed) = (self.hosts.trace().clone(), self.setup.seed);
+        let client = self.hosts.client("asker");
+        let nodes = self.setup.nodes;
+        let into = Arc::clone(&answers);
+        let recorder = Arc::clone(recorder);
+        let trace = self.hosts.trace().clone();
+        let seed = self.setup.seed;
         let patience = Duration::from_millis(self.setup.mix.ttl_ms) + ALL_OVER;
         sim.client("asker", async move {
             recorder.remains(left(&client, patience).await);

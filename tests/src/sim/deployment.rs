@@ -128,7 +128,8 @@ impl Deployment {
     fn check_bounds(&self) {
         for (at, engines) in self.engines.borrow().iter() {
             for (role, engine) in Role::ALL.iter().zip(engines) {
-                let (log, queued) = (engine.log().status().bytes, engine.log().queued_bytes());
+                let log = engine.log().status().bytes;
+                let queued = engine.log().queued_bytes();
                 // Compaction begins at the limit, and writes continue meanwhile.
                 assert!(log <= 3 * LOG_BYTES, "the {role} log of node {at} has {log} bytes");
                 assert!(queued <= QUEUED_BYTES_MAX, "node {at} queues {queued} bytes of {role}");

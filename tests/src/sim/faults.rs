@@ -220,7 +220,8 @@ fn disk_faults(seed: u64, nodes: usize) -> Vec<(u64, Fault)> {
         }
         // If the rotten one leads, it has to read from its disk what the other has missed.
         _ if seed.is_multiple_of(2) => {
-            let (back, other) = (at + random.random_range(200..1_500), (node + 1) % nodes);
+            let back = at + random.random_range(200..1_500);
+            let other = (node + 1) % nodes;
             let rot = Fault::Rot(other, seed);
             vec![(at, Fault::Kill(node)), (back, rot), (back + 1, Fault::Start(node))]
         }
@@ -323,7 +324,8 @@ fn comes_back(at: u64, mended: u64, lease_ms: u64) -> Vec<(u64, Fault)> {
 /// over keys that this one is the home of, to itself.
 pub fn moves_schedule(seed: u64, until_ms: u64, lease_ms: u64) -> Vec<(u64, Fault)> {
     let mut random = SmallRng::seed_from_u64(seed ^ 0x0e5);
-    let (mut plan, mut at) = (Vec::new(), 3_000);
+    let mut plan = Vec::new();
+    let mut at = 3_000;
     while at + 5 * lease_ms < until_ms {
         let mended = at + lease_ms * 4 + random.random_range(0..lease_ms / 2);
         plan.extend(comes_back(at, mended, lease_ms));
@@ -336,7 +338,8 @@ pub fn moves_schedule(seed: u64, until_ms: u64, lease_ms: u64) -> Vec<(u64, Faul
 /// are cut from each other, and both reach the memory, the one late.
 pub fn late_schedule(seed: u64, until_ms: u64, lease_ms: u64) -> Vec<(u64, Fault)> {
     let mut random = SmallRng::seed_from_u64(seed ^ 0x1a7e);
-    let (mut plan, mut at) = (Vec::new(), 3_000);
+    let mut plan = Vec::new();
+    let mut at = 3_000;
     while at + 2 * lease_ms < until_ms {
         let holds = at + random.random_range(lease_ms / 2..lease_ms * 9 / 10);
         let comes = at + random.random_range(lease_ms * 11 / 10..lease_ms * 7 / 5);
@@ -354,7 +357,8 @@ pub fn late_schedule(seed: u64, until_ms: u64, lease_ms: u64) -> Vec<(u64, Fault
 /// Planned stops, one after the other: each node has time to leave, and comes back.
 pub fn stops_schedule(seed: u64, nodes: usize, until_ms: u64) -> Vec<(u64, Fault)> {
     let mut random = SmallRng::seed_from_u64(seed ^ 0x5709);
-    let (mut plan, mut at) = (Vec::new(), 3_000);
+    let mut plan = Vec::new();
+    let mut at = 3_000;
     while at + STOPS_WITHIN_MS < until_ms {
         let node = random.random_range(0..nodes);
         let back = at + STOPS_WITHIN_MS;
@@ -373,7 +377,8 @@ pub fn stops_schedule(seed: u64, nodes: usize, until_ms: u64) -> Vec<(u64, Fault
 /// all the time.
 pub fn links_schedule(seed: u64, nodes: usize, until_ms: u64) -> Vec<(u64, Fault)> {
     let mut random = SmallRng::seed_from_u64(seed ^ 0x11_4c5);
-    let (mut plan, mut at) = (Vec::new(), 3_000);
+    let mut plan = Vec::new();
+    let mut at = 3_000;
     loop {
         let until = at + random.random_range(4_000..8_000);
         if until >= until_ms {
@@ -400,7 +405,8 @@ pub fn links_schedule(seed: u64, nodes: usize, until_ms: u64) -> Vec<(u64, Fault
 
 /// Again and again something is lost between two nodes, and comes when it is sent again.
 fn lossy(random: &mut SmallRng, (a, b): (usize, usize), when: Range<u64>) -> Vec<(u64, Fault)> {
-    let (mut plan, mut at) = (Vec::new(), when.start);
+    let mut plan = Vec::new();
+    let mut at = when.start;
     while at < when.end {
         let again = at + random.random_range(200..600);
         plan.extend([(at, Fault::HoldBetween(a, b)), (again, Fault::ReleaseBetween(a, b))]);

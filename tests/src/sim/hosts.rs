@@ -124,7 +124,8 @@ impl Hosts {
         let lives = (0..machines).map(|_| Arc::default()).collect();
         let trace = Trace::default();
         let files = Arc::new(Files::new(told, nodes, founding));
-        let (clocks_differ, conditions) = (false, Conditions::default());
+        let clocks_differ = false;
+        let conditions = Conditions::default();
         let engine = EngineOptions::default();
         Self { seed, nodes, files, clocks_differ, engine, trace, conditions, disks, lives }
     }
@@ -189,8 +190,11 @@ impl Hosts {
         };
         let life = self.lives.get(at).cloned().unwrap_or_default();
         sim.host(node_name(at), move || {
-            let (config, host, runs) = (files.config(at), host.clone(), runs.clone());
-            let (life, net) = (Arc::clone(&life), Arc::new(net.of_a_new_process()));
+            let config = files.config(at);
+            let host = host.clone();
+            let runs = runs.clone();
+            let life = Arc::clone(&life);
+            let net = Arc::new(net.of_a_new_process());
             async move {
                 let stop = CancellationToken::new();
                 let (starts, damaged) = {

@@ -168,7 +168,8 @@ impl Invariants {
             let leader = *self.leaders.entry(term).or_insert(at);
             assert!(leader == at, "seed {seed}: nodes {leader} and {at} led in term {term}");
         }
-        let (now, then) = (observed.reached, before.reached);
+        let now = observed.reached;
+        let then = before.reached;
         assert!(now.committed >= then.committed, "seed {seed}: node {at}: {now:?} after {then:?}");
         assert!(now.applied >= then.applied, "seed {seed}: node {at}: {now:?} after {then:?}");
         if now.applied > 0 {

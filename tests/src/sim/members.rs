@@ -88,12 +88,14 @@ impl Changes {
 
 /// If members change: adds the nodes outside of the group, and the operator.
 pub(super) fn add_outsiders(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, seed: u64) -> Changes {
-    let (files, changes) = (Arc::clone(hosts.files()), Changes::default());
+    let files = Arc::clone(hosts.files());
+    let changes = Changes::default();
     if files.founding.is_some() {
         hosts.add_node(sim, GATEWAY, |_| {});
         hosts.add_node(sim, STRAY, |_| {});
         sim.crash(node_name(STRAY));
-        let (client, trace) = (hosts.client("changer"), hosts.trace().clone());
+        let client = hosts.client("changer");
+        let trace = hosts.trace().clone();
         let operator = Operator { client, files, trace, changes: changes.clone() };
         sim.client("changer", async move {
             let until = Instant::now() + Duration::from_millis(CHANGES_UNTIL_MS);

@@ -146,7 +146,8 @@ impl SimNetwork {
     }
 
     fn traced(&self, inner: TcpStream, peer: &str) -> io::Result<Traced> {
-        let (local, remote) = (inner.local_addr()?, inner.peer_addr()?);
+        let local = inner.local_addr()?;
+        let remote = inner.peer_addr()?;
         let flows = &mut self.conditions.0.lock().flows;
         Ok(Traced {
             inner,
@@ -253,7 +254,8 @@ impl AsyncRead for Traced {
         if self.accepted.as_ref().is_some_and(|by| by.conditions.drops(&by.host, cx.waker())) {
             return Poll::Pending;
         }
-        let (this, filled) = (self.get_mut(), buf.filled().len());
+        let this = self.get_mut();
+        let filled = buf.filled().len();
         let read = Pin::new(&mut this.inner).poll_read(cx, buf);
         if read.is_ready() {
             this.incoming.record_read(buf.filled().len() - filled);

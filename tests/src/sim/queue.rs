@@ -63,8 +63,11 @@ pub fn run_queue(seed: u64, links: bool, members: Option<Founding>) -> QueueRun 
     }
     let found = Arc::new(Mutex::new(Findings::default()));
     let changes = add_outsiders(&mut sim, &hosts, seed);
-    let (client, user, trace) = (hosts.client(CLIENTS), hosts.user(CLIENTS), hosts.trace().clone());
-    let (into, members_change) = (Arc::clone(&found), changes.clone());
+    let client = hosts.client(CLIENTS);
+    let user = hosts.user(CLIENTS);
+    let trace = hosts.trace().clone();
+    let into = Arc::clone(&found);
+    let members_change = changes.clone();
     // All of them on one host: they share a clock, by which leases are judged.
     sim.client(CLIENTS, async move {
         *into.lock() = work(&client, &user, seed, &members_change).await;
@@ -155,8 +158,8 @@ async fn tick(client: &Client, peace: Instant, seed: u64, changes: &Changes) {
     while let jobs @ [_, ..] = user.pop(1_000, SECOND * 600, Duration::ZERO).await.as_slice() {
         seconds.extend(jobs.iter().map(second));
     }
-    let (first, last) =
-        (seconds.first().copied().unwrap_or(0), of_the_day(last_ms().await.unwrap_or(0)));
+    let first = seconds.first().copied().unwrap_or(0);
+    let last = of_the_day(last_ms().await.unwrap_or(0));
     assert!(first <= of_the_day(first_ms), "seed {seed}: the first time has no job");
     assert_eq!(seconds, (first..=last).collect::<Vec<_>>(), "seed {seed}");
 }

@@ -133,7 +133,8 @@ impl Scenario {
     }
 
     fn begin(&self, job: &Delivered, asked: Instant) {
-        let (seed, mut seen) = (self.seed, self.seen.lock());
+        let seed = self.seed;
+        let mut seen = self.seen.lock();
         let cancelled = seen.cancelled.get(job.id().as_str());
         assert!(cancelled.is_none_or(|at| *at >= asked), "seed {seed}: {job:?} was cancelled");
         seen.held.push(job.clone());

@@ -55,7 +55,9 @@ pub fn run_way_back(seed: u64) -> (Vec<Fault>, Duration) {
     }
     let clients: Vec<Client> = (0..nodes).map(|at| hosts.client_at(CLIENTS, at)).collect();
     let leader = Rc::new(Cell::new(None));
-    let (asker, trace, into) = (hosts.client("asker"), hosts.trace().clone(), Rc::clone(&leader));
+    let asker = hosts.client("asker");
+    let trace = hosts.trace().clone();
+    let into = Rc::clone(&leader);
     sim.client("asker", async move {
         while into.get().is_none() {
             sleep(Duration::from_millis(2_000 + seed * 37 % 500)).await;
@@ -67,7 +69,8 @@ pub fn run_way_back(seed: u64) -> (Vec<Fault>, Duration) {
     });
     sim.run().unwrap_or_else(|e| panic!("seed {seed}: no leader: {e}"));
     let leader = leader.get().expect("it was waited for");
-    let (faults, begun) = (faults(seed, leader), sim.elapsed());
+    let faults = faults(seed, leader);
+    let begun = sim.elapsed();
     for fault in &faults {
         hosts.inflict(&mut sim, *fault);
     }
@@ -80,7 +83,8 @@ pub fn run_way_back(seed: u64) -> (Vec<Fault>, Duration) {
 
 /// Repeats a write until it is served.
 async fn write(client: Client, key: u128) {
-    let (owner, meta) = (name("writer"), String::new());
+    let owner = name("writer");
+    let meta = String::new();
     let command = Command::OpenSession { ttl_ms: 60_000, owner, meta, ephemeral: false };
     let request = Request { key: RequestKey::Detached(key + 1), first_outstanding: 0, command };
     let ask = || client.lock(LockRequest::Do(request.clone()), CallOptions::default());

@@ -29,7 +29,8 @@ struct Progress {
 impl Flow {
     /// Records a write. Fails if earlier bytes have been undelivered for [`USER_TIMEOUT`].
     pub(super) fn record_write(&self, bytes: usize) -> io::Result<()> {
-        let (mut progress, now) = (self.0.lock(), turmoil::sim_elapsed().unwrap_or_default());
+        let mut progress = self.0.lock();
+        let now = turmoil::sim_elapsed().unwrap_or_default();
         if progress.unread_bytes == 0 {
             progress.at = now;
         }

@@ -74,7 +74,9 @@ impl State {
             return held.grant.clone();
         }
         self.tokens += 1;
-        let (lock, mode, token) = (want.lock.clone(), want.mode, Token(self.tokens));
+        let lock = want.lock.clone();
+        let mode = want.mode;
+        let token = Token(self.tokens);
         let grant = Grant { lock, mode, token, count: 1 };
         self.held.push(HeldLock { session, owner: owner.clone(), grant: grant.clone() });
         grant

@@ -20,7 +20,8 @@ async fn the_cache_serves_again_after_a_burst_that_its_link_to_redis_cannot_carr
     let nodes = Nodes { cluster, redis: Some(redis) };
     nodes.all_serve(3).await;
 
-    let (value, mut callers) = (vec![b'x'; 40_000], Vec::new());
+    let value = vec![b'x'; 40_000];
+    let mut callers = Vec::new();
     for (number, node) in (0..600).zip(nodes.cluster.nodes.iter().cycle()) {
         let mut caller = Web::open(&node.listen).await;
         caller.ask(&format!("PUT /v1/cache/key/large/{number}"), &[], &value).await;

@@ -53,7 +53,8 @@ async fn the_last_of_concurrent_changes_can_be_repeated(nodes: &Nodes) {
 }
 
 async fn each_key_has_its_own_outcome_whatever_its_size(nodes: &Nodes) {
-    let (writer, reader) = (nodes.at(0), nodes.at(1));
+    let writer = nodes.at(0);
+    let reader = nodes.at(1);
     let names: Vec<_> = (0..40).map(|at| format!("k{at}")).collect();
     let large = |name: &str| name.to_owned() + &"x".repeat(VALUE_MAX - name.len());
     for name in names.iter().step_by(2) {
@@ -104,7 +105,8 @@ async fn with_write_back_concurrent_increments_stay_at_their_node() {
 async fn a_key_that_waits_for_a_revocation_holds_up_no_other_on_redis() {
     let nodes = Nodes::start(true, false, "CACHE_LEASE_MS=10000\n").await;
     let home = nodes.home_of("held").await;
-    let (writer, sharer) = (nodes.at((home + 1) % 3), (home + 2) % 3);
+    let writer = nodes.at((home + 1) % 3);
+    let sharer = (home + 2) % 3;
     let mut others = Vec::new();
     for name in (0..30).map(|at| format!("k{at}")) {
         if nodes.home_of(&name).await == home {

@@ -36,8 +36,10 @@ async fn stats(client: &CacheTestClient) -> CacheStats {
 #[tokio::test]
 async fn what_is_over_makes_room_for_what_lives() {
     let nodes = small().await;
-    let (writer, reader) = (nodes.at(0), nodes.at(1));
-    let (old, new) = (names("old", ROOM), names("new", ROOM));
+    let writer = nodes.at(0);
+    let reader = nodes.at(1);
+    let old = names("old", ROOM);
+    let new = names("new", ROOM);
     let mut changes: Vec<_> = old.iter().map(|key| (key.clone(), set_for("x", 2_000))).collect();
     changes.extend(new.iter().map(|key| (key.clone(), set("y"))));
     writer.ask(CacheRequest::Do { changes }).await.unwrap();

@@ -72,7 +72,8 @@ async fn disturb(nodes: &mut Nodes, seed: u64, until: Instant) -> [u32; 3] {
 
 /// Fills the store with locks, so that it has room for only a few other keys.
 async fn fill_with_locks(nodes: &Nodes, counter: &str) -> Vec<String> {
-    let (cache, mut locks) = (nodes.client(0), Vec::new());
+    let cache = nodes.client(0);
+    let mut locks = Vec::new();
     let lock = Set::new("0").if_absent().ttl(Duration::from_secs(3_600));
     cache.set(counter, lock.clone()).await.expect("it has room");
     // A store that evicts would give them only half.

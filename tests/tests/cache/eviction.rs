@@ -36,9 +36,12 @@ async fn flood(cache: &CacheClient) {
 }
 
 async fn keeps_what_is_read_and_locks(nodes: &Nodes) {
-    let (writer, reader) = (nodes.client(0), nodes.client(1));
+    let writer = nodes.client(0);
+    let reader = nodes.client(1);
     assert_eq!(writer.usage().await.unwrap().policy, Policy::Evict);
-    let (hot, cold, locks) = (names("hot", 20), names("cold", 20), names("lock", 20));
+    let hot = names("hot", 20);
+    let cold = names("cold", 20);
+    let locks = names("lock", 20);
     set_all(&writer, &[hot.clone(), cold.clone()].concat(), &Set::new(vec![0; 3_000])).await;
     set_all(&writer, &locks, &Set::new("me").if_absent().ttl(30 * 24 * HOUR)).await;
     writer.clone().fenced(Token(7)).set("fenced", vec![0; 3_000]).await.unwrap();
@@ -78,7 +81,8 @@ async fn metrics_show_it(nodes: &Nodes) {
 
 /// An invalidation finds only what the store has.
 async fn no_copy_outlives_its_key(nodes: &Nodes) {
-    let (writer, keys) = (nodes.client(0), names("read", 600));
+    let writer = nodes.client(0);
+    let keys = names("read", 600);
     for some in keys.chunks(50) {
         set_all(&writer, some, &Set::new(vec![0; 4_000])).await;
         present(&nodes.client(1), some).await;
@@ -91,7 +95,8 @@ async fn no_copy_outlives_its_key(nodes: &Nodes) {
 }
 
 async fn locks_get_three_quarters_of_the_store(nodes: &Nodes) {
-    let (cache, lock) = (nodes.client(0), Set::new(vec![0; 128]).if_absent().ttl(HOUR));
+    let cache = nodes.client(0);
+    let lock = Set::new(vec![0; 128]).if_absent().ttl(HOUR);
     let mut taken = 0;
     let refusal = loop {
         let sets = (0..50).map(|n| (format!("lock/{}", taken + n), lock.clone()));
@@ -109,7 +114,8 @@ async fn locks_get_three_quarters_of_the_store(nodes: &Nodes) {
     assert!(matches!(fenced, Err(CacheError::NoRoom(_))), "{fenced:?}");
     flood(&cache).await;
     cache.invalidate_prefix("flood").await.unwrap();
-    let (load, large) = (dsync::cache::Load::new(), vec![1; 512 * 1024]);
+    let load = dsync::cache::Load::new();
+    let large = vec![1; 512 * 1024];
     let loaded = cache.get_or_load("k", &load, async || Ok::<_, ()>(large.clone())).await.unwrap();
     assert!(loaded.as_bytes() == large, "a full cache keeps nobody from his data");
     let Loaded::Fresh { stored: Err(why), .. } = loaded else { panic!("{loaded:?}") };
@@ -119,8 +125,10 @@ async fn locks_get_three_quarters_of_the_store(nodes: &Nodes) {
 
 /// Django creates a session as a lock is taken, for two weeks. It saves only some of them again.
 async fn sessions_are_ordinary_values(nodes: &Nodes) {
-    let (cache, session) = (nodes.client(0), Set::new("lang=en").ttl(HOUR));
-    let (pinned, users) = (cache.usage().await.unwrap().pinned_bytes, names("user", 20));
+    let cache = nodes.client(0);
+    let session = Set::new("lang=en").ttl(HOUR);
+    let pinned = cache.usage().await.unwrap().pinned_bytes;
+    let users = names("user", 20);
     set_all(&cache, &users, &Set::new(vec![0; 300]).ttl(HOUR)).await;
     let of_django = names(":1:django.contrib.sessions.cache", 1_500);
     for (saved, anonymous) in names("visitor", 1_500).chunks(50).zip(of_django.chunks(50)) {
@@ -175,7 +183,8 @@ async fn a_full_store_makes_room_on_redis() {
 
 async fn counters_and_locks_survive_ordinary_caching(on_redis: bool) {
     let nodes = Nodes::start(on_redis, false, "CACHE_MEMORY_BYTES=1MiB\n").await;
-    let (cache, counters) = (nodes.client(0), names("limit", 10));
+    let cache = nodes.client(0);
+    let counters = names("limit", 10);
     cache.usage().await.unwrap();
     for round in 0..4 {
         for key in &counters {
@@ -192,7 +201,8 @@ async fn counters_and_locks_survive_ordinary_caching(on_redis: bool) {
 
     // Django's `get_or_set` writes its values as a lock is taken.
     let add = |ttl| Set::new(vec![0; 128]).if_absent().ttl(ttl);
-    let (values, locks) = (names("unread", 3_000), names("lock", 20));
+    let values = names("unread", 3_000);
+    let locks = names("lock", 20);
     set_all(&cache, &values, &add(24 * HOUR)).await;
     assert!(cache.usage().await.unwrap().pinned_bytes.abs_diff(LIMIT / 2) < 2_000);
     set_all(&cache, &locks, &add(HOUR)).await;
@@ -226,7 +236,8 @@ fn used_memory(connection: &mut redis::Connection) -> u64 {
 #[tokio::test]
 async fn redis_takes_about_what_is_counted() {
     let nodes = Nodes::start_on(Some(Redis::start(RedisPlan::default()).await), false, "").await;
-    let (cache, mut raw) = (nodes.client(0), nodes.redis.as_ref().unwrap().connection());
+    let cache = nodes.client(0);
+    let mut raw = nodes.redis.as_ref().unwrap().connection();
     redis::cmd("SETRANGE").arg("other").arg(4 << 20).arg("x").exec(&mut raw).unwrap();
     assert_eq!(cache.usage().await.unwrap().size.bytes, 0);
     let tagged = (0..16).fold(Set::new("x"), |set, n| set.tag(&format!("tag-{n}")).unwrap());

@@ -42,7 +42,8 @@ async fn serves_nothing_stale(nodes: &Nodes) {
         nodes.at(1).view().await.ok().filter(|view| view.serving && view.members.len() == 2)
     };
     nodes.cluster.wait_until("the others to serve", alone).await;
-    let (odd, other) = (nodes.at(0), nodes.at(1));
+    let odd = nodes.at(0);
+    let other = nodes.at(1);
     other.set("k", "two").await.unwrap();
     let (set, got) = tokio::join!(odd.set("other", "one"), odd.get("k"));
     assert!(set.is_err() && got.is_err(), "{set:?}, {got:?}");
@@ -62,8 +63,8 @@ async fn a_node_with_another_database_serves_nothing() {
 #[tokio::test]
 async fn a_node_whose_address_leads_to_an_empty_server_serves_nothing() {
     let mut nodes = Nodes::start(true, false, "").await;
-    let (real, empty) =
-        (nodes.redis.as_ref().unwrap().port(), Redis::start(RedisPlan::default()).await);
+    let real = nodes.redis.as_ref().unwrap().port();
+    let empty = Redis::start(RedisPlan::default()).await;
     let target = Arc::new(AtomicU16::new(real));
     let name = name_for(Arc::clone(&target)).await;
     nodes.cluster.node(0).edit(&format!("REDIS_PORT={real}"), &format!("REDIS_PORT={name}"));

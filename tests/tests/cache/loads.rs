@@ -23,7 +23,8 @@ async fn load_during(cache: &CacheClient, key: &str, load: &Load, other: impl Fu
 }
 
 async fn one_loads_for_all(nodes: &Nodes) {
-    let (runs, load) = (AtomicU32::new(0), Load::new());
+    let runs = AtomicU32::new(0);
+    let load = Load::new();
     let caches = [0, 1, 2].map(|node| nodes.client(node));
     let all = caches.iter().cycle().take(60).map(|cache| {
         load_during(cache, "herd", &load, async {
@@ -36,7 +37,9 @@ async fn one_loads_for_all(nodes: &Nodes) {
 }
 
 async fn a_change_in_between_wins(nodes: &Nodes) {
-    let (cache, other, load) = (nodes.client(0), nodes.client(1), Load::new().tag("t").unwrap());
+    let cache = nodes.client(0);
+    let other = nodes.client(1);
+    let load = Load::new().tag("t").unwrap();
     for change in ["delete", "set-delete", "update", "tag", "prefix", "unrelated"] {
         let changing = async {
             match change {
@@ -59,7 +62,8 @@ async fn a_change_in_between_wins(nodes: &Nodes) {
 }
 
 async fn a_loader_that_fails_or_dies_is_replaced(nodes: &Nodes) {
-    let (cache, load) = (nodes.client(0), Load::new());
+    let cache = nodes.client(0);
+    let load = Load::new();
     let failed = cache.get_or_load("fails", &load, async || Err::<&str, _>(7)).await;
     assert_eq!(failed, Err(LoadError::Loader(7)));
     let at_once = load.clone().wait(Duration::ZERO);
@@ -81,7 +85,8 @@ async fn a_loader_that_fails_or_dies_is_replaced(nodes: &Nodes) {
 }
 
 async fn an_expired_value_serves_while_another_loads(nodes: &Nodes) {
-    let (cache, other) = (nodes.client(0), nodes.client(1));
+    let cache = nodes.client(0);
+    let other = nodes.client(1);
     let load = Load::new().ttl(Duration::from_millis(50)).stale_while_loading(HOUR);
     let at_once = load.clone().wait(Duration::ZERO);
     let meanwhile = async || other.get_or_load("old", &at_once, async || Err::<&str, _>(())).await;
@@ -101,7 +106,8 @@ async fn an_expired_value_serves_while_another_loads(nodes: &Nodes) {
 }
 
 async fn times_to_live(nodes: &Nodes) {
-    let (cache, other) = (nodes.client(0), nodes.client(1));
+    let cache = nodes.client(0);
+    let other = nodes.client(1);
     let hours = async || other.get("t").await.unwrap().ttl.map(|ttl| ttl.as_secs().div_ceil(3_600));
     assert_eq!(cache.expire("t", HOUR).await, Ok(None));
     cache.increment_with_ttl("t", 1, HOUR).await.unwrap();
@@ -132,7 +138,9 @@ async fn fences(nodes: &Nodes) {
 }
 
 async fn long_keys(nodes: &Nodes) {
-    let (cache, other, of) = (nodes.client(0), nodes.client(1), Selector::Prefix("url/".into()));
+    let cache = nodes.client(0);
+    let other = nodes.client(1);
+    let of = Selector::Prefix("url/".into());
     let long: Vec<String> = (0..250).map(|n| format!("url/{n:01020}")).collect();
     let all = long.iter().map(String::as_str).chain(["url/z"]);
     cache.set_many(all.map(|key| (key, Set::new("x")))).await.unwrap();

@@ -173,7 +173,8 @@ async fn a_death_skips_versions_once_for_each_home_on_redis() {
 async fn a_node_that_writes_through_takes_nothing_along() {
     let mut nodes = Nodes::start(false, false, "").await;
     for number in 0..KEYS {
-        let (name, hand) = (format!("k/{number}"), nodes.at(0));
+        let name = format!("k/{number}");
+        let hand = nodes.at(0);
         hand.set(&name, "one").await.unwrap();
         assert!(hand.get(&name).await.unwrap().is_some());
         hand.set(&name, "two").await.unwrap();
@@ -225,7 +226,9 @@ async fn nothing_is_lost_by_planned_stops(on_redis: bool) {
     let set_all = async |nodes: &Nodes, text: &str| {
         let hand = nodes.at(0);
         let sets = (0..many).map(|number| {
-            let (hand, name, text) = (hand.clone(), format!("many/{number}"), text.to_owned());
+            let hand = hand.clone();
+            let name = format!("many/{number}");
+            let text = text.to_owned();
             async move { hand.set(&name, &text).await.unwrap() }
         });
         let sets: Vec<_> = sets.collect();

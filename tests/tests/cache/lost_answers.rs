@@ -114,7 +114,8 @@ async fn a_write_that_is_resent_after_its_key_expired_is_seen_only_once() {
     assert_eq!(nodes.cluster.node(2).exit_code(Duration::from_secs(20)).await, 0);
     nodes.all_serve(2).await;
     let home = nodes.home_of("k").await;
-    let (writer, reader) = (nodes.at(home), nodes.at(1 - home));
+    let writer = nodes.at(home);
+    let reader = nodes.at(1 - home);
     // The reader gets no reply from the home, and turns to the store while the first copy is alive.
     let read = async {
         wait_until("the first copy", async || was_lost.load(Ordering::SeqCst).then_some(())).await;
@@ -156,7 +157,8 @@ async fn a_busy_node_with_write_back_loses_no_other_change() {
     let lines = "WRITE_POLICY=back\nCACHE_MAX_DIRTY_MS=60000\nCACHE_LEASE_MS=6000\n";
     let was_lost = Arc::<AtomicBool>::default();
     let nodes = start(lines, Arc::clone(&was_lost)).await;
-    let (client, is_over) = (nodes.at(0), AtomicBool::new(false));
+    let client = nodes.at(0);
+    let is_over = AtomicBool::new(false);
     let keys: Vec<_> = (0..24).map(|number| format!("k{number}")).collect();
     for key in &keys {
         client.set(key, &FIRST.to_string()).await.unwrap();

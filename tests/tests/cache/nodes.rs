@@ -184,7 +184,8 @@ async fn a_value_goes_from_node_to_node_on_redis() {
 async fn a_silent_sharer_holds_a_writer_up_for_its_lease(on_redis: bool) {
     let mut nodes = Nodes::start(on_redis, false, "").await;
     let home = nodes.home_of("k").await;
-    let (writer, sharer) = ((home + 1) % 3, (home + 2) % 3);
+    let writer = (home + 1) % 3;
+    let sharer = (home + 2) % 3;
     nodes.at(writer).set("k", "one").await.unwrap();
     for at in [home, writer, sharer] {
         assert_eq!(nodes.at(at).get("k").await.unwrap().as_deref(), Some("one"));

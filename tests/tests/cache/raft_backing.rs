@@ -53,7 +53,9 @@ async fn start(dir: &Path) -> Node {
     let log =
         LogStore::open(Arc::clone(&host.fs), &dir.join("log"), LogOptions::default()).unwrap();
     let snapshots = SnapshotStore::open(Arc::clone(&host.fs), &dir.join("snapshots")).unwrap();
-    let (nodes, own_hello, metrics) = (Nodes::new(), OwnHello::new(id), Metrics::new());
+    let nodes = Nodes::new();
+    let own_hello = OwnHello::new(id);
+    let metrics = Metrics::new();
     let transport = Transport::new(
         Arc::clone(&host.net),
         own_hello.clone(),
@@ -107,7 +109,8 @@ async fn ask(backing: &BackingStore, req: StoreRequest) -> Result<StoreReply, Ca
 }
 
 fn sign(count: u64) -> StoreRequest {
-    let (node, address) = (name("n1"), "127.0.0.1:7".to_owned());
+    let node = name("n1");
+    let address = "127.0.0.1:7".to_owned();
     let member = Member { node, incarnation: 3, address, lease_ms: 2_000, writes_back: false };
     StoreRequest::Live(HeartbeatRequest { member, count, leaves: false })
 }

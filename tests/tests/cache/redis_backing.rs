@@ -51,7 +51,8 @@ async fn ask(backing: &BackingStore, req: StoreRequest) -> Result<StoreReply, Ca
 }
 
 fn me() -> Member {
-    let (node, address) = (name("n1"), "127.0.0.1:7".to_owned());
+    let node = name("n1");
+    let address = "127.0.0.1:7".to_owned();
     Member { node, incarnation: 3, address, lease_ms: 2_000, writes_back: false }
 }
 
@@ -218,7 +219,8 @@ async fn a_key_is_found_behind_many_that_are_over() {
     let (backing, _stop) = backing(&server).await;
     let run = live(&backing, 1).await.unwrap().run;
     begin(&backing, 0, &run).await;
-    let (count, ttl_ms) = (10_000_u128, Some(8_000));
+    let count = 10_000_u128;
+    let ttl_ms = Some(8_000);
     let writes: Vec<StoreRequest> =
         (1..=count).map(|id| set_key(&format!("a{id}"), (1, id), "x", ttl_ms)).collect();
     for some in writes.chunks(500) {

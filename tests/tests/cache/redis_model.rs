@@ -95,13 +95,16 @@ fn ask_together(
 
 /// Once all keys and marks are gone, Redis counts no byte.
 fn nothing_stays_counted(both: &mut Differential) -> Result<(), String> {
-    let (mut random, serving) = (Random::new(0), both.now().serving);
+    let mut random = Random::new(0);
+    let serving = both.now().serving;
     for id in [u64::MAX - 1, u64::MAX] {
         both.ask(&StoreRequest::Do(Command::EndRemoval(id)))?;
     }
     for id in (0..100).filter(|_| serving > 0) {
-        let (key, action) = (random.key(), Action::Delete { condition: Condition::Always });
-        let (by, write) = (Writer::Home(serving), WritePayload::Apply(Op { request: id, action }));
+        let key = random.key();
+        let action = Action::Delete { condition: Condition::Always };
+        let by = Writer::Home(serving);
+        let write = WritePayload::Apply(Op { request: id, action });
         both.ask(&StoreRequest::Do(Command::Write { key: key.clone(), by, id: !id, write }))?;
         both.ask(&StoreRequest::Do(Command::ClearFence(key)))?;
     }

@@ -37,7 +37,8 @@ fn set(id: u128, tags: usize) -> StoreRequest {
 }
 
 fn sign() -> StoreRequest {
-    let (node, address) = (name("n"), "a:1".to_owned());
+    let node = name("n");
+    let address = "a:1".to_owned();
     let member = Member { node, incarnation: 5, address, lease_ms: 2_000, writes_back: false };
     StoreRequest::Live(HeartbeatRequest { member, count: 1, leaves: false })
 }

@@ -76,9 +76,11 @@ pub(crate) async fn play(scenario: &Scenario, network: &Namespace) {
 impl<'a> Cell<'a> {
     async fn new(scenario: &'a Scenario, stage: &'a Stage, place: usize, client: Client) -> Self {
         let (world, _) = &*stage.world.lock().await;
-        let (observer, endpoints) = (world.observer(), world.endpoints(client.speaks_http()));
-        let (name, folder, transcript) =
-            (client.name(), TempDir::new().unwrap(), Transcript::default());
+        let observer = world.observer();
+        let endpoints = world.endpoints(client.speaks_http());
+        let name = client.name();
+        let folder = TempDir::new().unwrap();
+        let transcript = Transcript::default();
         Self { scenario, observer, name, client, place, stage, endpoints, folder, transcript }
     }
 

@@ -45,7 +45,8 @@ impl Driver {
         let on_event = move |line| heard.lock().push_back(line);
         listen(child.stdout.take().unwrap(), format!("{label} >"), transcript, on_event);
         listen(child.stderr.take().unwrap(), format!("{label} !"), transcript, drop);
-        let (mark, transcript) = (format!("DSYNC_DRIVER={value}"), Arc::clone(transcript));
+        let mark = format!("DSYNC_DRIVER={value}");
+        let transcript = Arc::clone(transcript);
         let this = Self { label, child, mark, events, transcript };
         this.expect("ready").await;
         this
@@ -75,7 +76,8 @@ impl Driver {
     }
 
     pub(crate) async fn expect_within(&self, words: &str, time: Duration) -> String {
-        let (label, event) = (&self.label, self.next_within(time).await);
+        let label = &self.label;
+        let event = self.next_within(time).await;
         let event = event.unwrap_or_else(|| panic!("{label}: no `{words}` within {time:?}"));
         let rest = event.strip_prefix(words);
         rest.unwrap_or_else(|| panic!("{label}: `{event}` came, not `{words}`")).trim().to_owned()

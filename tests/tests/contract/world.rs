@@ -42,7 +42,9 @@ impl World {
             lines = format!("{lines}REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", server.port());
             redis = Some(server);
         }
-        let (role, host, proxied) = (Some(scenario.role), Some(Remote::FAR), scenario.proxied);
+        let role = Some(scenario.role);
+        let host = Some(Remote::FAR);
+        let proxied = scenario.proxied;
         let mut cluster = Cluster::prepare(Plan { role, lines, host, proxied, ..Plan::default() });
         for node in &mut cluster.nodes {
             // Tokens count as they do in production.
@@ -106,7 +108,8 @@ impl World {
                 self.cluster.faults.isolate(&names[self.victim], &all);
             }
             Fault::Deaf => {
-                let (deaf, hold) = (&names[self.victim], Rule { hold: true, ..Rule::default() });
+                let deaf = &names[self.victim];
+                let hold = Rule { hold: true, ..Rule::default() };
                 for other in names.iter().filter(|name| *name != deaf) {
                     self.cluster.faults.set(other, deaf, hold);
                 }

@@ -77,7 +77,8 @@ async fn stopped_nodes_are_named() {
     let mut cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
     let leader = cluster.wait_for_leader().await.at;
-    let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
+    let first = (leader + 1) % 3;
+    let second = (leader + 2) % 3;
     let name = |cluster: &Cluster, at: usize| cluster.nodes[at].name.clone();
     cluster.node(first).kill();
     let down = name(&cluster, first);
@@ -141,7 +142,8 @@ async fn the_names_of_nodes_do_not_hold_back_readiness() {
     first.environment.push(("STORE".to_owned(), "raft".to_owned()));
     cluster.node(0).spawn();
     cluster.node(1).spawn();
-    let (listen, metrics) = (cluster.nodes[1].listen.clone(), cluster.nodes[1].metrics.clone());
+    let listen = cluster.nodes[1].listen.clone();
+    let metrics = cluster.nodes[1].metrics.clone();
     let answers =
         async || (cluster.dsctl(&["node", "ping", &listen]).await.code == 0).then_some(());
     cluster.wait_until("the second node to answer", answers).await;
@@ -185,7 +187,8 @@ async fn nodes_of_another_type_that_are_gone() {
     let plan = Plan { role: Some(Role::Queue), lines, ..Plan::default() };
     let mut queues = Cluster::start_plan(plan).await;
     let mut cluster = Cluster::prepare(Plan::default());
-    let (heard, never) = (queues.nodes[0].listen.clone(), address(cluster.spare_port()));
+    let heard = queues.nodes[0].listen.clone();
+    let never = address(cluster.spare_port());
     let others = format!("CLUSTER_ADDRESSES={heard},{never}\nPEER_ADDRESSES=");
     cluster.nodes.iter().for_each(|node| node.edit("PEER_ADDRESSES=", &others));
     cluster.spawn_all().await;
@@ -205,7 +208,8 @@ async fn nodes_of_another_type_that_are_gone() {
 async fn a_wrong_port_in_a_list() {
     let mut cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
-    let (right, wrong) = (cluster.nodes[1].listen.clone(), address(cluster.spare_port()));
+    let right = cluster.nodes[1].listen.clone();
+    let wrong = address(cluster.spare_port());
     cluster.node(2).kill();
     cluster.node(2).edit(&right, &wrong);
     cluster.spawn_all().await;
@@ -249,7 +253,8 @@ async fn a_node_at_another_port() {
     cluster.node(moved).kill();
     cluster.node(moved).move_to(port);
     cluster.node(moved).spawn();
-    let (name, here) = (cluster.nodes[moved].name.clone(), cluster.nodes[moved].listen.clone());
+    let name = cluster.nodes[moved].name.clone();
+    let here = cluster.nodes[moved].listen.clone();
     cluster
         .wait_until("the node to answer", async || {
             (dsctl::run(&here, &["node", "ping", &here]).await.code == 0).then_some(())
@@ -264,7 +269,8 @@ async fn a_node_that_lists_itself() {
     let mut cluster = Cluster::prepare(Plan::default());
     let alias = address(cluster.spare_port());
     let node = cluster.nodes[1].listen.clone();
-    let (name, faults) = (cluster.nodes[1].name.clone(), cluster.faults.clone());
+    let name = cluster.nodes[1].name.clone();
+    let faults = cluster.faults.clone();
     let _way = Proxy::start(&name, &alias, &node, faults).await.expect("the port is free");
     cluster.node(1).edit("PEER_ADDRESSES=", &format!("PEER_ADDRESSES={alias},"));
     cluster.spawn_all().await;
@@ -343,7 +349,8 @@ async fn something_else_at_a_nodes_address() {
     cluster.wait_for_convergence().await;
     let leader = cluster.wait_for_leader().await.at;
     let gone = (leader + 1) % 3;
-    let (name, listen) = (cluster.nodes[gone].name.clone(), cluster.nodes[gone].listen.clone());
+    let name = cluster.nodes[gone].name.clone();
+    let listen = cluster.nodes[gone].listen.clone();
     let endpoint = cluster.nodes[leader].listen.clone();
     cluster.node(gone).kill();
     // A node that greets, and then answers nothing.
@@ -376,7 +383,8 @@ async fn a_way_that_goes_in_one_direction_only() {
     let mut cluster = Cluster::start_plan(plan).await;
     cluster.wait_for_convergence().await;
     let leader = cluster.wait_for_leader().await.at;
-    let (from, to) = ((leader + 1) % 3, (leader + 2) % 3);
+    let from = (leader + 1) % 3;
+    let to = (leader + 2) % 3;
     let names: Vec<String> = cluster.nodes.iter().map(|node| node.name.clone()).collect();
     cluster.faults.set(&names[from], &names[to], Rule { hold: true, ..Rule::default() });
     let report = Diagnosis::of(&cluster.endpoints()).await;
@@ -389,7 +397,8 @@ async fn a_way_that_goes_in_one_direction_only() {
 async fn lists_that_do_not_agree() {
     let mut cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
-    let (first, second) = (cluster.nodes[0].listen.clone(), cluster.nodes[1].listen.clone());
+    let first = cluster.nodes[0].listen.clone();
+    let second = cluster.nodes[1].listen.clone();
     cluster.node(2).kill();
     cluster
         .node(2)

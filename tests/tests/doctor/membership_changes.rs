@@ -88,7 +88,8 @@ async fn a_voter_that_is_down_is_missed_although_another_role_answers_first() {
 async fn a_moved_member_is_told_from_the_lists_that_lack_it() {
     let mut cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
-    let (old, port) = (cluster.nodes[2].listen.clone(), cluster.spare_port());
+    let old = cluster.nodes[2].listen.clone();
+    let port = cluster.spare_port();
     cluster.node(2).kill();
     cluster.node(2).move_to(port);
     cluster.node(2).spawn();

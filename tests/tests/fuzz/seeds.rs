@@ -80,7 +80,8 @@ fn name(text: &str) -> Name {
 fn messages() -> Vec<Seed> {
     let mut seeds = BTreeMap::new();
     // Head and answer as `services` of the same snapshots has them.
-    let (head, answer) = ("ac0201010174", "016e03613a3100");
+    let head = "ac0201010174";
+    let answer = "016e03613a3100";
     let around = [
         ("lock_requests", format!("00{head}")),
         ("lock_replies", format!("00{answer}")),
@@ -177,7 +178,8 @@ fn texts() -> Vec<Seed> {
 /// Sessions, grants, waiters of every kind.
 fn locks() -> Vec<u8> {
     let opened = |nonce, ephemeral| {
-        let (owner, meta) = (name("ci"), "m".to_owned());
+        let owner = name("ci");
+        let meta = "m".to_owned();
         let command = Lock::OpenSession { ttl_ms: 15_000, owner, meta, ephemeral };
         LockRequest { key: RequestKey::Detached(nonce), first_outstanding: 0, command }
     };
@@ -187,10 +189,13 @@ fn locks() -> Vec<u8> {
     };
     let acquire = |locks: &[&str], mode, owner, policy| {
         let wants = locks.iter().map(|lock| LockSpec { lock: name(lock), mode }).collect();
-        let (owner, age, max_hold_ms) = (name(owner), 0, 9_000);
+        let owner = name(owner);
+        let age = 0;
+        let max_hold_ms = 9_000;
         Lock::Acquire { wants, owner, wait_ms: 5_000, policy, age, max_hold_ms }
     };
-    let (x, token) = (name("x"), Token(1));
+    let x = name("x");
+    let token = Token(1);
     let permits = Mode::Permits { take: 1, of: 2 };
     let release = Lock::Release { lock: x.clone(), token: Some(token), owner: None, all: true };
     let convert = Lock::Convert { lock: x.clone(), token, to: Mode::Shared, wait_ms: 1_000 };

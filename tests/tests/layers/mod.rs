@@ -22,7 +22,8 @@ const FORBIDDEN: [(&str, &str); 8] = [
 
 #[test]
 fn no_import_closes_a_circle() {
-    let (sources, mut found) = (sources(), Vec::new());
+    let sources = sources();
+    let mut found = Vec::new();
     for (folder, item) in FORBIDDEN {
         let files: Vec<_> = sources.iter().filter(|file| file.path.starts_with(folder)).collect();
         assert!(!files.is_empty(), "{folder} has no files");
@@ -62,7 +63,8 @@ fn is_within(path: &str, item: &str) -> bool {
 fn paths(code: &str) -> Vec<String> {
     let mut paths = Vec::new();
     for (at, prefix) in code.match_indices("crate::") {
-        let (is_import, rest) = (code[..at].ends_with("use "), &code[at + prefix.len()..]);
+        let is_import = code[..at].ends_with("use ");
+        let rest = &code[at + prefix.len()..];
         let is_in_path = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
         let end = rest.find(|c| if is_import { c == ';' } else { !is_in_path(c) });
         leaves(&rest[..end.unwrap_or(rest.len())], &mut paths);

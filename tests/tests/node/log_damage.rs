@@ -41,7 +41,8 @@ async fn close(store: LogStore) {
 /// The files of a log of 200 entries as a kill leaves them, in a folder of their own.
 async fn image() -> (tempfile::TempDir, PathBuf) {
     let folder = tempfile::tempdir().unwrap();
-    let (live, dead) = (folder.path().join("live"), folder.path().join("dead"));
+    let live = folder.path().join("live");
+    let dead = folder.path().join("dead");
     let mut store = LogStore::open(Arc::new(RealFs), &live, options()).unwrap();
     for index in 0..200 {
         append(&mut store, index).await.unwrap();

@@ -106,7 +106,8 @@ async fn nothing_acknowledged_is_lost_by_kill_9() {
         vote = vote.max(voted);
         let mut store = open(&log);
         let state = store.get_log_state().await.unwrap();
-        let (purged, last) = (state.last_purged_log_id, state.last_log_id.unwrap().index());
+        let purged = state.last_purged_log_id;
+        let last = state.last_log_id.unwrap().index();
         assert!(last >= highest, "round {round}: {highest} was acknowledged, {last} is the last");
         let first = purged.map_or(0, |purged| purged.index() + 1);
         let entries = store.try_get_log_entries(..).await.unwrap();

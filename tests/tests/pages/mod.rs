@@ -89,7 +89,8 @@ fn named_files_and_functions_exist() {
 #[test]
 fn the_tables_of_the_map_are_true_to_their_folders() {
     let text = read("ARCHITECTURE.md");
-    let (mut folder, mut seen) = (None, 0);
+    let mut folder = None;
+    let mut seen = 0;
     for line in prose(&text) {
         if let Some(rest) = line.strip_prefix("**`") {
             folder = rest.strip_suffix("`**").map(|path| root().join(path));

@@ -33,8 +33,8 @@ async fn calls(client: &Client) -> Result<(), Fault> {
 /// Hands on what others have asked.
 async fn proxy(config: ClientConfig, net: Net) -> Result<(), Fault> {
     let client = Client::forwarding(config, net);
-    let (head, time) =
-        (RequestHeader { hops: HOPS_MAX, ..RequestHeader::default() }, DEFAULT_TIMEOUT);
+    let head = RequestHeader { hops: HOPS_MAX, ..RequestHeader::default() };
+    let time = DEFAULT_TIMEOUT;
     let one: Answer<LockReply> = client.hand_on_lock(head.clone(), any(), time).await?;
     let two: Answer<AdminReply> = client.hand_on_admin(head.clone(), any(), time).await?;
     let three: Answer<QueueReply> = client.hand_on_queue(head, any(), time).await?;

@@ -69,8 +69,10 @@ fn request() -> [QueueRequest; 3] {
 }
 
 fn reply() -> [QueueReply; 3] {
-    let (status, schedule) = (any::<ScheduleStatus>(), any::<Option<Box<ScheduleView>>>());
-    let (items, more) = (any::<Vec<ScheduleView>>(), any::<bool>());
+    let status = any::<ScheduleStatus>();
+    let schedule = any::<Option<Box<ScheduleView>>>();
+    let items = any::<Vec<ScheduleView>>();
+    let more = any::<bool>();
     [
         QueueReply::Schedule(ScheduleReply::Changed { status, schedule }),
         QueueReply::Schedule(ScheduleReply::Page { items, more }),

@@ -26,7 +26,8 @@ async fn a_leader_drops_pushes_whose_callers_have_left_but_no_ack() {
     let mut cluster = Cluster::prepare(plan);
     cluster.spawn_all().await;
     let leader = cluster.wait_for_leader().await.at;
-    let (name, address) = (&cluster.nodes[leader].name, &cluster.nodes[leader].listen);
+    let name = &cluster.nodes[leader].name;
+    let address = &cluster.nodes[leader].listen;
     web::ask(address, "POST /v1/queue/push/films", b"first").await.expect(201);
     let popped = web::ask(address, "POST /v1/queue/pop/films", b"").await.expect(200);
     let ack = serde_json::json!({"receipt": [popped["items"][0]["receipt"]]}).to_string();
@@ -35,7 +36,8 @@ async fn a_leader_drops_pushes_whose_callers_have_left_but_no_ack() {
         cluster.faults.set(name, &other.name, far);
     }
 
-    let (payload, mut callers) = (vec![b'x'; 260 * 1024], FuturesUnordered::new());
+    let payload = vec![b'x'; 260 * 1024];
+    let mut callers = FuturesUnordered::new();
     let started = Instant::now();
     for _ in 0..JOBS {
         let mut caller = Web::open(address).await;

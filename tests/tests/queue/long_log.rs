@@ -40,7 +40,8 @@ async fn status(client: &Client) -> Option<RaftStatus> {
 
 #[tokio::test]
 async fn a_log_is_cut_by_its_bytes() {
-    let (folder, mut ports) = (TempDir::new().unwrap(), Ports::claim());
+    let folder = TempDir::new().unwrap();
+    let mut ports = Ports::claim();
     let port = ports.take();
     let client = client_of(vec![format!("127.0.0.1:{port}")], "test");
     let node = start(port, &folder).await;

@@ -24,8 +24,8 @@ fn all_are_kept(verdicts: impl Iterator<Item = Result<u64, Broken>>) {
     let last_lines: Vec<_> = texts.iter().filter_map(|text| text.lines().last()).collect();
     let shortest = texts.iter().min_by_key(|text| text.len()).map_or("", String::as_str);
     assert!(texts.is_empty(), "{}\n\nThe shortest history:\n{shortest}", last_lines.join("\n"));
-    let (histories, deliveries) =
-        (u64::try_from(kept.len()).unwrap_or(0), kept.into_iter().flatten().sum::<u64>());
+    let histories = u64::try_from(kept.len()).unwrap_or(0);
+    let deliveries = kept.into_iter().flatten().sum::<u64>();
     assert!(deliveries > histories * 20, "{deliveries} deliveries in {histories} histories");
 }
 

@@ -289,7 +289,8 @@ async fn wait_at(address: String) -> Result<QueueReply, Fault> {
         ack: false,
         consumer: Name::parse("consumer", "c").unwrap(),
     };
-    let (queue, durability) = (queue(), None);
+    let queue = queue();
+    let durability = None;
     let request = QueueRequest::Do { queue, command, wait_ms: 15_000, durability };
     node.queue(RequestHeader { request_id: 7, ..RequestHeader::default() }, request, limit)
         .await

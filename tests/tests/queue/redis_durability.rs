@@ -79,8 +79,8 @@ impl Traced {
     /// Pushes `each` jobs in turn to each of the queues. The queues begin `apart`.
     async fn push(&self, name: &str, queues: u32, each: u32, apart: Duration) -> Confirmations {
         let producer = async |queue: u32| {
-            let (user, mut told) =
-                (hand(&self.cluster, &format!("q-{queue}")), Confirmations::default());
+            let user = hand(&self.cluster, &format!("q-{queue}"));
+            let mut told = Confirmations::default();
             sleep(apart * queue).await;
             for number in 0..each {
                 let id = format!("{name}-{queue}-{number}-job");
@@ -128,7 +128,8 @@ impl Traced {
             })
         };
         let untrue: Vec<_> = told.confirmed.iter().filter(|one| !is_true(one)).collect();
-        let (confirmed, syncs) = (told.confirmed.len(), syncs().count());
+        let confirmed = told.confirmed.len();
+        let syncs = syncs().count();
         println!("{confirmed} confirmed, {} refused, {syncs} syncs", told.refusals.len());
         assert!(untrue.is_empty(), "{} of {confirmed} without a sync: {untrue:?}", untrue.len());
     }

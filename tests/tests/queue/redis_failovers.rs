@@ -41,7 +41,8 @@ fn queue(cluster: &Cluster, wanted: impl Fn(&str) -> bool) -> QueueTestClient {
 /// Pushes and takes jobs until `done`. Every push that was acknowledged must be delivered, and only once,
 /// because no lease ends.
 async fn work(hand: &QueueTestClient, done: &AtomicBool) {
-    let (mut pushed, mut taken) = (BTreeSet::new(), Vec::new());
+    let mut pushed = BTreeSet::new();
+    let mut taken = Vec::new();
     for round in (0_u32..).take_while(|_| !done.load(Ordering::Relaxed)) {
         let jobs = ["a", "b"].map(|part| job(&format!("{round}{part}"), ""));
         let names = jobs.clone().map(|job| job.id.to_string());
@@ -74,7 +75,8 @@ async fn work(hand: &QueueTestClient, done: &AtomicBool) {
 
 /// Sets new keys until `done`. Every one that was acknowledged must be there.
 async fn fill(nodes: &Nodes, done: &AtomicBool) {
-    let (hand, mut set) = (nodes.any(), Vec::new());
+    let hand = nodes.any();
+    let mut set = Vec::new();
     for key in (0_u32..).take_while(|_| !done.load(Ordering::Relaxed)) {
         if hand.set(&key.to_string(), "v").await.is_ok() {
             set.push(key.to_string());
@@ -133,7 +135,8 @@ async fn sentinels_that_do_not_permit_all() {
         status.contains("cannot follow the Sentinel at").then_some(())
     };
     cluster.wait_until("the node to tell", told).await;
-    let (hand, done) = (hand(&cluster, "q"), AtomicBool::new(false));
+    let hand = hand(&cluster, "q");
+    let done = AtomicBool::new(false);
     let operate = async {
         watched.fail_over(0, &[]).await;
         done.store(true, Ordering::Relaxed);

@@ -313,7 +313,8 @@ fn smallest(mut command: Command) -> Command {
 #[tokio::test]
 async fn however_few_entries_a_call_looks_at_the_answers_are_the_same() {
     let server = Redis::start(RedisPlan::default()).await;
-    let (stale, looks) = ("STALE_MAX = 2000\n", "LOOKS = 2000\n");
+    let stale = "STALE_MAX = 2000\n";
+    let looks = "LOOKS = 2000\n";
     assert!(COMMANDS.contains(stale) && READS.contains(looks));
     let commands = COMMANDS.replace(stale, "STALE_MAX = 1\n");
     let mut scripts = Scripts::load_these(&server, &commands, &READS.replace(looks, "LOOKS = 2\n"));

@@ -60,7 +60,8 @@ async fn lock_and_queue_nodes_answer_for_each_other() {
     let redis = Redis::start(RedisPlan::default()).await;
     let mut queues = prepare(2, at(&redis));
     let mut locks = Cluster::prepare(Plan::default());
-    let (of_locks, of_queues) = (locks.endpoints(), queues.endpoints());
+    let of_locks = locks.endpoints();
+    let of_queues = queues.endpoints();
     for (cluster, others) in [(&queues, &of_locks), (&locks, &of_queues)] {
         for node in &cluster.nodes {
             let line = format!("CLUSTER_ADDRESSES={others}\nPEER_ADDRESSES=");

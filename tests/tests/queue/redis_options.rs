@@ -71,7 +71,8 @@ impl Bench {
     fn pop(&mut self, max: u32) -> Vec<Delivery> {
         loop {
             self.pops += 1;
-            let (request, consumer) = (self.pops, name("w"));
+            let request = self.pops;
+            let consumer = name("w");
             let pop = Command::Pop { request, max, lease_ms: 0, ack: false, consumer };
             let Outcome::Popped(popped) = self.run(pop) else { panic!("not popped") };
             if popped.next_ms != Some(0) {
@@ -82,7 +83,8 @@ impl Bench {
 
     /// The ids of all jobs that come, which are acknowledged; and the most that came at once.
     fn drain(&mut self) -> (Vec<String>, usize) {
-        let (mut ids, mut most) = (Vec::new(), 0);
+        let mut ids = Vec::new();
+        let mut most = 0;
         loop {
             let receipts: Vec<_> = self.pop(1_000).into_iter().map(|job| job.receipt).collect();
             if receipts.is_empty() {
@@ -105,7 +107,8 @@ impl Bench {
     }
 
     fn export(&mut self) -> Vec<String> {
-        let (mut census, mut ids) = (Census::new(self.queue.clone(), false), Vec::new());
+        let mut census = Census::new(self.queue.clone(), false);
+        let mut ids = Vec::new();
         while let Some(query) = census.query() {
             let QueryResult::Census(page) = self.ask(query) else { panic!("no census") };
             census.read(page).unwrap();
@@ -121,7 +124,8 @@ impl Bench {
     }
 
     fn scan(&mut self, state: State) -> Vec<String> {
-        let (mut ids, mut cursor) = (Vec::new(), Some(Vec::new()));
+        let mut ids = Vec::new();
+        let mut cursor = Some(Vec::new());
         while let Some(from) = cursor {
             let query = Query::Scan { queue: self.queue.clone(), state, cursor: from, whole: true };
             let page = self.ask(query);
@@ -143,7 +147,8 @@ fn in_group() -> JobOptions {
 
 #[tokio::test]
 async fn a_limit_that_comes_after_the_backlog_keeps_its_order_and_one_that_goes_frees_it() {
-    let (mut bench, ids) = (Bench::new().await, numbered(1_500));
+    let mut bench = Bench::new().await;
+    let ids = numbered(1_500);
     assert_eq!(bench.push(&ids, &in_group()), vec![Pushed::Created; ids.len()]);
     bench.limit_groups(1);
     let first = bench.pop(1_000);
@@ -158,7 +163,8 @@ async fn a_limit_that_comes_after_the_backlog_keeps_its_order_and_one_that_goes_
 
 #[tokio::test]
 async fn jobs_of_one_instant_keep_their_order_also_when_it_passes_between_them() {
-    let (mut bench, ids) = (Bench::new().await, numbered(3_000));
+    let mut bench = Bench::new().await;
+    let ids = numbered(3_000);
     let options = JobOptions { at_ms: Some(BEGIN_MS + 1_000), ..JobOptions::default() };
     bench.push(&ids[..2_900], &options);
     bench.now += 2_000;
@@ -168,7 +174,8 @@ async fn jobs_of_one_instant_keep_their_order_also_when_it_passes_between_them()
 
 #[tokio::test]
 async fn a_scan_has_each_job_once_and_in_its_place_behind_those_it_has_replaced() {
-    let (mut bench, ids) = (Bench::new().await, numbered(3_000));
+    let mut bench = Bench::new().await;
+    let ids = numbered(3_000);
     bench.push(&ids, &JobOptions::default());
     let replace = JobOptions { if_exists: IfExists::Replace, ..JobOptions::default() };
     assert_eq!(bench.push(&ids[1..2_500], &replace), vec![Pushed::Replaced; 2_499]);
@@ -179,7 +186,8 @@ async fn a_scan_has_each_job_once_and_in_its_place_behind_those_it_has_replaced(
 
 #[tokio::test]
 async fn an_export_has_each_job_once_however_many_were_replaced() {
-    let (mut bench, ids) = (Bench::new().await, numbered(9_001));
+    let mut bench = Bench::new().await;
+    let ids = numbered(9_001);
     bench.push(&ids, &JobOptions::default());
     bench.push(
         &ids[1..9_000],
@@ -197,7 +205,8 @@ async fn a_new_result_is_kept_although_all_other_ends_would_last_longer() {
     );
     bench.drain();
     bench.push(&["new".to_owned()], &JobOptions::default());
-    let (receipt, result) = (bench.pop(1).remove(0).receipt, JobResult(b"5".to_vec()));
+    let receipt = bench.pop(1).remove(0).receipt;
+    let result = JobResult(b"5".to_vec());
     let query = Query::lookup_awaited_job(bench.queue.clone(), receipt.id.clone(), 0);
     bench.run(Command::ack_with_result(receipt, result.clone()));
     let QueryResult::Lookup(JobLookup::Ended(end)) = bench.ask(query) else { panic!("it is gone") };

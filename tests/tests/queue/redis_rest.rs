@@ -74,7 +74,8 @@ impl Bench {
         let mut load = redis::cmd("SCRIPT");
         let sha: String =
             load.arg("LOAD").arg(COMMANDS.as_str()).query(self.scripts.connection()).unwrap();
-        let (queue, mut result) = (self.queue.clone(), Vec::new());
+        let queue = self.queue.clone();
+        let mut result = Vec::new();
         let mut calls = Calls::new(Format::LATEST, &queue, std::slice::from_ref(command));
         loop {
             let call = evalsha(&sha, &calls.call(Some(self.now)));
@@ -119,7 +120,8 @@ async fn each_dead_letter_is_moved_once_though_it_dies_again() {
         assert_eq!(bench.run(&[oldest(0x1_0000)]), [Outcome::Moved(0)]);
         let purge = |max| Command::PurgeDead { ids: Vec::new(), max };
         let outcomes = bench.run(&[Command::Resume, purge(20), purge(1_000), Command::Resume]);
-        let (some, others) = (Outcome::Moved(20), Outcome::Moved(count - 20));
+        let some = Outcome::Moved(20);
+        let others = Outcome::Moved(count - 20);
         assert_eq!(outcomes, [Outcome::Set, some, others, Outcome::Set]);
     }
 }

@@ -216,7 +216,9 @@ async fn a_single_job_adds_little_to_the_file_and_its_stored_answers_expire() {
         let info: redis::InfoDict = redis::cmd("INFO").query(scripts.connection()).unwrap();
         info.get::<u64>("aof_current_size").unwrap() + info.get::<u64>("aof_buffer_length").unwrap()
     };
-    let (queue, before, jobs) = (name("mail"), written(&mut scripts), 200);
+    let queue = name("mail");
+    let before = written(&mut scripts);
+    let jobs = 200;
     for n in 1..=jobs {
         let mut run = |command| scripts.run(&queue, &[command], None).unwrap().outcomes;
         run(push([NewJob { payload: vec![b'x'; 100], ..job(n) }]).once(&queue, n.into()));

@@ -71,7 +71,8 @@ struct Confirmations {
 
 /// Pushes job after job, each until it is known to be on a replica too.
 async fn produce(hand: QueueTestClient, number: usize, told: Arc<Confirmations>) {
-    let (mut last, mut count) = (Instant::now(), 0);
+    let mut last = Instant::now();
+    let mut count = 0;
     while !told.stop.load(Ordering::Relaxed) {
         let id = format!("{number}-{count}");
         match push_safely(&hand, &id, Durability::Replica).await {
@@ -122,7 +123,8 @@ async fn sentinel_fails_over_and_nothing_replicated_is_lost() {
     for producer in producers {
         producer.await.unwrap();
     }
-    let (safe, gap) = (told.safe.lock().clone(), *told.gap.lock());
+    let safe = told.safe.lock().clone();
+    let gap = *told.gap.lock();
     println!("{} jobs on a replica, {gap:?} without a word at most", safe.len());
     let hand = hand(&cluster, "safe");
     let mut found = BTreeSet::new();
@@ -309,7 +311,8 @@ async fn two_stores_are_told_apart() {
     cluster.spawn_all().await;
     wait_for_ring(&cluster, 1).await;
     for (node, other) in [(0, 1), (1, 0)] {
-        let (target, listen) = (&cluster.nodes[node].name, cluster.nodes[node].listen.clone());
+        let target = &cluster.nodes[node].name;
+        let listen = cluster.nodes[node].listen.clone();
         let problems = cluster
             .wait_until("the node to say so", async || {
                 let info = info(&client_of(vec![listen.clone()], "info"), target).await?;

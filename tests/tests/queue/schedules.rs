@@ -90,8 +90,8 @@ impl Nodes {
     }
 
     async fn counted(&self, event: &str) -> u64 {
-        let (name, mut sum) =
-            (format!("dsync_queue_schedule_times_total{{event=\"{event}\"}} "), 0);
+        let name = format!("dsync_queue_schedule_times_total{{event=\"{event}\"}} ");
+        let mut sum = 0;
         for node in &self.cluster.nodes {
             // The other nodes can serve before this one has started.
             let connect = async || TcpStream::connect(&node.metrics).await.ok().map(drop);
@@ -128,7 +128,8 @@ fn assert_one_for_each_second(times: &[u64]) {
 }
 
 async fn each_time_has_one_job_through_a_failover_without_dedup(mut nodes: Nodes) {
-    let (owner, mut times) = (nodes.owner().await, Vec::new());
+    let owner = nodes.owner().await;
+    let mut times = Vec::new();
     nodes.user.limit(Limits { dedup_ms: 0, ..Limits::default() }).await;
     nodes.schedules.add("tick", Recurring::every(SECOND, Job::new("p"))).await.unwrap();
     nodes.work(2, &mut times).await;
@@ -140,7 +141,8 @@ async fn each_time_has_one_job_through_a_failover_without_dedup(mut nodes: Nodes
 }
 
 async fn one_wrong_clock_changes_nothing(nodes: Nodes) {
-    let (owner, mut times) = (nodes.owner().await, Vec::new());
+    let owner = nodes.owner().await;
+    let mut times = Vec::new();
     nodes.shift(owner, 3_600);
     nodes.schedules.add("tick", Recurring::every(SECOND, Job::new("p"))).await.unwrap();
     nodes.work(2, &mut times).await;
@@ -210,7 +212,8 @@ async fn run_twice_under_one_id(nodes: &Nodes) {
 }
 
 async fn a_schedule_is_paused_run_resumed_and_deleted(nodes: Nodes) {
-    let (schedules, user) = (&nodes.schedules, &nodes.user);
+    let schedules = &nodes.schedules;
+    let user = &nodes.user;
     let tick = || Recurring::every(SECOND, Job::new("p").priority(3));
     user.limit(Limits { dedup_ms: 0, ..Limits::default() }).await;
     assert_eq!(schedules.add("tick", tick()).await, Ok(ScheduleStatus::Created));
@@ -348,7 +351,8 @@ async fn a_new_redis_takes_jobs_although_a_node_has_never_started() {
     let mut cluster = Cluster::prepare(Plan { role: Some(Role::Queue), lines, ..Plan::default() });
     cluster.node(0).spawn();
     let user = QueueTestClient::new(cluster.client("user"), "q");
-    let (producer, job) = (Producer::new(user.client(), "q").unwrap(), Job::new("p"));
+    let producer = Producer::new(user.client(), "q").unwrap();
+    let job = Job::new("p");
     cluster.wait_until("the push", async || producer.push(&job).await.ok()).await;
     assert_eq!(user.take(Duration::ZERO, Duration::ZERO).await.payload, b"p");
 }

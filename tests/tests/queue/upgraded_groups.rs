@@ -38,7 +38,8 @@ impl Hand<'_> {
 
     fn pop(&mut self) -> Vec<Receipt> {
         loop {
-            let (request, consumer) = (self.2.into(), name("w"));
+            let request = self.2.into();
+            let consumer = name("w");
             let pop = Command::Pop { request, max: 2, lease_ms: 500, ack: false, consumer };
             let Outcome::Popped(popped) = self.run(pop) else { panic!("not popped") };
             if popped.next_ms != Some(0) {
@@ -60,11 +61,13 @@ impl Hand<'_> {
             match random.below(8) {
                 0 => self.limit(random.one(&[1, 1, 2, 3])),
                 1 => {
-                    let (receipts, delay_ms) = (self.pop(), Some(random.one(&[0, 300])));
+                    let receipts = self.pop();
+                    let delay_ms = Some(random.one(&[0, 300]));
                     self.run(Command::Nack { receipts, delay_ms, error: String::new() });
                 }
                 _ => {
-                    let (priority, delay_ms) = (random.one(&[0, 5]), random.one(&[0, 0, 3]));
+                    let priority = random.one(&[0, 5]);
+                    let delay_ms = random.one(&[0, 0, 3]);
                     self.push(NewJob { priority, delay_ms, ..job(&step.to_string(), "") }, "g");
                 }
             }
@@ -82,8 +85,8 @@ impl Hand<'_> {
 }
 
 fn all_jobs_run_and_the_oldest_are_dropped(store: &mut dyn Store) {
-    let (begin, queues) =
-        (1_700_000_000_000, (0..40).map(|seed| (seed, name(&format!("q{seed}")))));
+    let begin = 1_700_000_000_000;
+    let queues = (0..40).map(|seed| (seed, name(&format!("q{seed}"))));
     for (seed, queue) in queues.clone() {
         Hand(store, queue, begin).fill(&mut Random::new(seed));
     }

@@ -69,7 +69,8 @@ pub(crate) async fn progress_and_results_reach_the_producer(place: &Deployment) 
         let ask = async |id| it.producer.push_and_wait(job(id, ""), SOON).await.unwrap().unwrap();
         assert!(ask("sum").await == Finished::Done(Some(vec![0xff; RESULT_MAX])));
         assert_eq!(ask("plain").await, Finished::Done(None));
-        let (cause, errors) = ("rejected".to_owned(), vec!["no such user".to_owned()]);
+        let cause = "rejected".to_owned();
+        let errors = vec!["no such user".to_owned()];
         assert_eq!(ask("bad").await, Finished::Dead { cause, errors });
     };
     tokio::join!(working, asking);
@@ -201,8 +202,8 @@ pub(crate) async fn a_result_travels_with_the_next_pop(place: &Deployment) {
         receipts.push(place.at(0).take(LONG, SOON).await.receipt.to_string());
     }
     it.push(job("next", "")).await;
-    let (node, pop) =
-        (&place.cluster.nodes[1].listen, format!("POST /v1/queue/pop/{}", place.queue));
+    let node = &place.cluster.nodes[1].listen;
+    let pop = format!("POST /v1/queue/pop/{}", place.queue);
     let result = |receipt: &str| json!({"receipt": receipt, "result_base64": "NDI="});
     let too_many = json!({"results": vec![result(&receipts[1]); 17]});
     ask(node, &pop, too_many.to_string().as_bytes()).await.expect(400);

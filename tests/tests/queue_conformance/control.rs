@@ -101,7 +101,8 @@ pub(crate) async fn a_node_less(place: &Deployment) {
     dsync_tests::process::node::send(pid, rustix::process::Signal::KILL);
     let begun = Instant::now();
     let use_it = |name: &str| {
-        let (one, two) = (hand(1, name), hand(2, name));
+        let one = hand(1, name);
+        let two = hand(2, name);
         async move {
             let pushed = one.push([job("a", ""), job("b", "")]).await;
             assert_eq!(pushed[0], Pushed::Duplicate { state: State::Ready });
@@ -134,7 +135,8 @@ pub(crate) async fn limits_are_kept(place: &Deployment) {
 pub(crate) async fn settings_at_the_same_time_all_stay(place: &Deployment) {
     let sqs = [("X-Amz-Target", "AmazonSQS.CreateQueue")];
     for round in 0..8 {
-        let (name, node) = (format!("q{round}"), |at: usize| &place.cluster.nodes[at].listen);
+        let name = format!("q{round}");
+        let node = |at: usize| &place.cluster.nodes[at].listen;
         let queue = Queue::new(place.at(0).client(), &name).unwrap();
         let attributes =
             json!({"QueueName": name, "Attributes": {"DelaySeconds": "7"}}).to_string();

@@ -75,7 +75,8 @@ pub(crate) async fn three_of_a_group_among_many_consumers(place: &Deployment) {
     let options = ConsumerOptions::new("tester").concurrency(4);
     let workers = [0, 1, 2].map(|node| consumer(place, node, options.clone()));
     let working = try_join_all(workers.iter().map(|worker| {
-        let (running, together) = (Arc::clone(&running), Arc::clone(&together));
+        let running = Arc::clone(&running);
+        let together = Arc::clone(&together);
         worker.run(move |job| handler(job, Arc::clone(&running), Arc::clone(&together)))
     }));
     let ending = async {

@@ -91,7 +91,8 @@ pub(crate) async fn defaults_fill_what_is_left_out(place: &Deployment) {
     assert_eq!(it.queue.settings().await.unwrap(), settings);
     it.push(Job::new("").id("plain").unwrap()).await;
     it.push(job("own", "").max_attempts(5)).await;
-    let (plain, own) = (it.details("plain").await, it.details("own").await);
+    let plain = it.details("plain").await;
+    let own = it.details("own").await;
     assert_eq!((plain.view.max_attempts, plain.backoff), (2, backoff));
     assert_eq!((own.view.max_attempts, own.backoff.base_ms), (5, 0));
     assert_eq!(it.take("plain").await.lease(), Duration::from_secs(90));

@@ -15,7 +15,8 @@ pub(crate) async fn priorities_and_then_first_in_first_out(place: &Deployment) {
     let hands = place.hands();
     let mut wanted = Vec::new();
     for number in 0..30_u8 {
-        let (id, priority) = (format!("p{}-{:02}", number * 7 % 10, number), number * 7 % 10);
+        let id = format!("p{}-{:02}", number * 7 % 10, number);
+        let priority = number * 7 % 10;
         hands[usize::from(number % 3)].create([NewJob { priority, ..job(&id, "") }]).await;
         wanted.push((9 - priority, id));
     }
@@ -57,7 +58,8 @@ pub(crate) async fn delays_are_never_early(place: &Deployment) {
     let begun = Instant::now();
     one.create(delays.map(|delay_ms| NewJob { delay_ms, ..job(&delay_ms.to_string(), "") })).await;
     let pushed = Instant::now();
-    let (mut seen, mut lateness) = (Vec::new(), Duration::ZERO);
+    let mut seen = Vec::new();
+    let mut lateness = Duration::ZERO;
     // The first pop does not wait. It normally returns nothing, but jobs may be due after a stall.
     let mut wait = NONE;
     while seen.len() < delays.len() {

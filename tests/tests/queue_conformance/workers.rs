@@ -91,7 +91,8 @@ pub(crate) async fn jobs_that_were_fetched_ahead_go_back_in_order(place: &Deploy
     let jobs: Vec<_> = (0..60).map(|n| job(&n.to_string(), "")).collect();
     it.producer.push_many(&jobs).await.unwrap();
     let worker = consumer(place, 1, ConsumerOptions::new("eager")).prefetch(8);
-    let (go_on, (started, mut starts)) = (Arc::new(Notify::new()), mpsc::channel(100));
+    let go_on = Arc::new(Notify::new());
+    let (started, mut starts) = mpsc::channel(100);
     let waits_for = Arc::clone(&go_on);
     let working = worker.run(move |job| {
         started.try_send(job.id().to_string()).unwrap();

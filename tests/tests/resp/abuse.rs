@@ -90,7 +90,8 @@ async fn abuse_is_refused_and_the_others_are_served() {
 #[tokio::test]
 async fn a_paused_node_drops_the_command_of_a_client_that_has_gone() {
     let nodes = Nodes::start(false, false, "").await;
-    let (mut first, mut second) = (at(&nodes, 0).await, at(&nodes, 1).await);
+    let mut first = at(&nodes, 0).await;
+    let mut second = at(&nodes, 1).await;
     first.ask("PING").await;
     nodes.cluster.nodes[0].signal(Signal::STOP);
     first.send(&frame(["SET", "k", "old"])).await;

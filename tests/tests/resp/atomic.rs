@@ -44,14 +44,16 @@ async fn no_change_is_lost(nodes: &Nodes) {
         }
     }))
     .await;
-    let (mut client, all) = (at(nodes, 0).await, CLIENTS * ROUNDS);
+    let mut client = at(nodes, 0).await;
+    let all = CLIENTS * ROUNDS;
     assert_eq!(client.ask("GET log").await, format!("${} {}", 2 * all, "()".repeat(all)));
     assert_eq!(number(&client.ask("GET watched").await), all);
     assert_eq!(number(&client.ask("GET guarded").await), all);
 }
 
 async fn several_keys_keep_their_order(nodes: &Nodes) {
-    let (mut writer, mut reader) = (at(nodes, 0).await, at(nodes, 1).await);
+    let mut writer = at(nodes, 0).await;
+    let mut reader = at(nodes, 1).await;
     let writing = async {
         for n in 1..=50 {
             writer.pipeline(&["MULTI", &format!("SET z {n}"), &format!("SET a {n}"), "EXEC"]).await;
@@ -122,7 +124,8 @@ async fn writes_share_calls_of_redis_unless_it_is_full() {
             .parse()
             .unwrap()
     };
-    let (mut client, before) = (at(&nodes, 0).await, calls());
+    let mut client = at(&nodes, 0).await;
+    let before = calls();
     let sets: Vec<String> = (0..2_000).map(|n| format!("SET k{n} {n}")).collect();
     assert!(client.pipeline(&sets).await.iter().all(|reply| reply == "+OK"));
     assert!(calls() - before < 1_000, "{} calls", calls() - before);

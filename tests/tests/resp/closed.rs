@@ -46,7 +46,8 @@ async fn a_prefix_holds(client: &mut Resp) {
 
 #[tokio::test]
 async fn tokens_hold_as_they_do_by_http() {
-    let (folder, secret) = (TempDir::new().unwrap(), ClusterSecret::new([1; 32]));
+    let folder = TempDir::new().unwrap();
+    let secret = ClusterSecret::new([1; 32]);
     let file = |name| folder.path().join(name).display().to_string();
     let token = |line: &str| format!("token {line} --file {} -o json", file("tokens"));
     let make = token("create web --role admin --prefix web/");

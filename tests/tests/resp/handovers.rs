@@ -11,7 +11,8 @@ use super::at;
 async fn clients_that_poll_a_taken_lock_get_no_error_during_handovers() {
     let nodes = Nodes::start(false, false, "").await;
     let poll = async |number: usize| {
-        let (mut client, take) = (at(&nodes, number % 3).await, format!("SET lock{number} x NX"));
+        let mut client = at(&nodes, number % 3).await;
+        let take = format!("SET lock{number} x NX");
         assert_eq!(client.ask(&take).await, "+OK");
         loop {
             assert_eq!(client.ask(&take).await, "$-1");

@@ -40,7 +40,8 @@ async fn a_scan_skips_no_key_while_keys_are_deleted() {
 #[tokio::test]
 async fn keys_are_those_of_the_other_clients() {
     let nodes = Nodes::start(false, false, "").await;
-    let (mut client, native) = (at(&nodes, 0).await, nodes.at(1));
+    let mut client = at(&nodes, 0).await;
+    let native = nodes.at(1);
     let tagged = Set::new("a").tag("t").unwrap();
     nodes.client(2).set("tagged", tagged).await.unwrap();
     client.expect(&[("APPEND tagged b", ":2"), ("SET ~x 0", "+OK"), ("SELECT 3", "+OK")]).await;

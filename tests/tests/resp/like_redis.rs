@@ -93,7 +93,8 @@ async fn replies_are_those_of_redis(on_redis: bool, hello: &str) {
     let mut ours = at(&nodes, 0).await;
     theirs.ask(hello).await;
     ours.ask(hello).await;
-    let (mut rng, mut history) = (StdRng::seed_from_u64(u64::from(on_redis)), Vec::new());
+    let mut rng = StdRng::seed_from_u64(u64::from(on_redis));
+    let mut history = Vec::new();
     for _ in 0..800 {
         let commands = pipeline(&mut rng);
         history.extend(commands.iter().map(|words| words.join(&b' ').escape_ascii().to_string()));

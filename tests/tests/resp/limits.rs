@@ -8,7 +8,8 @@ use dsync_tests::cache::nodes::Nodes;
 use super::at;
 
 async fn a_value_that_is_too_long_evicts_the_old_one(nodes: &Nodes, bytes: usize) {
-    let (mut client, mut other) = (at(nodes, 0).await, at(nodes, 1).await);
+    let mut client = at(nodes, 0).await;
+    let mut other = at(nodes, 1).await;
     let refusal = format!("-ERR value is {bytes} bytes long: at most 524288 are allowed");
     let cases = [
         ("SET a ? EX 600", "?", "$-1 $3 old"),
@@ -29,7 +30,8 @@ async fn a_value_that_is_too_long_evicts_the_old_one(nodes: &Nodes, bytes: usize
 }
 
 async fn what_is_never_evicted_stays(nodes: &Nodes) {
-    let (mut client, long) = (at(nodes, 0).await, "x".repeat(600_000));
+    let mut client = at(nodes, 0).await;
+    let long = "x".repeat(600_000);
     client.expect(&[("SET lock 1 NX EX 600", "+OK"), ("SET plain 1", "+OK")]).await;
     nodes.client(0).fenced(Token(1)).set("fenced", "1").await.unwrap();
     for (key, policy) in [("plain", Policy::Refuse), ("fenced", Policy::Evict)] {

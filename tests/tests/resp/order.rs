@@ -45,8 +45,9 @@ fn pipeline(writer: u64, first: usize) -> Vec<String> {
 }
 
 async fn write(addresses: &[String], writer: u64, seed: u64, is_over: &Cell<bool>) -> Sent {
-    let (mut random, mut sent, mut next) =
-        (StdRng::seed_from_u64(seed + writer), Sent::default(), 0);
+    let mut random = StdRng::seed_from_u64(seed + writer);
+    let mut sent = Sent::default();
+    let mut next = 0;
     while !is_over.get() {
         let Some(mut client) = Resp::try_open(&addresses[random.random_range(0..3)]).await else {
             continue;
@@ -92,7 +93,8 @@ async fn check(client: &mut Resp, writer: u64, sent: &Sent) {
     let reply = client.ask(&format!("MGET log{writer} left{writer} right{writer}")).await;
     let numbers = |text: &str| text.split(',').filter_map(|it| it.parse().ok()).collect();
     let values: Vec<Vec<usize>> = reply.split(' ').skip(2).step_by(2).map(numbers).collect();
-    let (log, unique) = (&values[0], values[0].iter().collect::<BTreeSet<_>>());
+    let log = &values[0];
+    let unique = values[0].iter().collect::<BTreeSet<_>>();
     assert_eq!(log.len(), unique.len(), "writer {writer}: a write was repeated");
     let lost = sent.acknowledged.iter().find(|number| !unique.contains(number));
     assert_eq!(lost, None, "writer {writer}: an acknowledged write was lost");
@@ -122,7 +124,8 @@ async fn no_write_is_lost_repeated_reordered_or_half_applied_while_nodes_are_kil
         let create = format!("MSET log{writer} , left{writer} , right{writer} ,");
         assert_eq!(at(&nodes, 0).await.ask(&create).await, "+OK");
     }
-    let (mut random, is_over) = (StdRng::seed_from_u64(seed), Cell::new(false));
+    let mut random = StdRng::seed_from_u64(seed);
+    let is_over = Cell::new(false);
     let kill = async {
         for round in 0..4 {
             sleep(Duration::from_millis(random.random_range(200..800))).await;
@@ -150,7 +153,8 @@ async fn no_write_is_lost_repeated_reordered_or_half_applied_while_nodes_are_kil
 async fn an_mget_never_sees_half_of_an_mset_from_a_node_without_the_cache_role() {
     let nodes = Nodes::start(false, false, "").await;
     let other = nodes.start_lock_node().await;
-    let (mut writer, mut reader) = (Resp::open(&other.nodes[0].listen).await, at(&nodes, 1).await);
+    let mut writer = Resp::open(&other.nodes[0].listen).await;
+    let mut reader = at(&nodes, 1).await;
     let keys: Vec<String> = (0..50).map(|n| format!("k{n}")).collect();
     let mset = |value: usize| format!("MSET {} {value}", keys.join(&format!(" {value} ")));
     other
@@ -179,7 +183,8 @@ async fn an_mget_never_sees_half_of_an_mset_from_a_node_without_the_cache_role()
 #[tokio::test]
 async fn write_back_can_be_turned_on_and_off_under_load() {
     let mut nodes = Nodes::start(false, false, "WRITE_POLICY=through\n").await;
-    let (mut client, is_over) = (at(&nodes, 0).await, Cell::new(false));
+    let mut client = at(&nodes, 0).await;
+    let is_over = Cell::new(false);
     let count = async {
         let (mut acknowledged, mut unknown) = (0, 0);
         while !is_over.get() {
@@ -217,12 +222,14 @@ async fn write_back_can_be_turned_on_and_off_under_load() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn finishing_an_upgrade_switches_the_mode_under_load_without_an_error() {
     let release = releases().into_iter().find(|folder| folder.ends_with("f438843")).unwrap();
-    let (nodes, is_over) = (Opened::start(&release, Role::Cache, false).await, Cell::new(false));
+    let nodes = Opened::start(&release, Role::Cache, false).await;
+    let is_over = Cell::new(false);
     // Only nodes that read their replicas count the keys that they find.
     let is_switched = async || nodes.ask(&["cache", "stats"]).await["items"][0]["found"].is_u64();
     let count = async |number: usize| {
         let node = &nodes.cluster.nodes[number % nodes.cluster.nodes.len()];
-        let (mut client, mut count) = (Resp::open(&node.listen).await, 0);
+        let mut client = Resp::open(&node.listen).await;
+        let mut count = 0;
         let commands = [format!("INCR counter{number}"), format!("GET counter{number}")];
         while !is_over.get() {
             count += 1;

@@ -146,7 +146,8 @@ async fn a_renewal_does_not_cost_a_session_whose_save_has_timed_out(on_redis: bo
     at(&nodes, 2).await.ask(&read).await;
     nodes.cluster.node(2).kill();
     let save_and_renew = async |key| {
-        let (save, renew) = ([format!("SET {key} new EX 600")], format!("EXPIRE {key} 900"));
+        let save = [format!("SET {key} new EX 600")];
+        let renew = format!("EXPIRE {key} 900");
         tokio::join!(timeout(SECOND / 2, swallow(&nodes, &save)), until(&nodes, &renew, ":1")).0
     };
     join_all(keys.iter().map(save_and_renew)).await;
@@ -278,7 +279,8 @@ async fn a_stalled_pipeline_hands_over_its_delete(has_rival: bool) {
     }
     nodes.at(2).get(&stalls).await.unwrap();
     nodes.cluster.nodes[2].signal(Signal::STOP);
-    let (set, mut rival) = (format!("SET {stalls} x"), at(&nodes, 0).await);
+    let set = format!("SET {stalls} x");
+    let mut rival = at(&nodes, 0).await;
     let mut commands: Vec<String> = if has_rival {
         drop(timeout(SECOND / 2, rival.pipeline(&[set.as_str(), "ECHO x"].repeat(3))).await);
         (0..100).flat_map(|_| [set.clone(), "ECHO x".to_owned()]).collect()
@@ -310,7 +312,8 @@ async fn a_pipeline_without_its_caller_waits_for_no_other_client_on_redis() {
 #[tokio::test]
 async fn a_pipeline_without_its_caller_waits_for_no_memory_on_redis() {
     let nodes = Nodes::start(true, false, "WRITE_STALL_MS=60000\n").await;
-    let (keys, value) = (fill(&nodes, "k", 21).await, "x".repeat(500_000));
+    let keys = fill(&nodes, "k", 21).await;
+    let value = "x".repeat(500_000);
     for key in &keys[1..] {
         assert_eq!(at(&nodes, 0).await.ask(&format!("SET {key} {value}")).await, "+OK");
     }
@@ -331,7 +334,9 @@ async fn a_late_delete_takes_a_pinned_value(is_passed_on: bool) {
     let keys = fill(&nodes, "k", 30).await;
     let homes = join_all(keys.iter().map(|key| nodes.home_of(key))).await;
     let keys: Vec<_> = keys.iter().zip(homes).filter(|it| it.1 != 2).map(|it| it.0).collect();
-    let (stalls, lock, value) = (keys[0], keys[1], keys[2]);
+    let stalls = keys[0];
+    let lock = keys[1];
+    let value = keys[2];
     let take = [format!("DEL {lock}"), format!("SET {lock} mine NX EX 600")];
     assert_eq!(at(&nodes, 1).await.pipeline(&take).await, [":1", "+OK"]);
     nodes.at(2).get(stalls).await.unwrap();
@@ -339,10 +344,12 @@ async fn a_late_delete_takes_a_pinned_value(is_passed_on: bool) {
 
     let (cluster, between) =
         if is_passed_on { (&other, "ECHO x") } else { (&nodes.cluster, "FLUSHDB") };
-    let (address, read) = (&cluster.nodes[0].listen, format!("GET {value}"));
+    let address = &cluster.nodes[0].listen;
+    let read = format!("GET {value}");
     let serves = async || (Resp::open(address).await.ask(&read).await == "$1 7").then_some(());
     cluster.wait_until("a way to the cache", serves).await;
-    let (set, del) = (format!("SET {stalls} x"), format!("DEL {lock} {value}"));
+    let set = format!("SET {stalls} x");
+    let del = format!("DEL {lock} {value}");
     let commands = [set.as_str(), "SELECT 1", between, "SELECT 0", del.as_str()];
     drop(timeout(SECOND, Resp::open(address).await.pipeline(&commands)).await);
     until(&nodes, &read, "$-1").await;

@@ -29,7 +29,8 @@ async fn a_dead_follower_delays_only_writes_and_the_reads_of_their_keys() {
     assert!(writer.send(&frame(["SET", "written", "new"])).await);
     // The dead node might still answer `old`, so nobody may see `new` yet.
     let is_held_back = async || {
-        let (mut client, patience) = (at(&nodes, 0).await, Duration::from_millis(500));
+        let mut client = at(&nodes, 0).await;
+        let patience = Duration::from_millis(500);
         let reply = timeout(patience, client.ask("GET written")).await;
         reply.map(|reply| assert_eq!(reply, "$3 old")).err()
     };
@@ -51,7 +52,8 @@ async fn a_paused_node_never_answers_from_its_outdated_replica() {
         let mut reader = at(&nodes, paused).await;
         assert!(reader.ask("GET written").await.starts_with('$'));
         nodes.cluster.node(paused).signal(Signal::STOP);
-        let (writer, value) = (nodes.at((paused + 1) % 3), paused.to_string());
+        let writer = nodes.at((paused + 1) % 3);
+        let value = paused.to_string();
         let write = async || writer.set("written", &value).await.ok();
         nodes.cluster.wait_until("a write without the paused node", write).await;
         // The node finds this command before it has learned anything.

@@ -60,7 +60,8 @@ async fn a_marker_is_written_after_the_earlier_commands(template: &str) {
     let (nodes, data, marker) = stall(true).await;
     let commands = template.replace("DATA", &data).replace("MARKER", &marker);
     let commands: Vec<&str> = commands.split(',').collect();
-    let (mut writer, mut reader) = (at(&nodes, 0).await, at(&nodes, 1).await);
+    let mut writer = at(&nodes, 0).await;
+    let mut reader = at(&nodes, 1).await;
     assert!(timeout(Duration::from_secs(1), writer.pipeline(&commands)).await.is_err());
     assert_eq!(reader.ask(&format!("GET {marker}")).await, "$3 old");
 }

@@ -9,7 +9,8 @@ use super::at;
 
 async fn a_moment_passes_while_the_nodes_are_down(on_redis: bool) {
     let mut nodes = Nodes::start(on_redis, false, "").await;
-    let (mut client, soon) = (at(&nodes, 0).await, wall_ms() + 8_000);
+    let mut client = at(&nodes, 0).await;
+    let soon = wall_ms() + 8_000;
     let commands = [
         format!("SET token 1 PXAT {soon}"),
         "INCR token".to_owned(),

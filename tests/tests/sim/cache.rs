@@ -29,7 +29,9 @@ fn setup_of_kind(kind: &str, seed: u64) -> CacheSetup {
         // Leases run out often, by what messages take on their way alone.
         "short" => CacheSetup { lease_ms: 300, until_ms: 12_000, ..usual },
         "moves" => {
-            let (lease_ms, until_ms, faults) = (1_500, 28_000, Faults::Moves);
+            let lease_ms = 1_500;
+            let until_ms = 28_000;
+            let faults = Faults::Moves;
             CacheSetup { lease_ms, until_ms, faults, clients: 4, ..usual }
         }
         // Each key is had by one node alone for a while, which writes it.
@@ -49,7 +51,8 @@ fn setup_of_kind(kind: &str, seed: u64) -> CacheSetup {
             CacheSetup { lease_ms: 700, until_ms: 12_000, mix, ..usual }
         }
         "back-evict" => {
-            let (mix, faults) = (Mix { keys: 16, evicts: true, ..usual.mix }, Faults::None);
+            let mix = Mix { keys: 16, evicts: true, ..usual.mix };
+            let faults = Faults::None;
             CacheSetup { write: WritePolicy::Back, faults, until_ms: 6_000, mix, ..usual }
         }
         "back" => {
@@ -64,7 +67,8 @@ fn setup_of_kind(kind: &str, seed: u64) -> CacheSetup {
         "links" => CacheSetup { faults: Faults::Links, until_ms: 30_000, ..usual },
         "back-cut" => {
             let mix = Mix { keys: 20, counters: 4, pause_ms: 15, ..usual.mix };
-            let (faults, until_ms) = (Faults::Cuts, 12_000 + 3 * usual.lease_ms);
+            let faults = Faults::Cuts;
+            let until_ms = 12_000 + 3 * usual.lease_ms;
             CacheSetup { write: WritePolicy::Back, faults, until_ms, mix, ..usual }
         }
         other => CacheSetup::with_members(

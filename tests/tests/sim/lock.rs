@@ -221,7 +221,8 @@ fn one_seed_gives_one_trace() {
         if let Some(at) = first.iter().zip(&second).position(|(a, b)| a != b) {
             let around =
                 |trace: &[String]| trace[at.saturating_sub(5)..trace.len().min(at + 12)].join("\n");
-            let (first, second) = (around(&first), around(&second));
+            let first = around(&first);
+            let second = around(&second);
             panic!("seed {seed} differs at line {at}:\n{first}\n-- and\n{second}");
         }
         assert_eq!(first.len(), second.len(), "seed {seed}");
@@ -235,6 +236,8 @@ fn one_seed_that_is_asked_for() {
     let kind = std::env::var("DSYNC_SIM_KIND").unwrap_or_default();
     logs();
     let (run, seen) = check(&kind, seed);
-    let (simulated, looks, restores) = (run.simulated, run.looks, run.restores);
+    let simulated = run.simulated;
+    let looks = run.looks;
+    let restores = run.restores;
     report(&Shown { report: seen, simulated, looks, restores });
 }

@@ -36,7 +36,8 @@ async fn fill(client: &Client, queue: &Name, round: u64) -> BTreeSet<JobId> {
     loop {
         assert!(accepted.len() < JOBS_MAX, "the budget does not hold");
         let new = job(&format!("{round}-{}", accepted.len()), vec![7; JOB_BYTES]);
-        let (id, jobs) = (new.id.clone(), vec![NewJob { max_attempts: 0, ..new }]);
+        let id = new.id.clone();
+        let jobs = vec![NewJob { max_attempts: 0, ..new }];
         match command(client, queue, Command::Push { jobs }, CALL).await {
             Ok(outcome) => {
                 let is_there =
@@ -52,10 +53,12 @@ async fn fill(client: &Client, queue: &Name, round: u64) -> BTreeSet<JobId> {
 }
 
 async fn drain(client: &Client, queue: &Name) -> BTreeSet<JobId> {
-    let (mut delivered, end) = (BTreeSet::new(), Instant::now() + Duration::from_secs(120));
+    let mut delivered = BTreeSet::new();
+    let end = Instant::now() + Duration::from_secs(120);
     while stats(client, queue).await.is_none_or(|now| now.ready + now.delayed + now.leased > 0) {
         assert!(Instant::now() < end, "the backlog cannot be worked off");
-        let (request, consumer) = (rand::random(), queue.clone());
+        let request = rand::random();
+        let consumer = queue.clone();
         let pop = Command::Pop { request, max: 5, lease_ms: 5_000, ack: false, consumer };
         if let Ok(Outcome::Popped(popped)) = command(client, queue, pop, CALL).await {
             delivered.extend(popped.jobs.iter().map(|job| job.receipt.id.clone()));

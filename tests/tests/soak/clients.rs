@@ -86,7 +86,8 @@ impl RoleClients {
             }
             Role::Queue => {
                 let queue = Name::parse("queue", &format!("round-{seed}")).unwrap();
-                let (jobs, pause) = (if visit.is_some() { 4_000 } else { 2_400 }, PATIENCE / 50);
+                let jobs = if visit.is_some() { 4_000 } else { 2_400 };
+                let pause = PATIENCE / 50;
                 let mix = jobs::Mix { producers: 2, consumers: 3, jobs, rough: true, pause };
                 let load = jobs::Load::start(|name| cluster.client(name), &queue, seed, mix);
                 Library::Jobs(load, queue)
@@ -133,7 +134,9 @@ impl RoleClients {
 
 fn values(nodes: &[Node], seed: u64, is_upgraded: bool) -> Library {
     let work = Arc::<cache::load::Work>::default();
-    let (keys, counters, evicts) = (49, 1, is_upgraded);
+    let keys = 49;
+    let counters = 1;
+    let evicts = is_upgraded;
     let mix = cache::load::Mix {
         keys,
         counters,

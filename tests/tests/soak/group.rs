@@ -138,7 +138,8 @@ impl Group {
     async fn one_fault(&mut self) -> &'static str {
         let lasts = Duration::from_millis(self.random.random_range(200..5_000));
         let members: Vec<_> = self.members().collect();
-        let (any, other) = (self.random.random_range(0..3), self.random.random_range(1..3));
+        let any = self.random.random_range(0..3);
+        let other = self.random.random_range(1..3);
         match (self.random.random_range(0..10), &mut self.redis) {
             (0..4, _) => {
                 self.cluster.node(members[other]).kill();

@@ -105,7 +105,8 @@ fn expression_length(code: &str, ends: &[char]) -> usize {
 
 /// The constants of a file that hold phrases, each with whether other files can name it.
 fn phrase_constants(source: &Source) -> Vec<(String, bool)> {
-    let (code, text) = (&source.product, with_literals(source));
+    let code = &source.product;
+    let text = with_literals(source);
     let constants = code.match_indices("const ").filter_map(|(at, word)| {
         let from = at + word.len();
         let item = &text[from..from + expression_length(&code[from..], &[';'])];
@@ -117,7 +118,9 @@ fn phrase_constants(source: &Source) -> Vec<(String, bool)> {
 
 /// The lines on which a message is searched, or any text is searched for a phrase or compared with one.
 fn readings(source: &Source, shared: &BTreeSet<String>) -> BTreeSet<usize> {
-    let (code, text, own) = (&source.product, with_literals(source), phrase_constants(source));
+    let code = &source.product;
+    let text = with_literals(source);
+    let own = phrase_constants(source);
     let is_constant = |name: &str| shared.contains(name) || own.iter().any(|(own, _)| own == name);
     let is_phrase = |from: usize, ends: &[char]| {
         let range = from..from + expression_length(&code[from..], ends);
@@ -127,7 +130,8 @@ fn readings(source: &Source, shared: &BTreeSet<String>) -> BTreeSet<usize> {
     let mut found = Vec::new();
     for search in SEARCHES {
         for (at, call) in code.match_indices(&format!(".{search}(")) {
-            let (receiver, from) = (code[..at].trim_end(), at + call.len());
+            let receiver = code[..at].trim_end();
+            let from = at + call.len();
             let mut before = MESSAGES.iter().filter_map(|name| receiver.strip_suffix(name));
             let is_message = before.any(|rest| !rest.ends_with(is_of_name));
             // These only change how a message looks.
@@ -150,7 +154,8 @@ fn only_two_modules_read_texts() {
     let mut found = Vec::new();
     for source in sources.iter().filter(|it| !READERS.iter().any(|own| it.path.starts_with(own))) {
         let other = OTHER_TEXTS.iter().find(|(path, ..)| *path == source.path);
-        let (lines, allowed) = (readings(source, &shared), other.map_or(0, |(_, count, _)| *count));
+        let lines = readings(source, &shared);
+        let allowed = other.map_or(0, |(_, count, _)| *count);
         if lines.len() != allowed {
             found.push(format!("{} reads texts in lines {lines:?}, not in {allowed}", source.path));
         }

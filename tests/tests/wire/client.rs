@@ -72,7 +72,8 @@ async fn a_dead_endpoint_is_passed_over() {
 #[tokio::test]
 async fn every_endpoint_is_listed_with_its_reason() {
     let redis = answering(b"-ERR unknown command 'DSYNC/1', with args beginning with: \r\n").await;
-    let (dead, bad) = (nobody().await, "no-port");
+    let dead = nobody().await;
+    let bad = "no-port";
     let fault = ping(&client(&[&dead, &redis, bad]).fail_fast()).await.unwrap_err();
     assert_eq!(
         (fault.code, fault.effect, fault.retryable),
@@ -217,7 +218,8 @@ async fn another_cluster_is_refused() {
 
 #[tokio::test]
 async fn the_node_in_charge_is_reached_directly() {
-    let (follower, leader) = (TestServer::start().await, TestServer::named("leader").await);
+    let follower = TestServer::start().await;
+    let leader = TestServer::named("leader").await;
     let answers_of = |server: &TestServer| server.service.seen.begun.load(SeqCst);
     *follower.service.who.lock() = ("leader".into(), leader.address.clone());
     let client = client(&[&follower.address]);
@@ -238,7 +240,8 @@ async fn the_node_in_charge_is_reached_directly() {
 
 #[tokio::test]
 async fn an_address_that_is_not_what_the_node_says_is_not_used() {
-    let (follower, other) = (TestServer::start().await, TestServer::named("other").await);
+    let follower = TestServer::start().await;
+    let other = TestServer::named("other").await;
     let client = client(&[&follower.address]);
     for address in [nobody().await, other.address.clone()] {
         *follower.service.who.lock() = ("leader".into(), address);
@@ -362,7 +365,8 @@ async fn a_restarted_node_is_found_again() {
     assert!(ping(&client).await.is_ok());
     server.finish().await;
     let again = {
-        let (client, address) = (client.clone(), address.clone());
+        let client = client.clone();
+        let address = address.clone();
         tokio::join!(async move { ping(&client).await }, async move {
             tokio::time::sleep(Duration::from_millis(50)).await;
             let listener = TcpNetwork.listen(&address).await.unwrap();

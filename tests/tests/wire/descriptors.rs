@@ -33,7 +33,8 @@ async fn out_of_file_descriptors() {
         }
     };
     tokio::time::timeout(LONG, failing).await.unwrap();
-    let (at, errors) = (tokio::time::Instant::now(), server.counters.read().accept_errors);
+    let at = tokio::time::Instant::now();
+    let errors = server.counters.read().accept_errors;
     tokio::time::sleep(Duration::from_millis(500)).await;
     let more = u128::from(server.counters.read().accept_errors - errors);
     assert!(more <= at.elapsed().as_millis() / 50 + 1, "{more} tries: it spins");

@@ -142,7 +142,8 @@ async fn what_is_not_answered_as_it_is_read_goes_to_its_handler() {
         let answer = connection.cache(RequestHeader::default(), get, LONG).await.unwrap();
         answer.result.map_err(|fault| fault.code)
     };
-    let (hit, handled) = (Ok(CacheReply::Read(Vec::new())), Err(Code::InvalidArgument));
+    let hit = Ok(CacheReply::Read(Vec::new()));
+    let handled = Err(Code::InvalidArgument);
     let answers = futures::future::join_all(["hit", "miss", "panic", "hit"].map(read)).await;
     assert_eq!(answers, [hit.clone(), handled.clone(), handled, hit]);
     assert_eq!(server.counters.read().requests, 4);

@@ -120,7 +120,9 @@ fn lock_requests() {
 
 /// Each of them, with a value in every field.
 pub(super) fn commands_all() -> Vec<Command> {
-    let (lock, token, wait_ms) = (name("l"), Token(7), 1_000);
+    let lock = name("l");
+    let token = Token(7);
+    let wait_ms = 1_000;
     let owner = name("o");
     let wants = vec![LockSpec { lock: lock.clone(), mode: Mode::Exclusive }];
     [
@@ -250,7 +252,10 @@ fn outcomes() {
 
 #[test]
 fn events() {
-    let (lock, token, session, owner) = (name("l"), Token(7), SessionId(3), name("o"));
+    let lock = name("l");
+    let token = Token(7);
+    let session = SessionId(3);
+    let owner = name("o");
     let samples = [
         EventKind::Granted { grant: grant(), owner: owner.clone(), session },
         EventKind::Released { lock: lock.clone(), token, owner: owner.clone(), why: "w".into() },
@@ -450,7 +455,8 @@ fn services() {
     };
     let to = Destination { cluster: ClusterId(1), to: 2, from: 3 };
     let call = RaftCall::Vote { vote: vote(), last: None, pre: false, transfer: true };
-    let (lock, admin) = (LockRequest::WaitGraph, AdminRequest::Ping);
+    let lock = LockRequest::WaitGraph;
+    let admin = AdminRequest::Ping;
     let words =
         ShutdownReason { node: name("n"), role: Role::Lock, address: "a".into(), why: "w".into() };
     let lines = [

@@ -104,12 +104,14 @@ fn size() -> Size {
 }
 
 fn usage() -> Usage {
-    let (policy, size) = (Policy::Evict, size());
+    let policy = Policy::Evict;
+    let size = size();
     Usage { policy, size, counted_bytes: 301, pinned_bytes: 2, evictable: 3, evicted: 4 }
 }
 
 fn edit() -> Action {
-    let (condition, expiry) = (Condition::Present, Expiry::After(400));
+    let condition = Condition::Present;
+    let expiry = Expiry::After(400);
     Edit { kind: EditKind::Touch, condition, expiry, fence: Some(300) }.into()
 }
 
@@ -450,7 +452,9 @@ fn parts_of_batches() {
         HomeCall::Line(key(), session(), Right::Exclusive),
         HomeCall::Execute(key(), Merged { op: op(), earlier: 300 }),
     ];
-    let (right, item, gid) = (Right::Shared, item(), gid());
+    let right = Right::Shared;
+    let item = item();
+    let gid = gid();
     let answers = [
         HomeAnswer::NotNow("w".into()),
         HomeAnswer::Granted { right, item, gid, ttl_ms: Some(400), after: 300 },

@@ -13,7 +13,8 @@ use dsync_tests::wire::golden::golden;
 
 /// A request with a value in every field.
 pub(super) fn request() -> AdminRequest {
-    let (level, events_only) = (LogLevel::Warn, true);
+    let level = LogLevel::Warn;
+    let events_only = true;
     AdminRequest::Logs { after: 300, level, events_only, limit: 9, wait_ms: 5_000 }
 }
 
@@ -66,8 +67,10 @@ pub(super) fn upgrade() -> Upgrade {
         format: Some(Format(1)),
         up: true,
     };
-    let (in_force, latest) = (Format(1), Format(2));
-    let (role, by_itself) = (Role::Cache, true);
+    let in_force = Format(1);
+    let latest = Format(2);
+    let role = Role::Cache;
+    let by_itself = true;
     Upgrade { role, in_force, latest, by_itself, members: vec![member] }
 }
 
@@ -126,7 +129,9 @@ pub(super) fn self_report() -> SelfReport {
         fix: "f".into(),
         since_ms: 1,
     };
-    let (node, address, why) = ("n".into(), "a:1".into(), "w".into());
+    let node = "n".into();
+    let address = "a:1".into();
+    let why = "w".into();
     SelfReport {
         problems: [About::Node, About::Store, About::Group].map(problem).into(),
         departures: vec![Departure { node, role: Role::Cache, address, why, ms_ago: 2 }],

@@ -54,7 +54,9 @@ pub(super) fn commands_all() -> Vec<Command> {
 }
 
 pub(super) fn released_commands() -> Vec<Command> {
-    let (max, lease_ms, error) = (7, 30_000, "e".to_owned());
+    let max = 7;
+    let lease_ms = 30_000;
+    let error = "e".to_owned();
     let released = vec![
         Command::Push { jobs: vec![job()] },
         Command::Pop { request: u128::MAX, max, lease_ms, ack: true, consumer: name("c") },

@@ -39,7 +39,9 @@ pub(super) fn requests_all() -> Vec<ScheduleRequest> {
 #[test]
 fn requests_replies_and_records() {
     use ScheduleStatus::{Created, Deleted, Paused, Pushed, Replaced, Resumed, Unchanged};
-    let (is_paused, last_ms, problem) = (false, Some(1), Some("full".to_owned()));
+    let is_paused = false;
+    let last_ms = Some(1);
+    let problem = Some("full".to_owned());
     let view = ScheduleView {
         name: name(),
         schedule: schedule(),

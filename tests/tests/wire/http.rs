@@ -66,7 +66,8 @@ async fn a_grant_that_nobody_heard_of_is_released() {
     let inner = TcpNetwork.listen("127.0.0.1:0").await.unwrap();
     let listener = Box::new(FirstIsDeaf { inner, others: AtomicBool::new(false) });
     let address = listener.local_addr().unwrap().to_string();
-    let (locks, service) = (Locks::default(), Service::new("node-1", &address));
+    let locks = Locks::default();
+    let service = Service::new("node-1", &address);
     let _server = TestServer::serving(listener, Limits::default(), service, locks);
     let mut deaf = Web::open(&address).await;
     deaf.ask("POST /v1/lock/acquire/a?ttl=1h", &[], b"").await;

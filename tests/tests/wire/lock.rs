@@ -30,7 +30,8 @@ async fn start() -> (Locks, TestServer, Client) {
 
 fn client_of(address: &str, net: Net) -> Client {
     let endpoints = vec![address.to_owned()];
-    let (connect_timeout, name) = (Duration::from_secs(5), "test".to_owned());
+    let connect_timeout = Duration::from_secs(5);
+    let name = "test".to_owned();
     Client::new(ClientConfig { endpoints, connect_timeout, name }, net)
 }
 
@@ -65,7 +66,8 @@ async fn a_lock_is_taken_and_given_back() {
 #[tokio::test]
 async fn a_waiter_is_granted_and_sharers_share() {
     let (locks, _server, client) = start().await;
-    let (a, b) = (open(&client, "a").await, open(&client, "b").await);
+    let a = open(&client, "a").await;
+    let b = open(&client, "b").await;
     let guard = a.acquire("x", &exclusive()).await.unwrap();
     let waiter = {
         let b = b.clone();
@@ -98,7 +100,8 @@ async fn a_waiter_is_granted_and_sharers_share() {
 #[tokio::test]
 async fn a_lock_whose_upgrade_was_dropped_is_given_back() {
     let (locks, _server, client) = start().await;
-    let (a, b) = (open(&client, "a").await, open(&client, "b").await);
+    let a = open(&client, "a").await;
+    let b = open(&client, "b").await;
     let mut one = a.acquire("x", &Acquire::shared()).await.unwrap();
     // The same grant once more.
     let again = a.acquire("x", &Acquire::shared()).await.unwrap();
@@ -120,7 +123,8 @@ async fn a_lock_whose_upgrade_was_dropped_is_given_back() {
 #[tokio::test]
 async fn dropping_a_waiting_future_withdraws_the_request() {
     let (locks, _server, client) = start().await;
-    let (a, b) = (open(&client, "a").await, open(&client, "b").await);
+    let a = open(&client, "a").await;
+    let b = open(&client, "b").await;
     let guard = a.acquire("x", &exclusive()).await.unwrap();
     let waiter = {
         let b = b.clone();
@@ -136,7 +140,8 @@ async fn dropping_a_waiting_future_withdraws_the_request() {
 #[tokio::test]
 async fn what_was_granted_to_a_dropped_future_is_given_back() {
     let (locks, _server, client) = start().await;
-    let (a, b) = (open(&client, "a").await, open(&client, "b").await);
+    let a = open(&client, "a").await;
+    let b = open(&client, "b").await;
     let guard = a.acquire("x", &exclusive()).await.unwrap();
     let other = b.acquire("y", &exclusive()).await.unwrap();
     let how = exclusive();
@@ -162,7 +167,8 @@ async fn what_was_granted_to_a_dropped_future_is_given_back() {
 #[tokio::test]
 async fn the_next_request_comes_after_the_withdrawal() {
     let (locks, _server, client) = start().await;
-    let (a, b) = (open(&client, "a").await, open(&client, "b").await);
+    let a = open(&client, "a").await;
+    let b = open(&client, "b").await;
     let guard = a.acquire("x", &exclusive()).await.unwrap();
     let how = exclusive();
     tokio::select! {
@@ -192,7 +198,8 @@ impl Holds for dsync::lock::LockGuard {
 async fn a_waiter_outlives_its_connection() {
     let (locks, server, client) = start().await;
     let address = server.address.clone();
-    let (a, b) = (open(&client, "a").await, open(&client, "b").await);
+    let a = open(&client, "a").await;
+    let b = open(&client, "b").await;
     let guard = a.acquire("x", &exclusive()).await.unwrap();
     let waiter = tokio::spawn(async move { b.acquire("x", &exclusive()).await.map(|g| (g, b)) });
     locks.until(|locks| locks.waiting() == 1).await;

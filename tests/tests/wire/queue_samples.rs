@@ -136,7 +136,8 @@ pub(super) fn results() -> [QueryResult; 9] {
     let settings = Some(settings());
     let queue =
         QueueDetails { settings, waiting_for_group: 1, schedules: 2, fences: vec![fence()] };
-    let (key, group) = (JobKey(vec![1]), Some(name("g")));
+    let key = JobKey(vec![1]);
+    let group = Some(name("g"));
     let counted =
         Counted { key: key.clone(), number: 2, state: State::Dead, priority: 3, time_ms: 4, group };
     let exported =
@@ -177,7 +178,8 @@ pub(super) fn explained() -> Explained {
 }
 
 pub(super) fn skipped_lock() -> Finding {
-    let (owner, token) = (name("o"), "1".to_owned());
+    let owner = name("o");
+    let token = "1".to_owned();
     let obstacle = Obstacle::LockSkipped { owner, token, held_ms: 2, tries: 3, last_ms_ago: 4 };
     Finding { obstacle, is_warning: true }
 }

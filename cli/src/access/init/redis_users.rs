@@ -120,7 +120,9 @@ mod tests {
     #[test]
     fn passwords_change_and_nothing_else_does() {
         let of = |hashes: &[&str]| hashes.iter().map(|hash| (*hash).to_owned()).collect::<Vec<_>>();
-        let (old, both, new) = (of(&["aa"]), of(&["aa", "bb"]), of(&["bb"]));
+        let old = of(&["aa"]);
+        let both = of(&["aa", "bb"]);
+        let new = of(&["bb"]);
         let mine = "user backup on #cc ~* +@read\n";
         let with = |hashes: &[String]| format!("{}{mine}", users(hashes));
         let rights = "user dsync on #aa ~dsync:* resetchannels &dsync:* ";

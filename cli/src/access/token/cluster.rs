@@ -130,7 +130,8 @@ pub(crate) async fn merge_tokens_on_all_nodes(more: &ClusterTokens, ctx: &Ctx) -
 
 async fn merge_token_text_on_all_nodes(list: String, ctx: &Ctx) -> Result<Answers> {
     ctx.renew_time();
-    let (nodes, mut all) = (processes(ctx).await?, Answers::default());
+    let nodes = processes(ctx).await?;
+    let mut all = Answers::default();
     let ask = async |NodeReply { known, answer }: &NodeReply<_>| -> Result<_> {
         answer.as_ref().map_err(Clone::clone)?;
         let request = AdminRequest::Tokens(TokenChange { list: list.clone() });

@@ -186,7 +186,8 @@ impl Work {
     /// Watches a grant, which can be taken away by force or by wound-wait while the session is
     /// valid. Returns the reason when it is lost.
     async fn watch(&self, grant: &Grant) -> String {
-        let (mut known, mut token) = (GrantStatus::Held, grant.token);
+        let mut known = GrantStatus::Held;
+        let mut token = grant.token;
         // A lock that was entered belongs to a command around this one.
         let holders = if grant.count > 1 { self.holders(&grant.lock).await } else { None };
         let holders = holders.unwrap_or_default();

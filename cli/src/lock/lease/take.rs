@@ -183,7 +183,8 @@ async fn acquire(
     wait: &mut Wait,
     waiting: &RefCell<Option<String>>,
 ) -> Result<Acquired> {
-    let (ask, what) = (&options.ask, options.ask.what());
+    let ask = &options.ask;
+    let what = options.ask.what();
     let repeated = ctx.settings.request_id == Some(options.id);
     let pending = ask.start(ctx, waiter, options.id, repeated, wait).await?;
     waiter.served_by.replace(pending.served_by.clone());
@@ -215,7 +216,8 @@ async fn acquire(
                 request_id_reuse::check(ctx, ask, &grants).await?;
             }
             let hold_ends = end_of_hold(ctx, ask, &grants).await;
-            let (session, served_by) = (pending.session, waiter.served_by.take());
+            let session = pending.session;
+            let served_by = waiter.served_by.take();
             Ok(Acquired { grants, session, lease, hold_ends, served_by })
         }
         End::Decided(outcome) => Err(ctx.not_granted(&outcome, ask).await),

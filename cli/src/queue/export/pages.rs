@@ -76,7 +76,9 @@ mod tests {
     /// So many are taken from the front for each page that is read.
     fn read_all(taken: usize) -> (BTreeSet<JobId>, Vec<JobView>, usize) {
         let mut queue: Vec<JobView> = (0..5_000).map(job).collect();
-        let (mut pages, mut read, mut asked) = (Pages::default(), BTreeSet::new(), 0);
+        let mut pages = Pages::default();
+        let mut read = BTreeSet::new();
+        let mut asked = 0;
         pages.begin();
         while !pages.over {
             asked += 1;

@@ -49,7 +49,8 @@ impl<'a> Source<'a> {
 
     /// Writes all lines.
     pub(super) async fn copy(mut self, with_dead: bool) -> Result<Copied> {
-        let (ctx, queue) = (self.ctx, self.queue);
+        let ctx = self.ctx;
+        let queue = self.queue;
         ctx.renew_time();
         let before = get(ctx, queue).await?.found;
         let details = if_supported(details(ctx, queue).await)?;
@@ -107,7 +108,8 @@ impl<'a> Source<'a> {
             let QueryResult::Fetched(page) = result else { return None };
             (!page.jobs.is_empty()).then_some(page)
         };
-        let (mut begun_ms, mut last) = (None, Vec::new());
+        let mut begun_ms = None;
+        let mut last = Vec::new();
         while !keys.is_empty() {
             self.ctx.renew_time();
             let some = keys.iter().take(FETCH_MAX).cloned().collect();

@@ -107,7 +107,8 @@ pub(super) async fn work_on(
         }
         Err(failure) => return requeue_after_worker_failure(ctx, job, failure).await,
     };
-    let (tail, printed) = (RefCell::new(Tail::default()), RefCell::new(Vec::new()));
+    let tail = RefCell::new(Tail::default());
+    let printed = RefCell::new(Vec::new());
     let mut hurried = stage.clone();
     let talking = futures::future::join3(
         feed(stdin, job.payload()),
@@ -309,7 +310,9 @@ async fn watch_over(
     let notice = SHORT_GRACE.min(job.lease().saturating_sub(LEASE_WITHOUT_NOTICE) / 10);
     let mut end = None;
     loop {
-        let (now, deadline, reason) = (ctx.net().boot_time(), job.deadline(), job.stop_reason());
+        let now = ctx.net().boot_time();
+        let deadline = job.deadline();
+        let reason = job.stop_reason();
         match reason {
             None => child.set_deadline(deadline),
             Some(StopReason::LeaseLost) => child.lose_lease(),

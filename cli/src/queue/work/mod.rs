@@ -258,7 +258,8 @@ impl Worker<'_> {
         if max == 0 || pauses && working == 0 || *self.stage.borrow() != Stage::Take {
             return None;
         }
-        let (consumer, mut ends) = (self.consumer.clone(), self.ends.subscribe());
+        let consumer = self.consumer.clone();
+        let mut ends = self.ends.subscribe();
         let wait = if self.args.drain { 0 } else { POP_WAIT_MAX_MS };
         Some(Box::pin(async move {
             if pauses {

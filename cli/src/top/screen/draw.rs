@@ -51,7 +51,8 @@ pub(super) fn draw_screen(
     }
     let foot = usize::from(height >= FULL_LAYOUT_HEIGHT);
     let room = height.saturating_sub(lines.len() + foot);
-    let (rows, columns) = (table.rows.len(), table.columns.len());
+    let rows = table.rows.len();
+    let columns = table.columns.len();
     let extent = Extent { rows, columns, page: room.saturating_sub(1) };
     let above = place.above.min(extent.last());
     if state.help {

@@ -177,7 +177,9 @@ mod tests {
 
     #[test]
     fn texts_give_way_to_numbers() {
-        let (name, number, why) = (column(30, false), column(9, true), column(20, false));
+        let name = column(30, false);
+        let number = column(9, true);
+        let why = column(20, false);
         let (fit, gap) = fitted(vec![name, number, why], 80);
         assert_eq!((fit, gap), (vec![name, number, why], 2));
         let (fit, gap) = fitted(vec![name, number, why], 40);

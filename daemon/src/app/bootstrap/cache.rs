@@ -98,11 +98,14 @@ pub(super) async fn on_raft(
         command_max: COMMAND_MAX,
         noop: noop(config.cache.memory_bytes),
     };
-    let (net, metrics) = (Arc::clone(&host.net), Arc::clone(&telemetry.metrics));
-    let (seed, stop_role) = (host.seed, stop.child_token());
+    let net = Arc::clone(&host.net);
+    let metrics = Arc::clone(&telemetry.metrics);
+    let seed = host.seed;
+    let stop_role = stop.child_token();
     let role = move |to_leader: LeaderClient<BackingState>, config: &NodeConfig| {
         let cluster = to_leader.engine().transport().watch_cluster();
-        let (node_name, incarnation) = (me.node.clone(), me.incarnation);
+        let node_name = me.node.clone();
+        let incarnation = me.incarnation;
         let peers =
             Peers::new(net, OwnHello::new(&config.node_id), node_name, incarnation, cluster);
         let forwarder = Arc::clone(to_leader.forwarder());
@@ -110,7 +113,9 @@ pub(super) async fn on_raft(
         let budget = KeyBudget { configured: config.cache.memory_bytes, beside_copies };
         let backing = RaftBacking::start(to_leader, peers.clone(), budget, metrics);
         let backing = BackingStore::Raft(backing.keeping_directory(cache.keeps_directory));
-        let (stop, notes, store_mismatch) = (stop_role, notes(config), Arc::default());
+        let stop = stop_role;
+        let notes = notes(config);
+        let store_mismatch = Arc::default();
         let parts = Parts { me, backing, peers, forwarder, seed, stop, notes, store_mismatch };
         RunningRole::Cache(CacheRole::start(parts, cache))
     };
@@ -133,7 +138,8 @@ pub(super) async fn on_redis(
     let backing = RedisBacking::new(link.clone()).map_err(CannotStart::invalid)?;
     let backing = backing.counting_from(config.count_from).limited_to(config.cache.memory_bytes);
     let backing = BackingStore::Redis(backing);
-    let (node_name, incarnation) = (me.node.clone(), me.incarnation);
+    let node_name = me.node.clone();
+    let incarnation = me.incarnation;
     let own_hello = OwnHello::new(&config.node_id);
     let peers =
         Peers::new(Arc::clone(&host.net), own_hello, node_name, incarnation, cluster.clone());
@@ -141,7 +147,8 @@ pub(super) async fn on_redis(
     let stop = stop.child_token();
     let store_mismatch = Arc::<AtomicBool>::default();
     let mismatch = Arc::clone(&store_mismatch);
-    let (seed, notes) = (host.seed, notes(config));
+    let seed = host.seed;
+    let notes = notes(config);
     let parts = Parts { me, backing, peers, forwarder, seed, stop, notes, store_mismatch };
     let role = CacheRole::start(parts, cache_config_within_budget(config));
     let watched = role.clone();

@@ -128,7 +128,8 @@ struct RaftBase {
 impl RaftBase {
     fn open(config: NodeConfig, telemetry: &Telemetry, host: &Host) -> Result<Self, CannotStart> {
         let dir = Path::new(&config.data_dir);
-        let (fs, node) = (Arc::clone(&host.fs), &config.node_id);
+        let fs = Arc::clone(&host.fs);
+        let node = &config.node_id;
 
         let identity = Identity::open(fs, dir, node, config.role, host.seed, host.started_ms)
             .map_err(CannotStart::from_data_dir_error)?;
@@ -146,7 +147,8 @@ impl RaftBase {
         }
         let identity = Arc::new(Mutex::new(identity));
         let keeper: Arc<dyn LogEndFile> = Arc::<Mutex<Identity>>::clone(&identity);
-        let (fs, folder) = (Arc::clone(&host.fs), dir.join("log"));
+        let fs = Arc::clone(&host.fs);
+        let folder = dir.join("log");
         let log = LogStore::open_kept(fs, &folder, host.log, Some(keeper))
             .map_err(CannotStart::from_data_dir_error)?;
         let metrics = Arc::clone(&telemetry.metrics);
@@ -166,7 +168,8 @@ impl RaftBase {
         if let Some(cluster) = cluster {
             transport.set_cluster(cluster);
         }
-        let (net, known) = (Arc::clone(&host.net), Arc::clone(&nodes));
+        let net = Arc::clone(&host.net);
+        let known = Arc::clone(&nodes);
         let forwarder = Arc::new(Forwarder::new(net, own_hello.clone(), &config, known));
         Ok(Self { config, nodes, own_hello, forwarder, identity, transport, log, snapshots })
     }
@@ -208,7 +211,8 @@ impl RaftBase {
         let Self { config, nodes, own_hello, forwarder, identity, transport, log, snapshots } =
             self;
         let Replicated { machine, command_max, noop } = replicated;
-        let (count_from, memory_bytes) = (config.count_from, Share::of(&config).state);
+        let count_from = config.count_from;
+        let memory_bytes = Share::of(&config).state;
         let mut options = EngineOptions { command_max, memory_bytes, count_from, ..host.engine };
         options.awaits_followers =
             config.role == Role::Cache && config.cache.write == WritePolicy::Through;
@@ -243,7 +247,8 @@ fn look_after(
     let leadership = follow(engine.clone());
     let watch = keep_short(engine.clone(), host.engine, stop.child_token());
     spawn(watch);
-    let (fs, log_dir) = (Arc::clone(&host.fs), Path::new(&config.data_dir).join("log"));
+    let fs = Arc::clone(&host.fs);
+    let log_dir = Path::new(&config.data_dir).join("log");
     let reading = scrub(engine.clone(), fs, log_dir, host.engine.scrub_every, stop.child_token());
     spawn(reading);
     leadership

@@ -41,7 +41,8 @@ pub(super) async fn open(
     let store = redis.in_words();
     let nodes = Nodes::new();
     let own_hello = OwnHello::new(&config.node_id);
-    let (net, known) = (Arc::clone(&host.net), Arc::clone(&nodes));
+    let net = Arc::clone(&host.net);
+    let known = Arc::clone(&nodes);
     let forwarder = Arc::new(Forwarder::new(net, own_hello.clone(), &config, known));
     let last_used = LastUsed::new(Arc::clone(&host.fs), &config.data_dir);
     let link = RedisLink::open(redis, host.seed, Some(last_used), stop.child_token()).await;

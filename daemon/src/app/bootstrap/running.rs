@@ -112,7 +112,8 @@ impl RunningNode {
         });
         let mut others = join_few(starting).await.into_iter().collect::<Result<Vec<_>, _>>()?;
         let first = others.remove(0);
-        let (span, server) = (tracing::Span::current(), TaskTracker::new());
+        let span = tracing::Span::current();
+        let server = TaskTracker::new();
         let has_threads = config.has_all_roles && host.log.writer == WriterKind::Thread;
         let for_clients = async |name| {
             if !has_threads {
@@ -121,10 +122,12 @@ impl RunningNode {
             let cannot = |error| CannotStart::internal(format!("cannot start a thread: {error}"));
             DedicatedRuntime::for_clients(name, span.clone()).await.map(Some).map_err(cannot)
         };
-        let (overflow, mixed) = (for_clients("overflow").await?, for_clients("mixed").await?);
+        let overflow = for_clients("overflow").await?;
+        let mixed = for_clients("mixed").await?;
         let node = Self { config, first, others, overflow, mixed, shared, server, span };
         node.serve(listener, host);
-        let (listen, advertise) = (node.config.listen(), &node.config.advertise);
+        let listen = node.config.listen();
+        let advertise = &node.config.advertise;
         tracing::info!(event = %NodeEvent::NodeStarted, %listen, %advertise, "listening");
         Ok(node)
     }
@@ -280,7 +283,9 @@ impl StartedRole {
         host: Host,
         shared: Shared,
     ) -> Result<Self, CannotStart> {
-        let (role, has_all_roles, span) = (config.role, config.has_all_roles, role_span(&config));
+        let role = config.role;
+        let has_all_roles = config.has_all_roles;
+        let span = role_span(&config);
         for setting in settings.iter_mut().filter(|one| one.key == Key::Store.name()) {
             config.store.as_str().clone_into(&mut setting.value);
         }
@@ -380,7 +385,8 @@ impl StartedRole {
     }
 
     async fn finish_shutdown(&self) {
-        let (parts, raft) = (self.service.parts(), self.raft());
+        let parts = self.service.parts();
+        let raft = self.raft();
         // A Raft member sends no leave notice, because it must count as down until it returns.
         let is_missed = raft.is_some_and(|raft| !raft.removal().is_cancelled());
         if let Some(notice) =

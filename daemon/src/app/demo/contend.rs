@@ -13,7 +13,8 @@ const TTL: Duration = Duration::from_secs(15);
 
 pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), StepError> {
     narrator.step("Two owners want one lock");
-    let (alice, bob) = (stage.session("alice", TTL).await?, stage.session("bob", TTL).await?);
+    let alice = stage.session("alice", TTL).await?;
+    let bob = stage.session("bob", TTL).await?;
     let begun = Instant::now();
     let held = alice.acquire(LOCK, &Acquire::exclusive()).await?;
     let first = held.token();

@@ -15,13 +15,15 @@ const TTL: Duration = Duration::from_secs(15);
 
 pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), StepError> {
     narrator.step("A request that would cause a deadlock is refused, with the reason");
-    let (alice, bob) = (stage.session("alice", TTL).await?, stage.session("bob", TTL).await?);
+    let alice = stage.session("alice", TTL).await?;
+    let bob = stage.session("bob", TTL).await?;
     let how = Acquire::exclusive();
     let of_alice = alice.acquire(FIRST, &how).await?;
     let of_bob = bob.acquire(SECOND, &how).await?;
     narrator.say(format_args!("alice holds {FIRST}, bob holds {SECOND}"));
     let waiting = tokio::spawn({
-        let (alice, how) = (alice.clone(), how.clone());
+        let alice = alice.clone();
+        let how = how.clone();
         async move { alice.acquire(SECOND, &how).await }
     });
     peers::lock_with_waiters(stage, SECOND, 1).await?;
@@ -35,7 +37,9 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
     narrator
         .fact(format_args!("bob asks for {FIRST}"), format_args!("refused in {}:", since(begun)));
     for step in &cycle {
-        let (waiter, lock, holder) = (&step.waiter, &step.lock, &step.holder);
+        let waiter = &step.waiter;
+        let lock = &step.lock;
+        let holder = &step.holder;
         narrator.say(format_args!("    {waiter} waits for {lock}, which {holder} holds"));
     }
     if cycle.len() != 2 {

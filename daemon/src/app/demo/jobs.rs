@@ -79,7 +79,8 @@ pub(super) fn consumer(
     name: &str,
     lease: Duration,
 ) -> Result<Consumer, StepError> {
-    let (queue, options) = (QUEUE, ConsumerOptions::new(name).lease(lease));
+    let queue = QUEUE;
+    let options = ConsumerOptions::new(name).lease(lease);
     Ok(Consumer::new(client, queue, options)?)
 }
 

@@ -93,7 +93,8 @@ impl AdmittedRequest {
         if progress.is_abandoned() && !is_read {
             return Err(abandoned());
         }
-        let (authenticator, stop) = (Arc::clone(&state.authenticator), state.stop.clone());
+        let authenticator = Arc::clone(&state.authenticator);
+        let stop = state.stop.clone();
         let node = ScopedClient {
             access,
             authenticator,

@@ -146,7 +146,8 @@ mod tests {
     #[test]
     fn it_is_the_usual_json_with_the_length_that_was_announced() {
         let every: String = (0..=0x7f_u8).map(char::from).chain("é€𝄞".chars()).collect();
-        let (long, zeros) = (every.repeat(300), "\0".repeat(100));
+        let long = every.repeat(300);
+        let zeros = "\0".repeat(100);
         let document =
             json!({"a": [1, -2.5, null, true, [], {}, "", every], &zeros: [zeros, long]});
         let mut body = JsonBody::from_value(document.clone());

@@ -105,10 +105,14 @@ pub(crate) struct HttpState {
 pub(crate) async fn serve(stream: Stream, head: BytesMut, state: HttpState) -> io::Result<()> {
     let progress = Progress::new();
     let stream = TimeoutStream::new(stream, head, &state.limits, Arc::clone(&progress));
-    let (stop, drain, keep_alive) = (state.stop.clone(), state.limits.drain, state.keep_alive);
-    let (state, of_requests) = (Arc::new(state), Arc::clone(&progress));
+    let stop = state.stop.clone();
+    let drain = state.limits.drain;
+    let keep_alive = state.keep_alive;
+    let state = Arc::new(state);
+    let of_requests = Arc::clone(&progress);
     let service = service_fn(move |request: Request<Incoming>| {
-        let (state, progress) = (Arc::clone(&state), Arc::clone(&of_requests));
+        let state = Arc::clone(&state);
+        let progress = Arc::clone(&of_requests);
         async move { Ok::<_, Infallible>(request::serve(&state, &progress, request).await) }
     });
     let mut http = http1::Builder::new();

@@ -287,7 +287,8 @@ mod tests {
 
     #[test]
     fn every_operation_has_its_own_id_and_describes_its_parameters_and_documents() {
-        let (document, mut ids) = (document(), BTreeSet::new());
+        let document = document();
+        let mut ids = BTreeSet::new();
         let paths = document["paths"].as_object().unwrap().values();
         for operation in paths.flat_map(|methods| methods.as_object().unwrap().values()) {
             let id = operation["operationId"].as_str().unwrap();

@@ -41,7 +41,8 @@ pub(crate) fn is_probe(head: &[u8]) -> bool {
 
 /// Whether this node serves requests. Only a caller that is let in learns its name, and why not.
 async fn readiness(state: &HttpState, headers: &HeaderMap) -> Result<Reply> {
-    let (node, until) = (state.authenticator.for_probe(), Instant::now() + ANSWER_TIMEOUT);
+    let node = state.authenticator.for_probe();
+    let until = Instant::now() + ANSWER_TIMEOUT;
     let answer = node.admin(until, RequestHeader::default(), AdminRequest::NodeInfo).await;
     let is_trusted = admission::is_trusted(state, headers);
     let why = match answer.result {

@@ -50,7 +50,9 @@ impl RequestSummary {
         let headers: HeaderMap =
             self.authorization.map(|it| (AUTHORIZATION, it)).into_iter().collect();
         let access = state.authenticator.admit(token(&headers).as_deref()).ok();
-        let (code, why, fix) = (fault.code, &fault.message, fault.hint.as_deref());
+        let code = fault.code;
+        let why = &fault.message;
+        let fix = fault.hint.as_deref();
         let refused = Refused { protocol: "http", code, asked, name: name.as_deref(), why, fix };
         state.authenticator.record_refusal(access.as_ref().map(|it| it.caller()), refused);
     }

@@ -263,7 +263,8 @@ fn json_line(value: Value) -> Body {
 
 /// One field as text with a line end, so that a shell needs no parser.
 fn field_as_text(document: Document, field: &str) -> Result<Body> {
-    let (kind, mut all) = (document.kind, document.into_json());
+    let kind = document.kind;
+    let mut all = document.into_json();
     match all.get_mut(field).map(Value::take) {
         Some(Value::String(text)) => Ok(whole(text + "\n")),
         Some(Value::Null) => Ok(whole("\n")),

@@ -115,8 +115,10 @@ async fn answer(
     check_conditions(endpoint, &head.headers)?;
     let query = head.uri.query().unwrap_or_default();
     let given = Given::of_request(endpoint.specs, name, query, &admitted.body)?;
-    let (field, backend) = (given.field()?, HttpBackend::new(admitted.node.clone(), *id));
-    let (waits, sampler) = (Arc::clone(&state.waits), Arc::clone(&state.sampler));
+    let field = given.field()?;
+    let backend = HttpBackend::new(admitted.node.clone(), *id);
+    let waits = Arc::clone(&state.waits);
+    let sampler = Arc::clone(&state.sampler);
     let mut context = Context { backend, given, headers: head.headers, waits, sampler };
     context.backend.is_follow_up = context
         .headers

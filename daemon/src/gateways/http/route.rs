@@ -78,7 +78,9 @@ impl Endpoint {
         responses: fn(&mut Responses),
         handler: PrivateHandler,
     ) -> Self {
-        let (about, specs, handler) = (P::ABOUT, P::specs(), Handler::Private(handler));
+        let about = P::ABOUT;
+        let specs = P::specs();
+        let handler = Handler::Private(handler);
         Self { route, about, specs, headers: &[], responses, handler }
     }
 
@@ -101,7 +103,8 @@ impl Endpoint {
 
     /// A route for load balancers, whose answer is text.
     pub(super) fn probe(route: Route, about: &'static str, handler: ProbeHandler) -> Self {
-        let (responses, handler) = (Responses::text, Handler::Probe(handler));
+        let responses = Responses::text;
+        let handler = Handler::Probe(handler);
         Self { route, about, specs: &[], headers: &[], responses, handler }
     }
 

@@ -166,7 +166,8 @@ impl TimeoutStream {
         progress: Arc<Progress>,
     ) -> Self {
         let late = Box::pin(sleep_until(Instant::now() + limits.idle));
-        let (limits, timed) = (*limits, 0);
+        let limits = *limits;
+        let timed = 0;
         Self {
             stream,
             head,
@@ -228,7 +229,8 @@ impl TimeoutStream {
             self.stalled = None;
             return Poll::Ready(result);
         }
-        let (limit, accepted) = (self.limits.write_stall, &mut self.accepted);
+        let limit = self.limits.write_stall;
+        let accepted = &mut self.accepted;
         let stalled = self.stalled.get_or_insert_with(|| {
             *accepted = 0;
             Box::pin(sleep_until(Instant::now() + limit))

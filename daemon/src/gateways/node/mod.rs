@@ -137,7 +137,8 @@ impl ScopedClient {
         head: &RequestHeader,
         mut until: Instant,
     ) -> Result<Served<R::Reply>, CausedFault> {
-        let (begun, mut doubt) = (Instant::now(), UnknownOutcome::new(request.rules().known_for()));
+        let begun = Instant::now();
+        let mut doubt = UnknownOutcome::new(request.rules().known_for());
         loop {
             let sent = begun.elapsed();
             let ask = move |request: R| request.ask(&*self.access, until, head.clone());

@@ -161,7 +161,8 @@ async fn ending(limited: &Limited<'_>, key: RequestKey) -> Result<Option<Outcome
     Ok(if matches!(outcome, Outcome::Timeout | Outcome::Cancelled) {
         Some(outcome)
     } else if let Outcome::Wounded { .. } = outcome {
-        let (lock, by) = (Name::parse("lock", "the lock")?, Name::parse("owner", "another owner")?);
+        let lock = Name::parse("lock", "the lock")?;
+        let by = Name::parse("owner", "another owner")?;
         Some(Outcome::Wounded { lock, by })
     } else {
         matches!(outcome, Outcome::Deadlock(_)).then(|| Outcome::Deadlock(Vec::new()))

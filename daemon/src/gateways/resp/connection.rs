@@ -69,7 +69,8 @@ struct Connection {
 pub(crate) async fn serve(stream: Stream, head: BytesMut, state: RespState) -> io::Result<()> {
     let wire = Wire::new(stream, head, Arc::clone(&state.common), state.limits.write_stall);
     let stop = state.stop.clone();
-    let (from, (caller, callers)) = (state.from, watch::channel(None));
+    let from = state.from;
+    let (caller, callers) = watch::channel(None);
     let is_open = state.authenticator.is_open();
     let gone = wire.gone.clone();
     let mut connection = Connection {
@@ -411,7 +412,8 @@ impl Connection {
 /// `is_out` means that the node cannot serve and may just have been paused. In that case no work is
 /// done for a client that has disconnected.
 async fn attend<T>(wire: &mut Wire, is_out: bool, work: impl Future<Output = T>) -> io::Result<T> {
-    let (mut work, begun) = (pin!(work), Instant::now());
+    let mut work = pin!(work);
+    let begun = Instant::now();
     if !is_out && let Poll::Ready(done) = futures::poll!(work.as_mut()) {
         return Ok(done);
     }

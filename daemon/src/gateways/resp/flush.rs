@@ -57,8 +57,8 @@ impl Store<'_> {
                 wanted.iter().flat_map(|wanted| narrowed(wanted, own)).map(str::to_owned).collect()
             },
         );
-        let (is_gone, to_the_end) =
-            (self.caller.is_gone(), Self { caller: Caller::Ignored, ..self });
+        let is_gone = self.caller.is_gone();
+        let to_the_end = Self { caller: Caller::Ignored, ..self };
         let request = KeyRequest::Flush {
             prefixes: prefixes.clone(),
             outside: outside.map(str::to_owned),

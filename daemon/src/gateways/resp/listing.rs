@@ -56,7 +56,8 @@ impl<'a> Walk<'a> {
             self.prefixes.pop_front();
         }
         self.after = page.last().map(|view| view.key.clone()).or_else(|| self.after.take());
-        let (mut found, mut work) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut work = 0;
         for view in page {
             let of_db = keys::original(view.key.as_str()).filter(|(db, _)| *db == self.db);
             let Some((_, key)) = of_db else { continue };

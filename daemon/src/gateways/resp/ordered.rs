@@ -63,7 +63,8 @@ impl Store<'_> {
     /// Executes commands, and returns the result of each. With ordered writes, each command is
     /// atomic unless it is too large, and the commands take effect in their order.
     pub(super) async fn run_pipeline(mut self, commands: Vec<KeyCommand>) -> Vec<Answer> {
-        let (mut rest, mut answers) = (VecDeque::from(commands), Vec::new());
+        let mut rest = VecDeque::from(commands);
+        let mut answers = Vec::new();
         let mut grouping =
             if self.uses_directory() { Grouping::Directory } else { Grouping::Mixed };
         let mut down = None::<Failure>;

@@ -21,7 +21,8 @@ fn master_at(address: &str) -> Master {
 
 /// Returns the node's public address, if the client connects through it.
 fn public_address(state: &RespState) -> Option<&str> {
-    let (public, local) = (state.node.public_address.as_deref()?, state.local?);
+    let public = state.node.public_address.as_deref()?;
+    let local = state.local?;
     let routes = std::fs::read_to_string("/proc/net/route").unwrap_or_default();
     (!is_neighbour(state.from.ip(), local.ip(), &routes)).then_some(public)
 }

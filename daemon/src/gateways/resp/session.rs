@@ -89,8 +89,8 @@ impl Session {
     }
 
     fn set_access(&mut self, access: Option<Arc<dyn AuthorizedHandler>>) {
-        let (authenticator, stop) =
-            (Arc::clone(&self.state.authenticator), self.state.stop.clone());
+        let authenticator = Arc::clone(&self.state.authenticator);
+        let stop = self.state.stop.clone();
         self.node =
             access.map(|access| ScopedClient { access, authenticator, stop, reply_memory: None });
         self.caller.send_replace(self.node.clone());
@@ -242,7 +242,8 @@ impl Session {
     pub(super) fn store(&self) -> Result<Store<'_>, Failure> {
         let node =
             self.node.as_ref().ok_or_else(|| Failure::Refused("not authenticated".to_owned()))?;
-        let (common, together) = (&*self.state.common, self.state.limits.in_flight_client);
+        let common = &*self.state.common;
+        let together = self.state.limits.in_flight_client;
         Ok(Store {
             node,
             common,
@@ -380,7 +381,8 @@ impl Session {
         }
         let sections = if let Request::Info(sections) = request { sections } else { Vec::new() };
         let usage = store.usage(info::needs_usage(&sections)).await;
-        let (me, counted) = (&self.state.node, self.state.counters.read());
+        let me = &self.state.node;
+        let counted = self.state.counters.read();
         let about = About {
             node: &me.node,
             version: &me.version,

@@ -169,7 +169,8 @@ impl Store<'_> {
     }
 
     pub(super) async fn change(mut self, key: &Key, mut edit: Edit) -> Result<Changed, Failure> {
-        let (mut within, mut is_write_dropped) = (ANSWER_TIMEOUT, false);
+        let mut within = ANSWER_TIMEOUT;
+        let mut is_write_dropped = false;
         if abandoned::should_finish_without_caller(&edit) && self.caller.is_gone() {
             // The cache finishes this change without its caller, so only allow time for forwarding
             // it to a cache node.
@@ -369,7 +370,8 @@ impl Store<'_> {
                 }
             }
         };
-        let (down, mut work) = (OnceLock::new(), Vec::new());
+        let down = OnceLock::new();
+        let mut work = Vec::new();
         for (key, steps) in keys {
             match self.hit(&key, &steps) {
                 Some(done) => enter(done),

@@ -196,7 +196,8 @@ impl Session {
                 return Reply::Error(text.to_owned());
             }
         };
-        let (mut keys, mut lists) = (key.iter().collect::<BTreeSet<_>>(), false);
+        let mut keys = key.iter().collect::<BTreeSet<_>>();
+        let mut lists = false;
         for request in &queue.requests {
             tokio::task::coop::consume_budget().await;
             lists |= matches!(request, Request::Listing(..));
@@ -258,7 +259,8 @@ impl Session {
         all: Vec<Request>,
         of_keys: Vec<Result<Reply, Failure>>,
     ) -> Reply {
-        let (mut replies, mut of_keys) = (Vec::with_capacity(all.len()), of_keys.into_iter());
+        let mut replies = Vec::with_capacity(all.len());
+        let mut of_keys = of_keys.into_iter();
         for request in all {
             replies.push(if matches!(request, Request::Keys(_)) {
                 self.reply_for(of_keys.next().unwrap_or(Ok(Reply::Nil)))
@@ -297,8 +299,10 @@ impl Session {
 
     /// An error of `EXEC` itself would say that nothing was done, so each stands in the array.
     async fn exec_in_order(&mut self, all: Vec<Request>) -> Reply {
-        let (mut replies, mut is_down) = (Vec::with_capacity(all.len()), false);
-        let (together, is_long) = (self.state.limits.in_flight_client, all.len() > IN_ORDER_MAX);
+        let mut replies = Vec::with_capacity(all.len());
+        let mut is_down = false;
+        let together = self.state.limits.in_flight_client;
+        let is_long = all.len() > IN_ORDER_MAX;
         // The last command is often the TTL of a marker, whose value must not be written early.
         let last_key = match all.last() {
             Some(Request::Keys(command)) => command.keys().next().cloned(),
@@ -377,7 +381,9 @@ fn take_batch(first: KeyCommand, rest: &mut Rest, together: usize, marker: Optio
 /// Returns `first` and the next reads, or the next writes, up to about `together` steps.
 fn take_pipeline(first: KeyCommand, rest: &mut Rest, together: usize) -> Vec<KeyCommand> {
     let is_read = |command: &KeyCommand| command.class() == Class::Read;
-    let (reads, mut steps, mut commands) = (is_read(&first), first.steps.len(), vec![first]);
+    let reads = is_read(&first);
+    let mut steps = first.steps.len();
+    let mut commands = vec![first];
     let joins = |next: &Request| as_key_command(next).is_some_and(|next| is_read(next) == reads);
     while steps < together
         && let Some(Request::Keys(next)) = rest.next_if(joins)

@@ -62,8 +62,11 @@ impl Wire {
         common: Arc<Common>,
         write_stall: Duration,
     ) -> Self {
-        let (output, backlog) = (Vec::new(), Backlog::default());
-        let (is_closed, sent, arriving) = (false, 0, None);
+        let output = Vec::new();
+        let backlog = Backlog::default();
+        let is_closed = false;
+        let sent = 0;
+        let arriving = None;
         let gone = CancellationToken::new();
         Self {
             stream,
@@ -171,7 +174,8 @@ impl Wire {
 
     /// Adds a reply. A long one is sent in parts, so that it is never in memory as a whole.
     pub(super) async fn reply(&mut self, reply: &Reply, version: Version) -> io::Result<()> {
-        let (mut level, mut outer) = (std::slice::from_ref(reply), Vec::new());
+        let mut level = std::slice::from_ref(reply);
+        let mut outer = Vec::new();
         loop {
             let Some((next, rest)) = level.split_first() else {
                 let Some(rest) = outer.pop() else { return Ok(()) };

@@ -85,7 +85,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_write_stands_for_those_that_waited_when_it_began_if_it_succeeds() {
-        let (all, key) = (Overwrites::default(), Key::parse("key", "k").unwrap());
+        let all = Overwrites::default();
+        let key = Key::parse("key", "k").unwrap();
         let ms = Duration::from_millis;
         // Each client has an arrival time and a flag for whether its write succeeds. A write takes
         // 10 ms.

@@ -106,7 +106,8 @@ impl StoredData {
         for entry in self.entries.into_iter().filter(|entry| entry.log_id.index() > covered) {
             let id = entry.log_id;
             if let EntryPayload::Normal(proposal) = entry.payload {
-                let (index, term) = (id.index(), id.committed_leader_id().term);
+                let index = id.index();
+                let term = id.committed_leader_id().term;
                 drop(
                     replica
                         .apply(LogPosition { index, term, t_ms: proposal.t_ms }, &proposal.data)?,

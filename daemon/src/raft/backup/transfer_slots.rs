@@ -120,7 +120,8 @@ impl<T: Send + 'static> TransferSlot<T> {
     pub(super) fn begin(self, data: T) {
         let begun = Transfer { data: Some(data), touched: Instant::now() };
         self.all.0.lock().insert(self.id, begun);
-        let (all, id) = (self.all.clone(), self.id);
+        let all = self.all.clone();
+        let id = self.id;
         tokio::spawn(async move {
             loop {
                 tokio::time::sleep(IDLE_TIMEOUT).await;
@@ -155,7 +156,8 @@ mod tests {
             slots.take(id).await.unwrap().begin(id);
         }
         // Its client goes on.
-        let (asks, begun) = (slots.clone(), Instant::now());
+        let asks = slots.clone();
+        let begun = Instant::now();
         let asking = tokio::spawn(async move {
             while asks.with(1, |_| ()).is_some() {
                 tokio::time::sleep(Duration::from_secs(1)).await;

@@ -280,7 +280,9 @@ impl Core {
         let others = membership.nodes().filter(|(id, _)| **id != me);
         let asked = others.map(|(id, member)| {
             // Slower answers are still processed, before the next election.
-            let (engine, id, member) = (self.clone(), *id, member.clone());
+            let engine = self.clone();
+            let id = *id;
+            let member = member.clone();
             spawn(async move { engine.stand_before(id, &member).await })
         });
         drop(tokio::time::timeout(ALL_WITHIN, join_few(asked)).await);

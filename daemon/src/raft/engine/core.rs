@@ -108,7 +108,8 @@ impl Core {
                 shared.time.lock().told(term, t_ms);
             }
         }));
-        let (watch, entries) = (log.watch(), log.get_log_reader().await);
+        let watch = log.watch();
+        let entries = log.get_log_reader().await;
         let covered = shared.applied.borrow().last;
         shared.snapshots.store.check_covers(covered, watch.status().purged)?;
         let network =

@@ -94,7 +94,8 @@ impl Core {
         let needs = self.next_snapshot().saturating_add(backup.saturating_mul(2));
         match self.inner.shared.snapshots.store.recent_space() {
             Some(space) if space.is_short(needs) => {
-                let (needs, free) = (needs.saturating_add(space.spare()) >> 20, space.free >> 20);
+                let needs = needs.saturating_add(space.spare()) >> 20;
+                let free = space.free >> 20;
                 let text = format!(
                     "the disk of the leader is too full for a restore: it needs about {needs} MB \
                      for a while, {free} MB are free"
@@ -115,7 +116,8 @@ impl Core {
     /// Checks whether this disk has space for the next snapshot, and whether those of a majority
     /// have; counts the memory too.
     pub(crate) fn look_for_room(&self) -> VoterDiskSpace {
-        let (kept, peer_reports) = (&self.inner.shared.snapshots, self.peer_reports());
+        let kept = &self.inner.shared.snapshots;
+        let peer_reports = self.peer_reports();
         if !kept.is_backing_off() {
             // It arrived in another way, or will be sent again.
             kept.active_problems.clear(ProblemKind::Received);

@@ -39,7 +39,8 @@ impl Core {
     /// Compares a member's state hashes with this node's, and returns this node's hashes.
     pub(crate) fn compare(&self, id: RaftId, theirs: &[StateHash]) -> Vec<StateHash> {
         let mut compared = self.inner.shared.hashes.compared.lock();
-        let (news, own) = (compared.compare(id, theirs), compared.own().collect());
+        let news = compared.compare(id, theirs);
+        let own = compared.own().collect();
         drop(compared);
         if let Some(index) = news {
             let problem = format_state_mismatch(&self.transport().name_of(id), index);
@@ -87,7 +88,8 @@ impl Core {
     /// Returns a problem for each member whose state differed at the last comparison, or whose log
     /// conflicts with this node's.
     pub(crate) fn differences(&self) -> Vec<Explanation> {
-        let (membership, transport) = (self.metrics().membership_config, self.transport());
+        let membership = self.metrics().membership_config;
+        let transport = self.transport();
         let compared = self.inner.shared.hashes.compared.lock();
         let contradictions = self.peer_reports().contradictions.lock();
         let difference = |id: RaftId| {

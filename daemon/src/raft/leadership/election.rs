@@ -96,7 +96,8 @@ impl Elections {
             inner.last = Some(self.failed(&round));
         }
         tracing::info!(node = self.node, term, pre_vote = pre, reason = %why, "election begins");
-        let (answers, said) = (VecMap::new(), Instant::now());
+        let answers = VecMap::new();
+        let said = Instant::now();
         inner.round = Some(Round { term, pre, why, answers, in_flight: 1, said });
         if !pre {
             self.metrics.election(reason);
@@ -111,7 +112,8 @@ impl Elections {
     fn still_asking(&self, round: &mut Round) {
         if round.said.elapsed() > LOG_INTERVAL && !round.answers.is_empty() {
             round.said = Instant::now();
-            let (term, text) = (round.term, round.text());
+            let term = round.term;
+            let text = round.text();
             tracing::warn!(node = self.node, term, "cannot get votes from a majority: {text}");
         }
     }

@@ -45,8 +45,10 @@ enum Sent {
 /// Watches the commits of this node whenever it leads; never returns.
 pub(crate) async fn watch_stalls(engine: Core) {
     let patience = Duration::from_millis(engine.timers().election_max_ms);
-    let (mut waiting, mut since) = (None, Instant::now());
-    let (mut lost, mut checked) = (Vec::new(), Instant::now());
+    let mut waiting = None;
+    let mut since = Instant::now();
+    let mut lost = Vec::new();
+    let mut checked = Instant::now();
     let mut behind = Vec::new();
     loop {
         sleep(POLL_INTERVAL).await;
@@ -101,8 +103,8 @@ impl Core {
     /// Returns the followers that answer heartbeats but lack committed entries, each with its last
     /// index.
     fn followers_behind(&self) -> Vec<(Member, u64)> {
-        let (matched, committed) =
-            (self.metrics().replication.unwrap_or_default(), self.reached().committed);
+        let matched = self.metrics().replication.unwrap_or_default();
+        let committed = self.reached().committed;
         let with_index = |member: Member| {
             let index = matched.get(&member.0)?.map_or(0, |id| id.index());
             (index < committed).then_some((member, index))

@@ -52,7 +52,8 @@ impl Members {
     /// The members now. `recent`: the entry with which one has caught up.
     pub(super) fn seats(&self, recent: u64) -> Seats {
         let metrics = self.engine.metrics();
-        let (membership, leader) = (metrics.membership_config.membership(), metrics.id);
+        let membership = metrics.membership_config.membership();
+        let leader = metrics.id;
         let contact = |id: &RaftId| self.engine.transport().contact(*id);
         // Accept any recent answer, because individual heartbeats can fail on a busy machine.
         let lately = Duration::from_millis(self.engine.timers().election_max_ms);
@@ -117,7 +118,8 @@ impl Members {
         me: &Hello,
         peers: &[PeerAnswer],
     ) -> Result<MemberList, CausedFault> {
-        let (format, mut advice) = (self.engine.format(), Vec::new());
+        let format = self.engine.format();
+        let mut advice = Vec::new();
         if matches!(wanted, Wanted::Nothing) {
             self.engine.catch_up(WITHIN).await.map_err(unavailable)?;
         } else if !format.has(Rule::MembershipChanges) {
@@ -131,7 +133,8 @@ impl Members {
         } else {
             let _turn = self.asking.lock().await;
             self.write(wanted, me).await?;
-            let (seats, roster) = (self.seats(0), self.engine.roster());
+            let seats = self.seats(0);
+            let roster = self.engine.roster();
             advice = Admission { me, seats: &seats, roster: &roster, format }.advice(peers);
         }
         self.go_on();
@@ -147,7 +150,8 @@ impl Members {
         let until = Instant::now() + WITHIN;
         let intent = loop {
             self.engine.catch_up(WITHIN).await.map_err(unavailable)?;
-            let (seats, roster) = (self.seats(recent), self.engine.roster());
+            let seats = self.seats(recent);
+            let roster = self.engine.roster();
             let group =
                 Admission { me, seats: &seats, roster: &roster, format: self.engine.format() };
             match wanted {
@@ -234,7 +238,8 @@ impl Members {
         let Ok(turn) = Arc::clone(&self.driving).try_lock_owned() else { return };
         let members = Arc::clone(self);
         spawn(async move {
-            let (mut recent, mut noted) = (members.last_index(), Instant::now());
+            let mut recent = members.last_index();
+            let mut noted = Instant::now();
             while members.pending().is_some() {
                 if noted.elapsed() > WITHIN {
                     (recent, noted) = (members.last_index(), Instant::now());
@@ -253,7 +258,8 @@ impl Members {
         let Ok(_turn) = self.changing.try_lock() else { return Ok(()) };
         // A new leader may not have applied the latest request yet.
         self.engine.catch_up(WITHIN).await.map_err(|error| error.to_string())?;
-        let (at, seats) = (self.membership_log_id(), self.seats(recent));
+        let at = self.membership_log_id();
+        let seats = self.seats(recent);
         let Some(Pending { what, step }) = seats.pending(&self.engine.roster()) else {
             return Ok(());
         };

@@ -113,7 +113,8 @@ impl Members {
         if let [_, .., voters] = membership.get_joint_config().as_slice() {
             return Some(MembershipFix::Finish(voters.clone()));
         }
-        let (members, roster) = (self.members(), self.engine.roster());
+        let members = self.members();
+        let roster = self.engine.roster();
         let mut rivals = self
             .non_voters_sharing_voter_name()
             .into_iter()
@@ -146,7 +147,8 @@ impl Members {
 
     /// Returns the running nodes that share a voter's name but are not voters in their own log.
     fn non_voters_sharing_voter_name(&self) -> Vec<Namesake> {
-        let (transport, voters) = (self.engine.transport(), self.voters());
+        let transport = self.engine.transport();
+        let voters = self.voters();
         let running = transport.nodes().running(self.role);
         let others = running.into_iter().filter(|(one, _)| one.standing == Standing::Waiting);
         let namesakes = others.filter(|(one, _)| !voters.contains_key(&one.raft_id)).filter_map(
@@ -166,7 +168,8 @@ impl Members {
 
     /// Returns a problem for each running node that has claimed the name of a live voter.
     pub fn duplicate_name_problems(&self) -> Vec<Problem> {
-        let (roster, members) = (self.engine.roster(), self.members());
+        let roster = self.engine.roster();
+        let members = self.members();
         let is_rival = |one: &Namesake| {
             (one.is_proven || roster.is_rival(one.id)) && !members.learners.contains_key(&one.id)
         };
@@ -258,7 +261,8 @@ impl Members {
     /// Adds the new instance of a voter, lets it catch up, and then lets it vote in place of the
     /// old one.
     async fn replace(&self, old: RaftId, hello: &Hello) -> Result<String, String> {
-        let (from, to) = (format!("{old:016x}"), format!("{:016x}", hello.raft_id));
+        let from = format!("{old:016x}");
+        let to = format!("{:016x}", hello.raft_id);
         tracing::warn!(node = %hello.node, from, to, "a member lost its data: it joins again");
         let given_up = self.taken_in.begin(hello);
         let caught_up = given_up.run_until_cancelled(self.catch_up(hello)).await;

@@ -169,7 +169,8 @@ impl PeerNetwork {
         connect_timeout: Duration,
         within: Duration,
     ) -> Result<RaftReply, String> {
-        let (asked_at, client) = (Instant::now(), self.connect(connect_timeout).await?);
+        let asked_at = Instant::now();
+        let client = self.connect(connect_timeout).await?;
         let to = self.transport.destination(self.target)?;
         let reply = client
             .raft(to, call, within)
@@ -186,7 +187,8 @@ impl PeerNetwork {
         if let Some(open) = self.connection.as_ref().filter(|open| !open.is_closed() && !is_due) {
             return Ok(open.clone());
         }
-        let (transport, bulk) = (&self.transport, self.class != Class::Heartbeat);
+        let transport = &self.transport;
+        let bulk = self.class != Class::Heartbeat;
         let dialed = transport.dial(self.target, &self.node, bulk, within).await;
         self.borrowed_at = dialed.is_err().then(Instant::now);
         let connection = match (dialed, transport.links().get(self.target)) {
@@ -368,8 +370,9 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
                 AppendPipeline::open(self),
             )
             .await?;
-            let (transport, peer, term) =
-                (Arc::clone(&self.transport), self.target, first.vote.leader_id().term);
+            let transport = Arc::clone(&self.transport);
+            let peer = self.target;
+            let term = first.vote.leader_id().term;
             let appends = stream::iter([first]).chain(input);
             let appends = worth_sending(appends, self.commit_delay)
                 .map(move |rpc| unconstrained(line.clone().append(rpc)));

@@ -329,9 +329,10 @@ impl RaftService {
     ) -> Result<RaftReply, CausedFault> {
         let committed = index_of(request.leader_commit.as_ref());
         self.commits.limit(&mut request, || self.engine.extents().0.index);
-        let (believed, is_empty) =
-            (index_of(request.leader_commit.as_ref()), request.entries.is_empty());
-        let (raft, vote) = (self.engine.raft(), request.vote);
+        let believed = index_of(request.leader_commit.as_ref());
+        let is_empty = request.entries.is_empty();
+        let raft = self.engine.raft();
+        let vote = request.vote;
         // openraft answers no heartbeat of a new leader until that leader's first append is on
         // disk, and the leader gives up before a slow sync ends. So the first append is an empty
         // one.
@@ -385,7 +386,8 @@ impl RaftService {
                 (it.from, it.id, &it.meta, it.draft.written())
                     == (from, piece.id, &meta, piece.offset)
             };
-            let (at, id) = (piece.offset, piece.id);
+            let at = piece.offset;
+            let id = piece.id;
             let stray =
                 || unusable(format!("snapshot piece at {at} of transfer {id} is not the next one"));
             Some(incoming.take_if(is_next).ok_or_else(stray)?.draft)
@@ -403,7 +405,8 @@ impl RaftService {
         self.engine.transport().heard_leader(from, piece.vote.term, 0, index_of(last.as_ref()));
         // On a slow disk, the leader may give up before this is finished. It continues
         // nevertheless, one at a time.
-        let (engine, turn) = (self.engine.clone(), Arc::clone(&self.installing));
+        let engine = self.engine.clone();
+        let turn = Arc::clone(&self.installing);
         let work = async move {
             let _turn = turn.lock().await;
             let snapshot = engine.finish_received_snapshot(draft).await.map_err(internal)?;

@@ -301,7 +301,8 @@ impl Transport {
 
     /// The reason for a new election.
     pub(crate) fn why_elect(&self) -> (ElectionReason, String) {
-        let (led, heard) = (*self.led.lock(), self.leader_heard());
+        let led = *self.led.lock();
+        let heard = self.leader_heard();
         if let Some(led) = led.filter(|led| heard.is_none_or(|(_, at)| at < *led)) {
             let ago = led.elapsed().as_millis();
             let why = format!("this node led until {ago} ms ago and has heard no other leader");
@@ -315,7 +316,8 @@ impl Transport {
                 (ElectionReason::Transfer, format!("leader {name} transfers leadership"))
             }
             Some((leader, at)) => {
-                let (name, silent) = (self.name_of(leader), at.elapsed().as_millis());
+                let name = self.name_of(leader);
+                let silent = at.elapsed().as_millis();
                 let why = format!("leader {name} was silent for {silent} ms");
                 (ElectionReason::LeaderSilent, why)
             }

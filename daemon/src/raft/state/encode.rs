@@ -113,8 +113,8 @@ mod tests {
     #[test]
     fn the_pieces_are_small_and_are_the_bytes_of_the_whole() {
         for records in [0, 1, 50_000] {
-            let (whole, later) =
-                (postcard::to_stdvec(&state(records)).unwrap(), encode_later(state(records)));
+            let whole = postcard::to_stdvec(&state(records)).unwrap();
+            let later = encode_later(state(records));
             assert_eq!(to_vec(&later).unwrap(), whole);
             assert_eq!(length(&later).unwrap(), u64::try_from(whole.len()).unwrap());
             assert_eq!(hash(&later).unwrap(), xxhash_rust::xxh3::xxh3_64(&whole));

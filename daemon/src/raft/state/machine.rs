@@ -124,7 +124,8 @@ impl<M: Machine> Shared<M> {
         cluster: watch::Receiver<Option<ClusterId>>,
         in_place: bool,
     ) -> Self {
-        let (last, membership) = (None, StoredMembership::default());
+        let last = None;
+        let membership = StoredMembership::default();
         Self {
             pending: Pending::default(),
             time: Mutex::default(),
@@ -152,12 +153,14 @@ impl Shared {
     pub(crate) fn load(&self) -> io::Result<()> {
         let mut machine = self.machine.lock();
         machine.enter(formed_at(&self.cluster))?;
-        let (mut last, mut membership) = (None, StoredMembership::default());
+        let mut last = None;
+        let mut membership = StoredMembership::default();
         if let Some(snapshot) = self.snapshots.store.open_current()? {
             (last, membership) = (snapshot.meta.last_log_id, snapshot.meta.last_membership.clone());
             machine.restore(last.as_ref(), snapshot.into_source())?;
         }
-        let (format, roster) = (machine.format(), Arc::clone(&machine.roster));
+        let format = machine.format();
+        let roster = Arc::clone(&machine.roster);
         self.applied.send_replace(AppliedState { last, membership, format, roster });
         self.time.lock().applied(machine.machine.now_ms());
         Ok(())

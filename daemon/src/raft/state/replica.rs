@@ -311,9 +311,12 @@ impl Replica {
 
     /// Freezes the whole state, to be encoded while the machine continues.
     pub(crate) fn frozen(&self) -> Encode {
-        let (format, piece_ms, origin) = (self.format, self.piece_ms, self.origin);
+        let format = self.format;
+        let piece_ms = self.piece_ms;
+        let origin = self.origin;
         let roster = Arc::clone(&self.roster);
-        let (restoring, machine) = (Arc::clone(&self.restoring), self.machine.frozen());
+        let restoring = Arc::clone(&self.restoring);
+        let machine = self.machine.frozen();
         Box::new(move |to| {
             to.write_all(&preface(format)?)?;
             restoring.write(to)?;

@@ -85,7 +85,8 @@ fn is_snapshot_due(
     applied: u64,
 ) -> bool {
     let to_u64 = |size| u64::try_from(size).unwrap_or(u64::MAX);
-    let (new, all) = (applied.saturating_sub(snapshot), applied.saturating_sub(purged));
+    let new = applied.saturating_sub(snapshot);
+    let all = applied.saturating_sub(purged);
     let new_bytes = to_u64(bytes).saturating_mul(new) / all.max(1);
     options.kept_bytes.is_some()
         && new >= options.snapshot_every
@@ -95,7 +96,8 @@ fn is_snapshot_due(
 /// Watches the size of an engine's log and its free disk space until `stop`.
 pub async fn keep_short(engine: Core, options: EngineOptions, stop: CancellationToken) {
     let watching = async {
-        let (started, mut stall) = (Instant::now(), CommitStall::default());
+        let started = Instant::now();
+        let mut stall = CommitStall::default();
         let mut shortened = started;
         loop {
             tokio::time::sleep(EVERY).await;
@@ -105,7 +107,8 @@ pub async fn keep_short(engine: Core, options: EngineOptions, stop: Cancellation
             let purged = log.purged.map_or(0, |id| id.index());
             let part_of_disk = engine.part_of_disk(PART_OF_DISK);
             let limit = options.log_bytes.min(part_of_disk);
-            let (short, snapshot_bytes) = (engine.is_short(), engine.snapshot_bytes());
+            let short = engine.is_short();
+            let snapshot_bytes = engine.snapshot_bytes();
             let spare =
                 spare(log.bytes, snapshot_bytes, options, purged, snapshot).map(Step::Purge);
             let is_postponed = !short && engine.active_problems().has(ProblemKind::Room);

@@ -377,7 +377,8 @@ fn find(
 fn check(dir: &Path, stored: &Stored, node: &str, role: Role) -> Result<(), IdentityError> {
     let path = dir.to_path_buf();
     if stored.node != node && stored.cluster.is_some() {
-        let (found, wanted) = (stored.node.clone(), node.to_owned());
+        let found = stored.node.clone();
+        let wanted = node.to_owned();
         return Err(IdentityError::OtherNode { path, found, wanted });
     }
     if stored.role != role {

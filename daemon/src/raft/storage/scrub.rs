@@ -28,7 +28,8 @@ pub async fn scrub(
     stop: CancellationToken,
 ) {
     let reading = async {
-        let (mut pause, mut unreadable) = (every, engine.log().unreadable());
+        let mut pause = every;
+        let mut unreadable = engine.log().unreadable();
         while !stop.is_cancelled() {
             if tokio::time::timeout(pause, unreadable.changed()).await.is_ok() {
                 let error = unreadable.borrow_and_update().clone().map(|it| it.error.to_string());
@@ -48,7 +49,8 @@ pub async fn scrub(
             if let Err(error) = engine.verify_snapshot().await {
                 tracing::warn!(%error, "cannot replace the damaged snapshot");
             }
-            let (fs, dir) = (Arc::clone(&fs), dir.clone());
+            let fs = Arc::clone(&fs);
+            let dir = dir.clone();
             let read = engine.run_blocking(move || log::verify(fs.as_ref(), &dir)).await;
             let read = read.unwrap_or_else(|source| {
                 Err(LogError::Io { doing: "read", path: PathBuf::new(), source })

@@ -174,7 +174,8 @@ impl SnapshotStore {
             fs.sync_dir(parent).map_err(io_error("sync", parent))?;
         }
         remove_drafts(fs.as_ref(), dir).map_err(io_error("clear", dir))?;
-        let (drafts, publishing) = (AtomicU64::new(first_draft_number()), Mutex::new(()));
+        let drafts = AtomicU64::new(first_draft_number());
+        let publishing = Mutex::new(());
         let newest = names(fs.as_ref(), dir)?.pop().map(|name| dir.join(name));
         let size = newest.and_then(|path| fs.open(&path).and_then(|file| file.size()).ok());
         let size = AtomicU64::new(size.unwrap_or(0));

@@ -81,7 +81,8 @@ impl SnapshotMaintenance {
     fn report_no_space(&self, about: ProblemKind, bytes: u64) {
         self.state.store(bytes, Ordering::Relaxed);
         *self.retry_at.lock() = Some(Instant::now() + REST);
-        let (bytes, free) = (bytes >> 20, self.store.space().map_or(0, |space| space.free >> 20));
+        let bytes = bytes >> 20;
+        let free = self.store.space().map_or(0, |space| space.free >> 20);
         let whose = if about == ProblemKind::Received {
             "the leader's snapshot of at least"
         } else {

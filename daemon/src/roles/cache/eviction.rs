@@ -118,7 +118,8 @@ impl Cache {
 
     /// Keeps the store below its limit, as long as the node runs.
     pub(crate) async fn keep_room(self) {
-        let (shared, mut rounds) = (&*self.shared, 0_u64);
+        let shared = &*self.shared;
+        let mut rounds = 0_u64;
         loop {
             drop(tokio::time::timeout(LOOK, shared.room.wanted.notified()).await);
             if self.ordered().is_some() {
@@ -132,7 +133,9 @@ impl Cache {
 
     /// Evicts until no write waits, and down to the low mark if the store is above the high one.
     async fn make_room(&self, rounds: &mut u64) {
-        let (mut mark, mut pause, mut evicted) = (HIGH_PERCENT, PAUSE, None);
+        let mut mark = HIGH_PERCENT;
+        let mut pause = PAUSE;
+        let mut evicted = None;
         loop {
             let Ok(usage) = self.usage(Instant::now() + ANSWER).await else {
                 *self.shared.room.usage.lock() = None;
@@ -165,8 +168,8 @@ impl Cache {
                 let counted = self.with_reads(found).await;
                 let reads: Vec<u32> = counted.iter().map(|(_, reads)| *reads).collect();
                 let victims = victims(counted, bytes);
-                let (freed, own) =
-                    (victims.iter().map(|one| one.bytes).sum(), usage.size.limit / nodes.max(1));
+                let freed = victims.iter().map(|one| one.bytes).sum();
+                let own = usage.size.limit / nodes.max(1);
                 self.shared.room.turnover.lock().record_eviction(self.now(), &reads, freed, own);
                 self.evict(victims).await;
             }
@@ -254,7 +257,8 @@ impl Cache {
 
 /// Why so many bytes do not fit, whatever is evicted.
 pub(crate) fn no_room(usage: &Usage, bytes: u64) -> CausedFault {
-    let (limit, pinned) = (usage.size.limit, usage.pinned_bytes);
+    let limit = usage.size.limit;
+    let pinned = usage.pinned_bytes;
     if bytes > limit {
         let text = format!("the key needs {bytes} bytes, but the cache is limited to {limit}");
         let fault = CausedFault::new(Code::LimitReached, text)

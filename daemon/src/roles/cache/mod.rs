@@ -136,7 +136,8 @@ impl CacheRole {
         let room = Arc::<eviction::Room>::default();
         let replica = match &backing {
             BackingStore::Raft(raft) => {
-                let (room, lease_ms) = (Arc::clone(&room), config.replica_lease_ms);
+                let room = Arc::clone(&room);
+                let lease_ms = config.replica_lease_ms;
                 Some(Replica::start(raft.clone(), room, me.incarnation, lease_ms, &stop))
             }
             BackingStore::Redis(_) => None,
@@ -178,7 +179,8 @@ impl CacheRole {
         let cache = Cache { shared: Arc::new(shared) };
         let members = Members { cache: cache.clone(), standing };
         members.start(rung);
-        let (stop, keeping) = (cache.shared.stop.clone(), Box::pin(cache.clone().keep_room()));
+        let stop = cache.shared.stop.clone();
+        let keeping = Box::pin(cache.clone().keep_room());
         spawn(async move { stop.run_until_cancelled(keeping).await });
         Self { cache, members, forwarder }
     }
@@ -210,8 +212,10 @@ impl CacheRole {
 
     /// Returns this node's availability and the cache's expiry statistics.
     pub fn state(&self) -> CacheState {
-        let (now, active) = (self.cache.now(), self.cache.shared.active.read());
-        let (expiring, expired) = (active.news.expiring, active.news.expired);
+        let now = self.cache.now();
+        let active = self.cache.shared.active.read();
+        let expiring = active.news.expiring;
+        let expired = active.news.expired;
         let replica = self.cache.shared.replica.as_ref();
         CacheState {
             cannot_serve: active.unavailable_reason(now),
@@ -231,7 +235,8 @@ impl CacheRole {
     /// finish, for as long as the node has a lease. Call this before [`Self::leave`], which stops
     /// the renewal of leases.
     pub async fn write_back(&self) {
-        let (cache, shared) = (&self.cache, &*self.cache.shared);
+        let cache = &self.cache;
+        let shared = &*self.cache.shared;
         shared.journal.close();
         let has_unfinished_changes = || {
             shared.abandoned.has_unfinished_changes()
@@ -316,7 +321,8 @@ impl CacheRole {
         if is_bulk_removal(&request) && self.state().cannot_serve.is_none() {
             // Use a task that outlives the caller, because the request may have to wait for another
             // node before the removal has begun.
-            let (role, head) = (self.clone(), head.clone());
+            let role = self.clone();
+            let head = head.clone();
             let done =
                 spawn(async move { Box::pin(role.work_on(&head, request, within)).await }).await;
             return done.unwrap_or_else(|_| {

@@ -43,7 +43,8 @@ impl LockRole {
         now: u64,
         only: Option<&Name>,
     ) -> Vec<(Name, Finding)> {
-        let (skipped, age) = (self.skipped.lock(), now.saturating_sub(machine.now_ms()));
+        let skipped = self.skipped.lock();
+        let age = now.saturating_sub(machine.now_ms());
         let finding = |lock: &Name| {
             let newest = machine.holders(std::slice::from_ref(lock), HOLDERS_MAX).pop()?.aged(age);
             // Do not report `--hold-at-least`, whose purpose is to make other clients skip their

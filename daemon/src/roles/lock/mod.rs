@@ -62,7 +62,8 @@ impl LockRole {
         config: &NodeConfig,
         metrics: Arc<Metrics>,
     ) -> Self {
-        let (engine, leadership) = (to_leader.engine().clone(), to_leader.leadership());
+        let engine = to_leader.engine().clone();
+        let leadership = to_leader.leadership();
         let proposer = Proposer::start(engine, leadership, settings(config), metrics);
         Self { to_leader, proposer, skipped: Arc::default() }
     }
@@ -154,7 +155,8 @@ impl LockRole {
         if let Command::ForceRelease { lock, token, actor, reason } = &request.command
             && let LockReply::Outcome(Outcome::Released { .. }) = reply
         {
-            let (event, token) = (NodeEvent::LockForced, token.0);
+            let event = NodeEvent::LockForced;
+            let token = token.0;
             tracing::warn!(
                 %event,
                 %lock,

@@ -101,7 +101,8 @@ impl LockRole {
     /// estimated from the event's age in cluster time, which excludes outages.
     fn backdate_late_applied_events(&self, page: &mut EventPage) {
         const SLACK_MS: u64 = 1_000;
-        let (wall, now) = (wall_ms(), self.engine().leader_time().map_or(0, |(_, t)| t));
+        let wall = wall_ms();
+        let now = self.engine().leader_time().map_or(0, |(_, t)| t);
         for one in &mut page.items {
             let latest = wall.saturating_sub(now.saturating_sub(one.event.at_ms));
             one.time_ms =

@@ -165,7 +165,8 @@ impl LockState {
                 drop(waiter.send(outcome.clone()));
             }
         }
-        let (time_ms, mut notes) = (Some(wall_ms()), applied.notes.iter().peekable());
+        let time_ms = Some(wall_ms());
+        let mut notes = applied.notes.iter().peekable();
         for event in &applied.events {
             self.watching.wake(&event.kind);
             if self.events.len() >= EVENTS_KEPT.get()

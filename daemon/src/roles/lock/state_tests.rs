@@ -80,7 +80,8 @@ impl Log {
 
     /// All events from there on in pages of ten, and the gaps told on the way.
     fn read(&self, mut from: u64) -> (Vec<Event>, usize) {
-        let (mut all, mut gaps) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut gaps = 0;
         while from <= self.index {
             let (items, next, gap) = self.state.events(from, 10);
             assert!(next > from, "no way on from {from}");
@@ -146,7 +147,8 @@ fn an_upgrade_wakes_who_watches_the_token_before() {
     assert!(
         change.try_recv().is_err_and(|e| e == tokio::sync::oneshot::error::TryRecvError::Empty)
     );
-    let (to, wait_ms) = (Mode::Exclusive, 0);
+    let to = Mode::Exclusive;
+    let wait_ms = 0;
     let convert = Command::Convert { lock: lock.clone(), token: Token(1), to, wait_ms };
     let outcome = log.apply(vec![of(session, 2, convert)]).remove(0);
     let Outcome::Converted(grant) = outcome else { panic!("{outcome:?}") };

@@ -143,7 +143,8 @@ pub(super) async fn list_queues(
     host: &impl Explains,
     until: Instant,
 ) -> Result<Vec<Stats>, CausedFault> {
-    let (mut all, mut has_more) = (Vec::<Stats>::new(), true);
+    let mut all = Vec::<Stats>::new();
+    let mut has_more = true;
     while has_more {
         let after = all.last().map(|stats| stats.queue.clone());
         let page = Query::Queues { prefix: String::new(), after, limit: u32::MAX };
@@ -169,7 +170,8 @@ async fn build_reports(
     queues: &[Stats],
     until: Instant,
 ) -> Result<Vec<Option<QueueReport>>, CausedFault> {
-    let (begun, mut all) = (Instant::now(), Vec::new());
+    let begun = Instant::now();
+    let mut all = Vec::new();
     for some in queues.chunks(BATCH_SIZE).take(SURVEY_QUEUES_MAX / BATCH_SIZE) {
         let names: Vec<Name> = some.iter().map(|stats| stats.queue.clone()).collect();
         let seen = names.iter().zip(collect_activity(host, &names).await.queues);
@@ -205,7 +207,8 @@ async fn survey(
         !is_probe(name) && prefixes.is_none_or(|all| all.iter().any(|one| name.starts_with(one)))
     };
     let (all, seen) = tokio::join!(list_queues(host, until), collect_activity(host, &[]));
-    let (mut all, mut unused) = (all?, seen.starved);
+    let mut all = all?;
+    let mut unused = seen.starved;
     all.retain(|stats| is_selected(&stats.queue));
     unused.retain(|name| {
         is_selected(name) && !all.iter().any(|one| one.queue == *name && one.totals.pushed > 0)

@@ -111,7 +111,8 @@ impl QueueRole {
             Self::Redis(queues) => queues.knows_once(),
         };
         let known_for = if knows_once { request.rules().known_for() } else { Duration::ZERO };
-        let (begun, mut unknown) = (Instant::now(), UnknownOutcome::new(known_for));
+        let begun = Instant::now();
+        let mut unknown = UnknownOutcome::new(known_for);
         let acknowledges = acknowledges(&request);
         let mut answer = match self {
             Self::Raft(queues) => queues.call(head, request, within).await,

@@ -72,7 +72,8 @@ impl Pops {
             asking.len() == 1
         };
         if first {
-            let (pops, store) = (self.clone(), store.clone());
+            let pops = self.clone();
+            let store = store.clone();
             spawn(async move { pops.run(store, pop).await });
         }
         receiver.await.map_or_else(
@@ -87,7 +88,8 @@ impl Pops {
 
     async fn run<S: Store>(&self, store: S, pop: Pop) {
         // If the store panics, waiting clients must not wait forever.
-        let (queue, request) = (pop.queue.clone(), pop.request);
+        let queue = pop.queue.clone();
+        let request = pop.request;
         let asking = PopWaiters { pops: self, key: (queue.clone(), request) };
         let given = match store.pop(pop).await {
             Ok(Outcome::Popped(popped)) => Ok(popped),

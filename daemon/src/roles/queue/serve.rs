@@ -38,8 +38,8 @@ pub(super) struct QueueService<S> {
 
 impl<S: Store> QueueService<S> {
     pub(super) fn new(store: S, waiting: Waiting, metrics: Arc<Metrics>) -> Self {
-        let (activities, surveys) =
-            (Activities::new(), Arc::new(Semaphore::new(CONCURRENT_SURVEYS_MAX)));
+        let activities = Activities::new();
+        let surveys = Arc::new(Semaphore::new(CONCURRENT_SURVEYS_MAX));
         let calendar_turn = Arc::default();
         Self { store, waiting, pops: Pops::default(), activities, surveys, calendar_turn, metrics }
     }
@@ -97,7 +97,8 @@ impl<S: Store> QueueService<S> {
         until: Instant,
     ) -> Result<u64, CausedFault> {
         let trim_queue = |(queue, trim): (Name, Trim)| async move {
-            let (mut next, mut count) = (Some(trim), 0);
+            let mut next = Some(trim);
+            let mut count = 0;
             while let Some(trim) = next {
                 let outcome = self.store.submit(queue.clone(), Command::Trim(trim)).await?;
                 let Outcome::Moved(done) = outcome else { break };

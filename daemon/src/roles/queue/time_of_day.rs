@@ -33,7 +33,8 @@ pub(super) trait OtherClocks: Sync {
 /// Reads the clock of the node at this address.
 pub(super) fn clock_of_node(forwarder: &Forwarder, address: String) -> Reading<'_> {
     let read = async move {
-        let (head, until) = (RequestHeader::default(), Instant::now() + ANSWER);
+        let head = RequestHeader::default();
+        let until = Instant::now() + ANSWER;
         let answer = forwarder.forward_request(&address, &head, QueueRequest::Clock, until).await;
         if let Ok(QueueReply::Clock { wall_ms }) = answer.ok()?.result {
             Some(wall_ms)
@@ -113,7 +114,8 @@ impl TimeOfDay {
 
     async fn read(&self, others: &dyn OtherClocks) -> Option<u64> {
         let mut asked: FuturesUnordered<_> = others.other_clocks().into_iter().collect();
-        let (expected, until) = (asked.len() + 1, Instant::now() + ANSWER);
+        let expected = asked.len() + 1;
+        let until = Instant::now() + ANSWER;
         // A reading counts from its arrival, so a slow answer is never ahead.
         let mut samples = vec![Sample::of(self.forwarder.wall_ms())];
         let readings =

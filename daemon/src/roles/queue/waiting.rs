@@ -95,7 +95,8 @@ impl Waiting {
         if line.wake_timer.as_ref().is_some_and(|set| set.at <= at) {
             return;
         }
-        let (waiting, queue) = (self.clone(), queue.clone());
+        let waiting = self.clone();
+        let queue = queue.clone();
         let sleeping = AbortOnDropHandle::new(tokio::spawn(async move {
             tokio::time::sleep_until(at).await;
             if let Some(line) = waiting.lines.lock().get_mut(&queue)

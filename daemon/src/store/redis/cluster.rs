@@ -74,7 +74,8 @@ impl Cluster {
             Ok(topology) => topology,
             Err(of_seeds) => discover(redis, learned).await.map_err(|_| of_seeds)?,
         };
-        let (redis, topology) = (redis.clone(), Mutex::new(topology));
+        let redis = redis.clone();
+        let topology = Mutex::new(topology);
         let shared = Shared { redis, topology, masters: Mutex::default(), outdated: Notify::new() };
         let shared = Arc::new(shared);
         shared.connect_all().await;

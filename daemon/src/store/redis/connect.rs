@@ -372,7 +372,8 @@ async fn each(wire: &mut RedisConnection) -> RedisResult<Vec<Server>> {
 pub(super) async fn infos(all: &mut Cluster) -> RedisResult<Vec<(String, String)>> {
     let mut info = redis::cmd("INFO");
     info.arg("everything");
-    let (mut infos, mut failure) = (Vec::new(), None);
+    let mut infos = Vec::new();
+    let mut failure = None;
     for (address, answer) in all.ask_all(&info).await {
         match answer.map(|info| texts(&info).concat()) {
             // Its replica has just taken over.

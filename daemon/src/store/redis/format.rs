@@ -110,7 +110,8 @@ pub(super) async fn announce(
     connection: &mut RedisConnection,
     me: &Announcement,
 ) -> RedisResult<()> {
-    let (field, value) = (me.field(), me.value());
+    let field = me.field();
+    let value = me.value();
     let mut known = redis::cmd("HGET");
     known.arg(FORMATS).arg(&field);
     if known.query_async::<Option<String>>(&mut *connection).await?.as_ref() == Some(&value) {

@@ -442,9 +442,11 @@ impl RedisLink {
 
 /// Logs the connection, and settings that may lose data.
 fn report(met: &CheckedConnection) {
-    let (server, redis) = (&met.server, &met.address);
+    let server = &met.server;
+    let redis = &met.address;
     let version = server.release.as_str();
-    let (aof, replicas) = (server.aof, server.replicas);
+    let aof = server.aof;
+    let replicas = server.replicas;
     let event = NodeEvent::RedisConnected;
     tracing::info!(%event, %redis, version, aof, replicas, "connected to Redis");
     for found in server.warnings() {

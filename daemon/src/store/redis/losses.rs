@@ -127,7 +127,8 @@ async fn missing(
         let mut exists = redis::cmd("EXISTS");
         (exists.arg(&key).query_async::<bool>(&mut connection.clone()).await, key)
     });
-    let (mut missing, mut all_answered) = (Vec::new(), Ok(()));
+    let mut missing = Vec::new();
+    let mut all_answered = Ok(());
     for (answer, key) in join_all(answers).await {
         match answer {
             Ok(true) => {}

@@ -56,8 +56,9 @@ impl RedisStore {
         role: Role,
     ) -> Self {
         let others = Mutex::default();
-        let (differs_since, store_mismatch, behind) =
-            (Mutex::default(), Arc::default(), Mutex::default());
+        let differs_since = Mutex::default();
+        let store_mismatch = Arc::default();
+        let behind = Mutex::default();
         let agreement = Mutex::new(Agreement::Unknown);
         Self {
             cluster,
@@ -190,7 +191,8 @@ impl RedisStore {
         mine.extend(self.behind.lock().iter().cloned());
         let announced = |role, node: &str, address: &str| discovery.announced(role, node, address);
         let members = users.members((self.role, &mine), announced);
-        let (in_force, by_itself) = (self.link.format(), self.link.auto_upgrades());
+        let in_force = self.link.format();
+        let by_itself = self.link.auto_upgrades();
         Ok(Upgrade { role: self.role, in_force, latest: Format::LATEST, by_itself, members })
     }
 

@@ -244,7 +244,8 @@ mod tests {
             MasterInfo::read(("r".to_owned(), port), &fields.into())
         };
         let port = |known: &[MasterInfo]| latest(known.to_vec()).map(|(_, port)| port);
-        let (blind, late) = (says(1, "s_down,master,disconnected", "0"), says(1, "master", "0"));
+        let blind = says(1, "s_down,master,disconnected", "0");
+        let late = says(1, "master", "0");
         let new = says(2, "master", "1");
         assert_eq!(port(&[blind.clone(), new.clone()]), Some(2), "it has missed the failover");
         assert_eq!(port(&[late.clone(), new.clone()]), Some(2), "it has not heard of it yet");

@@ -183,7 +183,8 @@ impl ClusterTokens {
     /// Returns a message that names the exceeded limit.
     pub fn check(&self, before: &Self) -> Result<(), String> {
         let bytes: usize = self.entries().map(|entry| entry.line().len()).sum();
-        let (tokens, revoked) = (self.entries.len(), self.revoked.len());
+        let tokens = self.entries.len();
+        let revoked = self.revoked.len();
         if self.has_tokens_not_in(before) && (tokens > TOKENS_MAX || bytes > BYTES_MAX) {
             return Err(format!(
                 "a cluster can have at most {TOKENS_MAX} tokens, with a total size of {BYTES_MAX} \

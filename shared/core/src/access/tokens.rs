@@ -253,7 +253,8 @@ mod tests {
     use super::*;
 
     fn entry(name: &str, byte: u8, ends_s: Option<u64>) -> Entry {
-        let (name, prefixes) = (name.to_owned(), Vec::new());
+        let name = name.to_owned();
+        let prefixes = Vec::new();
         Entry { right: Right::Writer, name, hash: [byte; 32], ends_s, prefixes }
     }
 
@@ -309,7 +310,8 @@ mod tests {
 
     #[test]
     fn no_word_of_a_line_is_repeated() {
-        let (token, hash) = ("dsync-writer-aHVudGVyMg/", "0".repeat(64));
+        let token = "dsync-writer-aHVudGVyMg/";
+        let hash = "0".repeat(64);
         for line in [
             format!("{token} ci {hash} never"),
             format!("writer {token} {hash} never"),
@@ -323,7 +325,8 @@ mod tests {
 
     #[test]
     fn lists_are_known_by_their_marks_in_any_order() {
-        let (a, b) = (entry("a", 1, None), entry("b", 2, Some(9)));
+        let a = entry("a", 1, None);
+        let b = entry("b", 2, Some(9));
         let list = |entries: Vec<Entry>| TokenList { entries, revoked: Vec::new() }.marks().0;
         assert_eq!(list(vec![a.clone(), b.clone()]), "writer:01010101 writer:02020202");
         assert_eq!(list(vec![b.clone(), a.clone()]), list(vec![a.clone(), b]));

@@ -14,7 +14,8 @@ fn line(id: u64) -> Request<&'static str, u8> {
 #[test]
 fn a_key_that_is_cleared_goes_on() {
     let live = |_: &&'static str| Some(SESSION);
-    let (mut entry, mut numbers) = (Entry::default(), Sequences::new(1));
+    let mut entry = Entry::default();
+    let mut numbers = Sequences::new(1);
     let item = Item { version: 1, value: Some(7) };
     drop::<Effects>(entry.request(&mut numbers, &live, line(1)));
     drop::<Effects>(entry.read(&mut numbers, &live, &item));

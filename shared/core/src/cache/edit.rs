@@ -225,7 +225,8 @@ pub fn check_stored(action: &Action) -> Result<(), Fault> {
 fn check_within(action: &Action, ttl_max_ms: u64) -> Result<(), Fault> {
     let bad = |text: String, hint: &str| Err(Fault::new(Code::InvalidArgument, text).hint(hint));
     if let Some(value) = action.value() {
-        let (bytes, tags) = (value.bytes.as_slice().len(), value.tags.len());
+        let bytes = value.bytes.as_slice().len();
+        let tags = value.tags.len();
         if bytes > VALUE_MAX {
             let text = format!("the value has {bytes} bytes, the limit is {VALUE_MAX}");
             return Err(Fault::new(Code::LimitReached, text)

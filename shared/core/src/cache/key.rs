@@ -39,7 +39,8 @@ impl Key {
     /// The key as a name, for messages: a long one is cut, and ends with an ellipsis.
     #[doc(hidden)]
     pub fn shortened(&self) -> Name {
-        let (mut text, mut end) = (Arc::clone(&self.0), NAME_MAX);
+        let mut text = Arc::clone(&self.0);
+        let mut end = NAME_MAX;
         loop {
             if let Some(name) = Name::of_checked(&text) {
                 return name;

@@ -432,7 +432,9 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
             return;
         }
         let Some(held) = self.held.as_ref().filter(|held| held.dirty) else { return };
-        let (id, session, item) = (env.id(), held.session, held.item.clone());
+        let id = env.id();
+        let session = held.session;
+        let item = held.item.clone();
         let flush = Some(item.version);
         self.writing = Some(PendingWrite { id, session, waiter: None, flush });
         out.push(Effect::Write { id, change: Change::Put(item), session });

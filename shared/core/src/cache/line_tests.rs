@@ -53,7 +53,9 @@ impl Node {
         session: Session,
         step: impl FnOnce(&mut Line<u8, Set>, &mut Env<'_>) -> Effects,
     ) -> Effects {
-        let (ids, noting, policy) = (&mut self.ids, &mut self.notes, WritePolicy::Back);
+        let ids = &mut self.ids;
+        let noting = &mut self.notes;
+        let policy = WritePolicy::Back;
         let mut env = Env { now: 0, session: Some(session), ids, policy, noting };
         step(&mut self.line, &mut env)
     }
@@ -65,7 +67,8 @@ impl Node {
     /// The home gives the key, of that version, when the backing store has had `after`.
     fn granted(&mut self, session: Session, version: u64, after: u64) -> Effects {
         let request = self.ids;
-        let (right, gid) = (Right::Exclusive, GrantId { epoch: 1, seq: session.generation });
+        let right = Right::Exclusive;
+        let gid = GrantId { epoch: 1, seq: session.generation };
         let item = Item { version, value: Some(0) };
         let grant = Grant { request, right, item, gid, session, until: None, after };
         self.step(session, |line, env| line.granted(env, grant))
@@ -87,7 +90,8 @@ fn what_cannot_be_noted_is_written_through() {
     let [Effect::Write { id, change: Change::Put(item), .. }] = &written[..] else {
         panic!("{written:?}")
     };
-    let (id, item) = (*id, item.clone());
+    let id = *id;
+    let item = item.clone();
     assert!(node.line.owes());
     let done = WriteResult::Done { item, outcome: None, until: None };
     assert_eq!(node.step(FIRST, |line, env| line.written(env, id, done)), []);
@@ -105,7 +109,8 @@ fn what_cannot_be_noted_is_written_through() {
 fn a_change_does_not_ask_again_for_a_key_that_is_taken_before_it_arrives() {
     let mut node = Node::default();
     node.change(FIRST, 1);
-    let (upto, take) = (GrantId { epoch: 1, seq: 1 }, RevokeKind::Invalidate);
+    let upto = GrantId { epoch: 1, seq: 1 };
+    let take = RevokeKind::Invalidate;
     node.step(FIRST, |line, env| {
         line.revoke(env, Revocation { id: 1, session: FIRST, upto, take })
     });
@@ -126,7 +131,8 @@ fn no_more_versions_than_are_passed_over() {
         panic!("{written:?}")
     };
     assert_eq!(item.version, 8 + SKIP);
-    let (id, item) = (*id, item.clone());
+    let id = *id;
+    let item = item.clone();
     let done = WriteResult::Done { item, outcome: None, until: None };
     let next = node.step(FIRST, |line, env| line.written(env, id, done));
     assert_eq!(next, changed(9 + SKIP), "then it goes on");

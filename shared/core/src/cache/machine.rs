@@ -298,7 +298,8 @@ impl BackingMachine {
         after: Option<&Key>,
         limit: u32,
     ) -> Result<QueryResult, Key> {
-        let (records, hiding) = (self.records.matching(of, after), self.hiding_removals());
+        let records = self.records.matching(of, after);
+        let hiding = self.hiding_removals();
         let (keys, more) = self.records.page(now, records, hiding, with_expired, limit)?;
         Ok(QueryResult::Keys { keys, more })
     }

@@ -203,14 +203,16 @@ mod tests {
     }
 
     fn store() -> BackingMachine {
-        let (mut store, view) = (BackingMachine::new(), View { epoch: 1, ..View::default() });
+        let mut store = BackingMachine::new();
+        let view = View { epoch: 1, ..View::default() };
         let begin = [Command::Replace { epoch: 0, view }, Command::TakeOver { epoch: 1, skip: 0 }];
         apply(&mut store, begin.into());
         store
     }
 
     fn write(store: &mut BackingMachine, change: Merged) -> (Outcome, u64) {
-        let (by, id) = (Writer::Home(1), change.op.request);
+        let by = Writer::Home(1);
+        let id = change.op.request;
         match apply(store, vec![Command::Write { key: key(), by, id, write: change.into() }]) {
             Some(CommandResult::Written { item, outcome: Some(it), .. }) => (it, item.version),
             other => panic!("{other:?}"),
@@ -244,7 +246,9 @@ mod tests {
         #[test]
         fn nobody_can_tell_that_changes_were_merged(actions in prop::collection::vec(action(), 1..40)) {
             let ops: Vec<Op> = actions.into_iter().zip(1..).map(|(action, request)| Op { request, action }).collect();
-            let (mut alone, mut together, mut told) = (store(), store(), Vec::new());
+            let mut alone = store();
+            let mut together = store();
+            let mut told = Vec::new();
             let wanted: Vec<_> = ops.iter().map(|op| write(&mut alone, op.clone().into())).collect();
             let mut rest = &ops[..];
             while let [first, others @ ..] = rest {
@@ -272,7 +276,8 @@ mod tests {
 
     #[test]
     fn the_last_change_of_a_merged_write_can_be_repeated_alone() {
-        let (mut store, mut group) = (store(), Group::new(add(1, 1)));
+        let mut store = store();
+        let mut group = Group::new(add(1, 1));
         assert!(group.join(&add(2, 10)));
         assert_eq!(write(&mut store, group.merged()), (Outcome::Number(11), 2));
         assert_eq!(write(&mut store, add(2, 10).into()), (Outcome::Number(11), 2));

@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn an_unanswered_command_gets_more_time_and_yields_to_heartbeats() {
-        let (mut attempts, lost) = (Attempts::default(), CausedFault::unknown("no answer"));
+        let mut attempts = Attempts::default();
+        let lost = CausedFault::unknown("no answer");
         let seen = [1_000, 2_010, 4_000, 8_000, 16_000]
             .map(|elapsed| (attempts.failed(&lost, elapsed), attempts.patience_ms));
         let later = |patience| (RepeatAfterHeartbeat, patience);
@@ -107,7 +108,8 @@ mod tests {
 
     #[test]
     fn a_refused_command_is_given_up_only_if_no_copy_can_arrive() {
-        let (mut attempts, refused) = (Attempts::default(), CausedFault::unavailable("no leader"));
+        let mut attempts = Attempts::default();
+        let refused = CausedFault::unavailable("no leader");
         assert_eq!([10, 2_010].map(|elapsed| attempts.failed(&refused, elapsed)), [Repeat, GiveUp]);
         let mut attempts = Attempts::default();
         attempts.failed(&CausedFault::unknown("no answer"), 1_000);

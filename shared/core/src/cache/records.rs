@@ -192,8 +192,8 @@ impl Records {
 
     /// Shifts all times, so that the remaining times stay the same at a new current time.
     pub(super) fn move_times(&mut self, moved: impl Fn(u64) -> u64) {
-        let (mut by_key, mut gone) =
-            (std::mem::take(&mut self.by_key), std::mem::take(&mut self.gone));
+        let mut by_key = std::mem::take(&mut self.by_key);
+        let mut gone = std::mem::take(&mut self.gone);
         for record in by_key.values_mut().filter(|record| !record.is_moment) {
             record.until = record.until.map(&moved);
         }
@@ -333,7 +333,8 @@ impl Records {
 
     /// Removes a record from the indexes and the size counters.
     fn remove_from_indexes(&mut self, key: &Key, record: &Record) {
-        let (traits, cost) = (self.traits.remove(key).unwrap_or_default(), record.cost(key));
+        let traits = self.traits.remove(key).unwrap_or_default();
+        let cost = record.cost(key);
         self.bytes = self.bytes.saturating_sub(record.size(key));
         self.cost -= cost;
         for tag in record.value.tags.iter() {

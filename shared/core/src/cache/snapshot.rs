@@ -193,7 +193,8 @@ impl BackingMachine {
         let End { removals, clock, expired } = snapshot.end;
         (records.clock, records.expired) = (clock, expired);
         let Tail { policy, evicted, marks, invalidations, .. } = snapshot.tail.unwrap_or_default();
-        let (marks, format) = (Marks::rebuild(marks, |at| at), Format::default());
+        let marks = Marks::rebuild(marks, |at| at);
+        let format = Format::default();
         Ok(Self {
             view,
             gate,
@@ -246,7 +247,8 @@ impl BackingMachine {
         }
         machine.evicted = self.evicted;
         machine.check_counters()?;
-        let (here, there) = (&self.view, &machine.view);
+        let here = &self.view;
+        let there = &machine.view;
         let known = [&here.members, &here.silent, &there.members, &there.silent];
         let silent: VecSet<Member> = known.into_iter().flatten().cloned().collect();
         let view = View {

@@ -305,15 +305,18 @@ mod tests {
     #[test]
     fn homes_are_spread_and_move_little() {
         for count in 1..=9 {
-            let (fewer, more) = (nodes(count), nodes(count + 1));
-            let (before, after) = (Homes::of(&fewer), Homes::of(&more));
+            let fewer = nodes(count);
+            let more = nodes(count + 1);
+            let before = Homes::of(&fewer);
+            let after = Homes::of(&more);
             for number in 0..count {
                 let share = 1_024 / count;
                 let has = before.count(number);
                 assert!(has > share / 2 && has <= share * 3 / 2 + 1, "{count}: {has}");
             }
             for partition in 0..PARTITIONS {
-                let (was, is) = (before.get(partition), after.get(partition));
+                let was = before.get(partition);
+                let is = after.get(partition);
                 assert!(was == is || is == Some(count), "only to the new one");
             }
         }
@@ -332,7 +335,9 @@ mod tests {
 
     #[test]
     fn who_is_counted_out_is_remembered_until_it_can_have_no_lease() {
-        let (a, b, c) = (member("a", 1), member("b", 1), member("c", 1));
+        let a = member("a", 1);
+        let b = member("b", 1);
+        let c = member("c", 1);
         let live = |members: &[&Member]| members.iter().map(|m| (*m).clone()).collect();
         let first = view(&[a.clone(), b.clone(), c.clone()]);
         let second = next_view(&first, &live(&[&a, &b]), true);
@@ -353,9 +358,11 @@ mod tests {
 
     #[test]
     fn of_a_memory_that_forgot_nobody_is_excused() {
-        let (a, b) = (member("a", 1), member("b", 1));
+        let a = member("a", 1);
+        let b = member("b", 1);
         let live: VecSet<Member> = [a.clone()].into_iter().collect();
-        let (none, one) = (View::default(), view(slice::from_ref(&a)));
+        let none = View::default();
+        let one = view(slice::from_ref(&a));
         let restarted = view_anew(&one, &none, "s", &live, false);
         assert_eq!((restarted.epoch, restarted.run.as_str()), (5, "s"));
         assert_eq!((&restarted.members, &restarted.silent), (&vec![a.clone()], &vec![a.clone()]));
@@ -369,14 +376,16 @@ mod tests {
         assert_eq!((first.epoch, first.silent), (1, vec![a]), "there may have been a view");
         let first = view_anew(&none, &none, "raft", &live, true);
         assert!(first.silent.is_empty(), "there was none");
-        let (early, late) = (next_view(&both, &live, false), next_view(&both, &live, true));
+        let early = next_view(&both, &live, false);
+        let late = next_view(&both, &live, true);
         assert!(early.is_anew() && early.silent == both.silent && !late.is_anew());
     }
 
     #[test]
     fn who_wrote_back_is_not_forgotten_by_later_views() {
         let back = Member { writes_back: true, ..member("b", 1) };
-        let (a, c) = (member("a", 1), member("c", 1));
+        let a = member("a", 1);
+        let c = member("c", 1);
         let through = next_view(&view(slice::from_ref(&a)), &[a.clone(), c.clone()].into(), true);
         assert_eq!((through.back, through.skip()), (false, 0));
         let first = next_view(&through, &[a.clone(), back.clone()].into(), true);
@@ -392,7 +401,9 @@ mod tests {
     #[test]
     fn those_that_write_back_and_say_nothing_may_take_changes_along() {
         let back = |name, incarnation| Member { writes_back: true, ..member(name, incarnation) };
-        let (a, b, c) = (back("a", 1), back("b", 1), member("c", 1));
+        let a = back("a", 1);
+        let b = back("b", 1);
+        let c = member("c", 1);
         let now = view(&[a.clone(), b.clone(), c.clone()]);
         let lost_after = |unseen_ms, next: &View, me: &Member| -> Vec<Member> {
             now.lost_with(next, me, unseen_ms).cloned().collect()

@@ -84,7 +84,8 @@ impl<T> Lane<T> {
         if !slower.contains_key(key) {
             return;
         }
-        let (keys, items) = (std::mem::take(&mut slower.keys), std::mem::take(&mut slower.items));
+        let keys = std::mem::take(&mut slower.keys);
+        let items = std::mem::take(&mut slower.items);
         for (its, item) in keys.into_iter().zip(items) {
             if its == key { self.push(its, item) } else { slower.push(its, item) }
         }

@@ -66,8 +66,8 @@ impl<K, V> RankMap<K, V> {
         is_before_first: impl Fn(&K) -> bool,
         is_before_end: impl Fn(&K) -> bool,
     ) -> usize {
-        let ((from, passed), (block, at)) =
-            (self.end_of(is_before_first), self.end_of(is_before_end));
+        let (from, passed) = self.end_of(is_before_first);
+        let (block, at) = self.end_of(is_before_end);
         self.blocks.range(from..block).map(VecDeque::len).sum::<usize>() + at - passed
     }
 
@@ -227,7 +227,8 @@ mod tests {
 
     #[test]
     fn it_is_a_map_and_knows_the_rank_of_each_key() {
-        let (mut map, mut plain) = (RankMap::default(), BTreeMap::new());
+        let mut map = RankMap::default();
+        let mut plain = BTreeMap::new();
         let mut random = 7_u64;
         for step in 0..60_000_u64 {
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);

@@ -341,7 +341,8 @@ mod tests {
         fn a_map_answers_and_serialises_as_a_b_tree_does(
             steps in prop::collection::vec((0..6_u8, 0..12_u8, any::<u8>()), 0..60),
         ) {
-            let (mut map, mut tree) = (VecMap::new(), BTreeMap::new());
+            let mut map = VecMap::new();
+            let mut tree = BTreeMap::new();
             for (step, key, value) in steps {
                 match step {
                     0 | 1 => prop_assert_eq!(map.insert(key, value), tree.insert(key, value)),
@@ -369,7 +370,8 @@ mod tests {
 
         #[test]
         fn a_set_has_each_member_once_in_order(members in prop::collection::vec(0..12_u8, 0..30)) {
-            let (mut set, mut tree) = (VecSet::new(), BTreeSet::new());
+            let mut set = VecSet::new();
+            let mut tree = BTreeSet::new();
             for member in members {
                 prop_assert_eq!(set.contains(&member), tree.contains(&member));
                 prop_assert_eq!(set.insert(member), tree.insert(member));

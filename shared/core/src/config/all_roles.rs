@@ -53,7 +53,8 @@ pub(super) fn default_advertise_address(
         let to: IpAddr = address.host.parse().ok()?;
         inputs.routes.iter().find(|(known, _)| *known == to).map(|(_, from)| from.to_string())
     };
-    let (listed, name) = (join_addresses(values), parse_host(&inputs.host_name).ok());
+    let listed = join_addresses(values);
+    let name = parse_host(&inputs.host_name).ok();
     let is_mine = |address: &&Address| {
         let is_named = name.as_ref().is_some_and(|name| {
             address.host.strip_prefix(name).is_some_and(|it| it.is_empty() || it.starts_with('.'))

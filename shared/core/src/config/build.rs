@@ -88,7 +88,8 @@ pub fn salvage(inputs: &Inputs) -> NodeConfig {
 
 /// Reads all values. Whatever is missing or not valid is added to the problems, and replaced.
 fn build(values: &mut Values, inputs: &Inputs) -> NodeConfig {
-    let (host_name, has_all_roles) = (&inputs.host_name, all_roles::is_all_roles(values));
+    let host_name = &inputs.host_name;
+    let has_all_roles = all_roles::is_all_roles(values);
     let role = role(values);
     let node_id = node_id(values, host_name);
     let host = host(values);

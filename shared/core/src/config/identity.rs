@@ -142,7 +142,8 @@ pub(super) fn advertise(
     {
         Some(own)
     } else if is_unspecified(host) {
-        let (place, host_name) = (values.place(Key::NodeHost), &inputs.host_name);
+        let place = values.place(Key::NodeHost);
+        let host_name = &inputs.host_name;
         if let Ok(name) = parse_host(host_name) {
             let address = Address { host: name, port };
             values.warn_about_key(

@@ -20,7 +20,8 @@ pub fn add_default_secret_file(file: &mut EnvFile) -> bool {
     let is_missing = insecure.is_none_or(|line| parse_bool(&line.value) != Ok(true))
         && file.lines.iter().all(|line| !keys.contains(&line.key.as_str()));
     if is_missing {
-        let (key, value) = (Key::ClusterSecretFile.name().to_owned(), SECRET_FILE.to_owned());
+        let key = Key::ClusterSecretFile.name().to_owned();
+        let value = SECRET_FILE.to_owned();
         file.lines.push(EnvLine { number: 0, key, value });
     }
     is_missing

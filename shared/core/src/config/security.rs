@@ -115,7 +115,8 @@ fn names(values: &mut Values) -> Vec<String> {
         !name.bytes().all(letter) || name.len() > 253
     };
     if let Some(bad) = names.iter().find(is_host) {
-        let (place, shown) = (values.place(Key::TlsNames), shown(bad));
+        let place = values.place(Key::TlsNames);
+        let shown = shown(bad);
         let message = format!("TLS_NAMES: {shown} is neither a host name nor an address");
         values.problem(&place, message, "TLS_NAMES=dsync.example.org,10.0.0.7");
     }
@@ -157,7 +158,8 @@ pub(super) fn open_to_all(values: &mut Values, key: Key, host: &str, closed: boo
     }
     let insecure =
         values.get(Key::DsyncInsecure).is_some_and(|it| parse_bool(&it.value) == Ok(true));
-    let (place, name) = (values.place(key), key.name());
+    let place = values.place(key);
+    let name = key.name();
     if insecure {
         let may = if key == Key::MetricsAddr { "read its metrics" } else { "do everything" };
         let message = format!(

@@ -229,7 +229,8 @@ impl Values {
 
     /// A secret, given directly or in a file.
     pub(super) fn secret(&mut self, key: Key, in_file: Key) -> Option<Secret> {
-        let (given, file) = (self.get(key), self.get(in_file));
+        let given = self.get(key);
+        let file = self.get(in_file);
         self.settle(in_file, file.as_ref().map_or("", |file| &file.value));
         let text = file.as_ref().and_then(|file| self.texts.get(&file.value)).cloned();
         // The second file may always exist, and have content only while the secret is changed.

@@ -16,7 +16,8 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
 }
 
 fn room(observed: &Observations, usage: &Usage) -> Check {
-    let (evicts, limit) = (usage.policy == Policy::Evict, usage.size.limit);
+    let evicts = usage.policy == Policy::Evict;
+    let limit = usage.size.limit;
     let fixed = if evicts {
         usage.pinned_bytes.saturating_mul(100) / PINNED_PERCENT
     } else {
@@ -81,7 +82,8 @@ mod tests {
             let all = checks(&Observations { cache, ..Observations::default() });
             all.iter().map(|check| (check.id, check.status)).collect()
         };
-        let (passes, warns) = (("DS-WRITE-008", Status::Pass), ("DS-WRITE-008", Status::Warn));
+        let passes = ("DS-WRITE-008", Status::Pass);
+        let warns = ("DS-WRITE-008", Status::Warn);
         assert_eq!(found(Policy::Evict, 990, 449), [passes]);
         assert_eq!(found(Policy::Evict, 990, 450), [warns]);
         assert_eq!(found(Policy::Refuse, 899, 0), [passes]);

@@ -48,7 +48,8 @@ fn left_out(group: &Group<'_>, outside: &[&NodeObservation]) -> Option<Check> {
         list(&nodes.iter().map(|node| node.node.clone()).collect::<Vec<_>>())
     };
     let addresses: Vec<String> = outside.iter().map(|node| node.address.clone()).collect();
-    let (inside, others) = (names(&founders), names(outside));
+    let inside = names(&founders);
+    let others = names(outside);
     let add = format!("dsctl cluster add {}", addresses.join(" "));
     let fix = if founders.iter().any(|node| lacks(node)) {
         format!("{add}; then add {} to PEER_ADDRESSES of {inside}", addresses.join(","))

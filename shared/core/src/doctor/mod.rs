@@ -151,7 +151,9 @@ fn serialize_fix_as_text<S: serde::Serializer>(
 
 impl Check {
     fn new(id: &'static str, status: Status, summary: impl Into<String>) -> Self {
-        let (summary, evidence, subject) = (summary.into(), Vec::new(), Subject::Whole);
+        let summary = summary.into();
+        let evidence = Vec::new();
+        let subject = Subject::Whole;
         Self { id, status, node: None, summary, evidence, fix: None, subject, is_vague: false }
     }
 

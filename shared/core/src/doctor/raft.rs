@@ -56,7 +56,8 @@ impl<'a> Group<'a> {
             let names = all.into_iter().map(|(node, _)| node.node.clone());
             names.filter(|node| voters.contains(node)).collect()
         };
-        let (wiped, here) = (voting(wiped), voting(here).into_iter().collect());
+        let wiped = voting(wiped);
+        let here = voting(here).into_iter().collect();
         Self { role, nodes, voters, here, former, wiped }
     }
 
@@ -230,7 +231,9 @@ fn has_leader(group: &Group<'_>, leader: Option<&NodeObservation>) -> Check {
 }
 
 fn majority(group: &Group<'_>, led: bool) -> Option<Check> {
-    let (here, all, role) = (group.here.len(), group.voters.len(), group.role);
+    let here = group.here.len();
+    let all = group.voters.len();
+    let role = group.role;
     if group.forming() && group.has_majority() {
         return None;
     }

@@ -98,7 +98,8 @@ fn blamed(observed: &Observations, node: &NodeObservation, check: Check) -> Chec
     };
     let siblings = observed.nodes.iter().filter(|other| other.role == node.role);
     let file = node.setting("REDIS_PASSWORD_FILE");
-    let (name, usual) = (&node.node, &other.node);
+    let name = &node.node;
+    let usual = &other.node;
     let suspected = Settings::of(node).suspect(&Settings::of(other), &["REDIS_"], check.clone());
     let fix = match check.id {
         _ if suspected.fix != check.fix => suspected.fix.clone().unwrap_or_default(),
@@ -124,7 +125,8 @@ fn blamed(observed: &Observations, node: &NodeObservation, check: Check) -> Chec
 
 /// The first step of the examination that did not work.
 fn unreached(node: &NodeObservation, redis: &RedisObservation) -> Check {
-    let (at, detail) = (&redis.address, &redis.detail);
+    let at = &redis.address;
+    let detail = &redis.detail;
     let said = format!("{}: {at}: {detail}", node.node);
     if is_contained(node) && is_loopback(at) {
         let text = format!("{} looks for Redis inside its own container", node.node);
@@ -214,7 +216,8 @@ fn writes(redis: &RedisObservation) -> RedisFinding {
 }
 
 fn memory(redis: &RedisObservation) -> RedisFinding {
-    let (used, limit) = (redis.used?, redis.limit.filter(|limit| *limit > 0)?);
+    let used = redis.used?;
+    let limit = redis.limit.filter(|limit| *limit > 0)?;
     let percent = u128::from(used) * 100 / u128::from(limit);
     if percent < FULL_PERCENT || redis.refuses_writes.is_some() {
         return None;

@@ -19,11 +19,13 @@ pub(super) fn renew(name: &str) -> String {
 /// Names the nodes that differ from a majority, or all that differ if no majority agrees.
 pub(super) fn checks(group: &Group<'_>) -> Vec<Check> {
     // A single report covers both nodes, because the other one may be down.
-    let (mut pairs, mut evidence) = (BTreeSet::new(), Vec::new());
+    let mut pairs = BTreeSet::new();
+    let mut evidence = Vec::new();
     for (node, _) in &group.nodes {
         for problem in &node.problems {
             let Condition::StateDiffers { member } = &problem.what.condition else { continue };
-            let (one, other) = (node.node.as_str(), member.as_str());
+            let one = node.node.as_str();
+            let other = member.as_str();
             pairs.extend([(one, other), (other, one)]);
             evidence.push(format!("{one}: {}", problem.what));
         }

@@ -162,8 +162,8 @@ fn without_addresses<'a>(
     let lacks =
         |one: &&ClientProbe| one.fault.as_ref().is_some_and(|it| it.code == Code::WrongRole);
     let all: Vec<&ClientProbe> = probes.filter(lacks).collect();
-    let (first, names) =
-        (all.first()?, list(&all.iter().map(|one| one.by.clone()).collect::<Vec<_>>()));
+    let first = all.first()?;
+    let names = list(&all.iter().map(|one| one.by.clone()).collect::<Vec<_>>());
     let check = Check::warn("DS-WRITE-006", format!("{role} requests fail at {names}"));
     Some(check.at(&first.by).because(message(first)).fix(format!(
         "add a {role} node to CLUSTER_ADDRESSES of {names}, and restart them one by one"

@@ -58,7 +58,8 @@ pub fn detect_crash_loop(starts: &[Start], uptime_ms: u64) -> Option<Problem> {
         )
     };
     (uptime_ms < WARN_MIN_MS.max(2 * longest)).then(|| {
-        let (count, span) = (runs.len() + 1, duration(runs.iter().sum()));
+        let count = runs.len() + 1;
+        let span = duration(runs.iter().sum());
         let text = format!("{what} {count} times within {span} without a clean shutdown");
         Problem::warning("DS-HOST-007", Explanation::new(text)).fix(fix)
     })

@@ -42,7 +42,9 @@ impl<'a> Settings<'a> {
 
     /// How this node gets the value that `usual` has.
     fn fix(&self, key: Key, usual: &Self) -> String {
-        let (name, node, other) = (key.name(), self.node, usual.node);
+        let name = key.name();
+        let node = self.node;
+        let other = usual.node;
         let value = usual.values.get(name).map_or("", String::as_str);
         let place = self.source(key).map_or(String::new(), |source| format!(" ({source})"));
         if self.source(key).is_some() && usual.source(key).is_none() {
@@ -175,7 +177,8 @@ fn servers(observed: &Observations, role: Role) -> Vec<Check> {
         format!("{}: {at}, run_id {}", node.node, run(node).unwrap_or_default())
     };
     let finding = |node: &NodeObservation| {
-        let (name, other) = (&node.node, &usual.node);
+        let name = &node.node;
+        let other = &usual.node;
         let check =
             Check::fail("DS-REDIS-013", format!("{name} uses a different Redis than {other}"))
                 .at(name)
@@ -225,7 +228,8 @@ fn tokens(nodes: &[NodeObservation]) -> Option<Check> {
         format!("{} is accepted by {}, but not by {}", name(*mark), names(by), names(&refusing(by)))
     });
     let (mark, by) = accepted.iter().next()?;
-    let (first, others) = (name(*mark), refusing(by));
+    let first = name(*mark);
+    let others = refusing(by);
     let odd = if by.len() < others.len() { by.first() } else { others.first() }?;
     let more = if accepted.len() > 1 {
         format!(" and {} more", accepted.len() - 1)

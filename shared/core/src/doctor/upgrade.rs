@@ -5,7 +5,8 @@ use super::{Check, Observations};
 pub(super) fn checks(observed: &Observations) -> impl Iterator<Item = Check> {
     let missed = observed.upgrades.iter().filter_map(|one| {
         let behind = Some(one.left_behind()).filter(|behind| !behind.is_empty())?;
-        let (role, in_force) = (one.role, one.in_force);
+        let role = one.role;
+        let in_force = one.in_force;
         let check =
             Check::fail("DS-NET-016", format!("a node has missed the upgrade of the {role} nodes"))
                 .because(format!(
@@ -16,7 +17,9 @@ pub(super) fn checks(observed: &Observations) -> impl Iterator<Item = Check> {
         Some(check)
     });
     let open = observed.upgrades.iter().filter(|one| one.is_left_open()).map(|one| {
-        let (role, in_force, latest) = (one.role, one.in_force, one.latest);
+        let role = one.role;
+        let in_force = one.in_force;
+        let latest = one.latest;
         let missing = one.missing();
         let first =
             if missing.is_empty() { "" } else { "start this version on every node, then: " };

@@ -88,7 +88,8 @@ mod tests {
         fn all_finish_within_the_limits(
             mut wants in prop::collection::vec(prop::collection::vec(1..=2 * MESSAGE, 1..=6), 1..12),
         ) {
-            let (mut ledger, mut holds) = (Ledger::new(SIZES), vec![0; wants.len()]);
+            let mut ledger = Ledger::new(SIZES);
+            let mut holds = vec![0; wants.len()];
             let most = SIZES.shared + SIZES.largest + wants.len() * (SMALL_RESERVATION + MESSAGE);
             while wants.iter().any(|parts| !parts.is_empty()) {
                 let mut has_moved = false;

@@ -155,7 +155,8 @@ impl LockMachine {
 impl State {
     /// Sets the cluster time to `now_ms`, and shifts all times by the same difference.
     pub(super) fn move_to(&mut self, now_ms: u64) {
-        let (before_ms, moved) = (self.now_ms, moved(self.now_ms, now_ms));
+        let before_ms = self.now_ms;
+        let moved = moved(self.now_ms, now_ms);
         self.now_ms = now_ms;
         self.no_expiry_before_ms = moved(self.no_expiry_before_ms);
         for session in self.sessions.values_mut() {

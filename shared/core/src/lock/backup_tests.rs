@@ -128,7 +128,8 @@ fn a_lock_taken_after_the_backup_is_free_only_when_its_lease_is_over() {
 fn a_lease_about_to_end_and_a_delay_that_runs_keep_others_out_too() {
     let mut cluster = Cluster::at(0);
     let backup = cluster.machine.snapshot();
-    let (first, second) = (cluster.open(1), cluster.open(2));
+    let first = cluster.open(1);
+    let second = cluster.open(2);
     cluster.take((first, 1), "x", Mode::Shared);
     cluster.acquire((second, 1), "y", Mode::Exclusive, (0, TTL - 1));
     cluster.pause(TTL - 1);
@@ -214,7 +215,8 @@ fn equal_tokens_and_other_permits_of_another_cluster_do_not_mix() {
 #[test]
 fn the_locks_that_are_waited_for_are_known() {
     let mut cluster = Cluster::at(0);
-    let (holder, waiter) = (cluster.open(1), cluster.open(2));
+    let holder = cluster.open(1);
+    let waiter = cluster.open(2);
     for n in 0..100 {
         cluster.take((holder, n), &format!("lock-{n:02}"), Mode::Exclusive);
     }
@@ -276,8 +278,10 @@ fn a_restore_moves_no_live_lease_and_gives_those_of_the_backup_a_full_one() {
     for (format, left) in
         [(Rule::RestoreAgesLeases.since(), TTL - 9_000), (Rule::RestoreMergesLocks.since(), TTL)]
     {
-        let (mut lost, mut cluster) = (Cluster::of(format, 0), Cluster::of(format, 500));
-        let (old, new) = (lost.open(2), cluster.open(4));
+        let mut lost = Cluster::of(format, 0);
+        let mut cluster = Cluster::of(format, 500);
+        let old = lost.open(2);
+        let new = cluster.open(4);
         lost.take((old, 1), "old", Mode::Exclusive);
         cluster.take((new, 1), "new", Mode::Exclusive);
         cluster.t_ms += 9_000;

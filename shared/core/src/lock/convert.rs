@@ -98,7 +98,9 @@ impl LockMachine {
         occupancy.remove(held.mode);
         held.mode = Mode::Shared;
         occupancy.add(held.mode);
-        let (session, owner, count) = (held.session, held.owner.clone(), held.count);
+        let session = held.session;
+        let owner = held.owner.clone();
+        let count = held.count;
         step.touched.insert(name.clone());
         self.levels(name, token).for_each(|level| self.level_changed(step, level, name));
         self.end_dependents(step, session, &owner, name, Some(Mode::Shared));

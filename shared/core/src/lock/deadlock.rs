@@ -393,7 +393,8 @@ impl<'a> Search<'a> {
         }
         let step = |(from, name, to): &(TicketId, &Name, TicketId)| {
             let tickets = &self.machine.state.tickets;
-            let (from, to) = (tickets.get(from)?, tickets.get(to)?);
+            let from = tickets.get(from)?;
+            let to = tickets.get(to)?;
             Some(CycleStep {
                 waiter: from.owner.clone(),
                 session: from.session,

@@ -161,7 +161,8 @@ impl State {
     /// Finds what earlier backups of the same cluster have brought. If `backup` is later, it knows
     /// better: then all sessions that nobody has used since are removed, with their grants.
     fn make_way_for(&mut self, backup: &Self) -> EarlierRestores {
-        let (marks, cluster) = (self.marks(), backup.history.name);
+        let marks = self.marks();
+        let cluster = backup.history.name;
         let is_same = |here: &SessionId, one: &RestoredFrom| {
             // A cluster without a name is recognised by its clients.
             let client = |session: &Session| (session.owner.clone(), session.meta.clone());

@@ -226,7 +226,9 @@ impl LockMachine {
     /// Enters a grant one level deeper; one of another session only once.
     pub(super) fn enter(&mut self, session: SessionId, lock: &Name, token: Token) -> Option<Grant> {
         let held = self.held(lock, token)?;
-        let (holder, mode, count) = (held.session, held.mode, held.count);
+        let holder = held.session;
+        let mode = held.mode;
+        let count = held.count;
         if holder == session {
             return self.enter_again(lock, token);
         }
@@ -302,7 +304,8 @@ impl LockMachine {
     /// false if there are none.
     pub(super) fn pass_to_reentrant(&mut self, step: &mut Step, lock: &Name, token: Token) -> bool {
         let Some(held) = self.held(lock, token) else { return false };
-        let (holder, owner) = (held.session, held.owner.clone());
+        let holder = held.session;
+        let owner = held.owner.clone();
         let passed = self.pass_on(lock, token);
         if passed && let Some(session) = self.state.sessions.get_mut(&holder) {
             session.forget_grant(&owner, lock);
@@ -362,7 +365,8 @@ impl LockMachine {
 
     /// A conversion has given a grant a new token.
     pub(super) fn renumber(&mut self, lock: &Name, old: Token, new: Token) {
-        let (old, key) = (self.nested.key(lock, old), self.nested.key(lock, new));
+        let old = self.nested.key(lock, old);
+        let key = self.nested.key(lock, new);
         let Some(reentrants) = self.nested.reentrants.remove(&old) else { return };
         for reentrant in &reentrants {
             self.change_nesting(*reentrant, |nesting| {

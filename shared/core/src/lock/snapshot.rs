@@ -326,7 +326,8 @@ mod tests {
     #[test]
     fn nothing_is_copied_to_freeze_a_state() {
         let machine = machine();
-        let (here, Frozen(frozen)) = (&machine.state, machine.frozen());
+        let here = &machine.state;
+        let Frozen(frozen) = machine.frozen();
         assert!(frozen.state.locks.is_shared_with(&here.locks));
         assert!(frozen.state.sessions.is_shared_with(&here.sessions));
         assert!(frozen.state.tickets.is_shared_with(&here.tickets));

@@ -284,7 +284,8 @@ impl LockMachine {
         let Some(ticket) = self.state.tickets.get(&id) else {
             return Outcome::Queued { position, blockers: Vec::new() };
         };
-        let (session, blockers) = (ticket.session, self.in_the_way(ticket.who(), &ticket.wants));
+        let session = ticket.session;
+        let blockers = self.in_the_way(ticket.who(), &ticket.wants);
         if ticket.is_take() {
             let ttl_ms = self.state.sessions.get(&session).map_or(0, |session| session.ttl_ms);
             return Outcome::Waits { session, ttl_ms, position, blockers };

@@ -325,8 +325,8 @@ impl Clusters {
     pub fn decode(text: &str) -> Option<Self> {
         let served = |line: &str| {
             let mut words = line.split(' ');
-            let (role, cluster) =
-                (Role::parse(words.next()?)?, u64::from_str_radix(words.next()?, 16).ok()?);
+            let role = Role::parse(words.next()?)?;
+            let cluster = u64::from_str_radix(words.next()?, 16).ok()?;
             let voters = words.next()?.split(',').map(str::to_owned).collect();
             Some((role, Served { cluster: ClusterId(cluster), voters }))
         };

@@ -204,7 +204,8 @@ mod tests {
         let (mut a, mut b) = (Directory::default(), Directory::default());
         a.merge(0, entry("stranger", 0));
         for now in (0..=70_000).step_by(500) {
-            let (from_a, from_b) = (a.list(now), b.list(now));
+            let from_a = a.list(now);
+            let from_b = b.list(now);
             for entry in from_b {
                 a.merge(now, entry);
             }
@@ -260,7 +261,8 @@ mod tests {
         // Only one node hears the new process; they tell each other all they know.
         for now in (0..=20_000).step_by(500) {
             a.merge(now, entry("a", 0));
-            let (from_a, from_b) = (a.list(now), b.list(now));
+            let from_a = a.list(now);
+            let from_b = b.list(now);
             for entry in from_b {
                 a.merge(now, entry);
             }

@@ -15,7 +15,8 @@ impl Hello {
     /// different places, so that data written at one is missing at the other. `mine` describes this
     /// node's store. `None` if one of them has not reached its store.
     pub fn other_store(&self, peer: &Self, mine: &str) -> Option<Explanation> {
-        let (ours, theirs) = (self.cluster?, peer.cluster?);
+        let ours = self.cluster?;
+        let theirs = peer.cluster?;
         if self.role != peer.role {
             return None;
         }

@@ -43,7 +43,8 @@ pub struct Problem {
 impl Problem {
     /// Creates a failure that concerns the node itself.
     pub fn failure(check: &str, what: impl Into<Explanation>) -> Self {
-        let (check, what) = (check.to_owned(), what.into());
+        let check = check.to_owned();
+        let what = what.into();
         Self { check, about: About::Node, is_failure: true, since_ms: 0, what }
     }
 

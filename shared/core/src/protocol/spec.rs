@@ -48,7 +48,8 @@ impl Spec {
     ) -> Self {
         let is_audited = matches!(right, Right::Admin);
         let is_slow = matches!(idempotency, Idempotency::NotIdempotent);
-        let (needs_disk_space, priority) = (false, Priority::Work);
+        let needs_disk_space = false;
+        let priority = Priority::Work;
         Self {
             name,
             right,

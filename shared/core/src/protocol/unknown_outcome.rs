@@ -63,8 +63,8 @@ mod tests {
 
     #[test]
     fn what_may_have_been_done_is_repeated_while_its_answer_is_known() {
-        let (unknown, away) =
-            (CausedFault::unknown("no answer"), CausedFault::unavailable("it is away"));
+        let unknown = CausedFault::unknown("no answer");
+        let away = CausedFault::unavailable("it is away");
         let at = Duration::from_secs;
         let mut doubt = UnknownOutcome::new(at(5) + MARGIN);
         doubt.add(at(1), &away);

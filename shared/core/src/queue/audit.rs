@@ -84,7 +84,8 @@ impl Queue {
             }
         }
         let here = u64::try_from(self.jobs.len()).unwrap_or(u64::MAX);
-        let (pushed, out) = (self.totals.pushed, self.totals.acked + self.totals.purged + here);
+        let pushed = self.totals.pushed;
+        let out = self.totals.acked + self.totals.purged + here;
         if pushed != out {
             audit.found.push(format!(
                 "{pushed} jobs were pushed, but {out} are acknowledged, purged or in the queue"

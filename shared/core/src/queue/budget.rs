@@ -50,9 +50,10 @@ impl Budget {
     /// Returns the commands that the leader of a Raft group must send now. Dead letters are deleted
     /// only if a push [has needed their room](Self::needs_deletions).
     pub fn plan(self, machine: &QueueMachine, needs_deletions: bool) -> Vec<(Name, Trim)> {
-        let (used, (history, deletable)) =
-            (machine.memory(), machine.freeable(machine.total_charge()));
-        let (trims, deletes) = (self.needs_trim(used, history), needs_deletions && deletable > 0);
+        let used = machine.memory();
+        let (history, deletable) = machine.freeable(machine.total_charge());
+        let trims = self.needs_trim(used, history);
+        let deletes = needs_deletions && deletable > 0;
         let queues = if trims || deletes { machine.memory_by_queue() } else { Vec::new() };
         let mut plan = if trims { self.plan_trim(used, &queues) } else { Vec::new() };
         if deletes {

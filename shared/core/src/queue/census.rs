@@ -66,7 +66,8 @@ impl Queue {
             JobState::Waiting => u64::MAX,
             JobState::Dead { since_ms, .. } => since_ms,
         };
-        let (state, group) = (job.state.state(), job.group().map(|(group, _)| group.clone()));
+        let state = job.state.state();
+        let group = job.group().map(|(group, _)| group.clone());
         Some(Counted {
             key: key_from_id(&job.id),
             number,
@@ -78,7 +79,8 @@ impl Queue {
     }
 
     pub(super) fn fetch(&self, time: (u64, Clock), keys: &[JobKey]) -> Fetched {
-        let (mut jobs, mut bytes) = (Vec::new(), 0);
+        let mut jobs = Vec::new();
+        let mut bytes = 0;
         for JobKey(key) in keys.iter().take(SCAN_PAGE) {
             let job = id_from_key(key).and_then(|id| self.job(&id)).map(|job| {
                 let standing = match job.extra.as_deref() {
@@ -86,7 +88,8 @@ impl Queue {
                     Some(extra) if extra.place != Place::Outside => Standing::Joined,
                     Some(_) | None => Standing::Outside,
                 };
-                let (details, is_superseded) = (job.details(time, true), job.is_superseded());
+                let details = job.details(time, true);
+                let is_superseded = job.is_superseded();
                 Exported { details, standing, is_superseded }
             });
             bytes += job.as_ref().map_or(0, |job| job.details.size());

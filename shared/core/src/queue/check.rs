@@ -164,7 +164,8 @@ fn check_jobs<'a>(
     jobs: impl ExactSizeIterator<Item = &'a NewJob>,
     check_times: fn(&NewJob) -> Result<(), Fault>,
 ) -> Result<(), Fault> {
-    let (count, mut bytes) = (jobs.len(), 0);
+    let count = jobs.len();
+    let mut bytes = 0;
     check_count("jobs in one push:", count)?;
     for job in jobs {
         bytes += check_job(job)?;

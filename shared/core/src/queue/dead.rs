@@ -88,7 +88,8 @@ mod tests {
     #[test]
     fn a_purge_leaves_the_dead_letters_where_they_are() {
         let queue = Name::parse("queue", "q").unwrap();
-        let (mut machine, mut index) = (QueueMachine::new(), 0);
+        let mut machine = QueueMachine::new();
+        let mut index = 0;
         let mut run = |machine: &mut QueueMachine, command| {
             index += 1;
             let requests = vec![Request { queue: queue.clone(), command }];

@@ -72,7 +72,8 @@ impl Queue {
             move |rank| all.ranks_from(rank).map(move |((due, no), ())| (clock.due_ms(*due), *no));
         // How many of those that are skipped have a delay, and not an instant.
         let skipped = skip.min(timed);
-        let (mut low, mut high) = (skipped.saturating_sub(timed - delays), skipped.min(delays));
+        let mut low = skipped.saturating_sub(timed - delays);
+        let mut high = skipped.min(delays);
         while low < high {
             let middle = low.midpoint(high);
             if from(middle).next() < from(delays + skipped - middle - 1).next() {

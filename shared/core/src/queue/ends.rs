@@ -100,7 +100,8 @@ impl Queue {
         let of_queue = self.extra.settings.and_then(|settings| settings.retention_ms);
         let kept_ms = retention_ms.or(of_queue).unwrap_or(unasked);
         if kept_ms > 0 {
-            let (at_ms, result) = (step.now_ms, result.cloned().map(Arc::new));
+            let at_ms = step.now_ms;
+            let result = result.cloned().map(Arc::new);
             let until_ms = at_ms.saturating_add(kept_ms);
             self.forget_end(key);
             // Evict before inserting, so that the new entry is never the one evicted.
@@ -116,7 +117,8 @@ impl Queue {
     /// do not go on to wait for the next job with the same id.
     pub(super) fn record_awaited_job_as_cancelled(&mut self, step: &Step<'_>, no: JobNo) {
         let Some(job) = self.jobs.get(no).filter(|job| job.generation() > 0) else { return };
-        let (generation, mut retention_ms) = (job.generation(), None);
+        let generation = job.generation();
+        let mut retention_ms = None;
         let key = generation_key(job.id.bits(), generation);
         self.change(no, |job| {
             let extra = job.extra_mut();
@@ -131,7 +133,8 @@ impl Queue {
             return;
         }
         self.leave_group(step, no);
-        let (mut successor, mut generation) = (None, 0);
+        let mut successor = None;
+        let mut generation = 0;
         self.change(no, |job| {
             (successor, generation) = (job.extra_mut().successor.take(), job.generation());
         });

@@ -104,13 +104,15 @@ pub struct Census {
 impl Census {
     /// Creates a census of `queue`, which includes dead letters if `with_dead` is set.
     pub fn new(queue: Name, with_dead: bool) -> Self {
-        let (cursor, jobs) = (Some(Vec::new()), BTreeMap::new());
+        let cursor = Some(Vec::new());
+        let jobs = BTreeMap::new();
         Self { queue, with_dead, cursor, jobs, positions: 0, redriven: None, passes: 1 }
     }
 
     /// Returns the query for the next page, or `None` once all pages have been read.
     pub fn query(&self) -> Option<Query> {
-        let (queue, cursor) = (self.queue.clone(), self.cursor.clone()?);
+        let queue = self.queue.clone();
+        let cursor = self.cursor.clone()?;
         Some(Query::Census { queue, cursor, with_dead: self.with_dead })
     }
 
@@ -220,7 +222,8 @@ impl Exported {
             view.attempts -= u32::from(view.state == State::Leased && view.attempts > 0);
             (view.state, view.cause) = (State::Dead, Some(super::EXPIRED.to_owned()));
         }
-        let (whole_ttl_ms, is_dead) = (self.details.ttl_ms, self.details.view.state == State::Dead);
+        let whole_ttl_ms = self.details.ttl_ms;
+        let is_dead = self.details.view.state == State::Dead;
         let mut item = PushItem::from(submission_from_details(self.details));
         let Submission { job, options } = &mut item.submission;
         for time in [&mut job.delay_ms, &mut job.ttl_ms] {

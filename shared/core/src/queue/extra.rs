@@ -100,7 +100,9 @@ impl Extra {
     pub(super) fn of(options: &JobOptions) -> Option<Box<Self>> {
         let JobOptions { group, timeout_ms, retention_ms, .. } = options;
         (group.is_some() || *timeout_ms > 0 || retention_ms.is_some()).then(|| {
-            let (group, timeout_ms, retention_ms) = (group.clone(), *timeout_ms, *retention_ms);
+            let group = group.clone();
+            let timeout_ms = *timeout_ms;
+            let retention_ms = *retention_ms;
             Box::new(Self { group, timeout_ms, retention_ms, ..Self::default() })
         })
     }

@@ -226,7 +226,8 @@ struct ByOrder;
 impl ByOrder {
     /// Returns whether the unleased job with `ticket` is entitled to a slot.
     fn is_entitled_to_slot(queue: &Queue, group: &Name, ticket: Ticket) -> bool {
-        let (groups, limit) = (&queue.order.groups, queue.group_limit());
+        let groups = &queue.order.groups;
+        let limit = queue.group_limit();
         queue.is_within_limit(|| {
             groups.lease_count(group)
                 + groups.admitted.count_ahead(group, limit, ticket)
@@ -354,7 +355,8 @@ impl Queue {
         let Some(job) = self.group_limit().and_then(|_| self.jobs.get(no)) else { return false };
         let Some((group, _)) = job.group() else { return false };
         let admission = admission_policy(step.format);
-        let (group, ticket) = (group.clone(), admission.ticket(self, no, job));
+        let group = group.clone();
+        let ticket = admission.ticket(self, no, job);
         if admission.may_run(self, &group, ticket, job) {
             return false;
         }
@@ -369,7 +371,9 @@ impl Queue {
         for ((until_ms, token, no), ()) in self.order.leases.iter() {
             let Some(job) = self.jobs.get(*no) else { continue };
             if let Some((group, _)) = job.group() {
-                let (id, group, until_ms) = (job.id.clone(), group.clone(), *until_ms);
+                let id = job.id.clone();
+                let group = group.clone();
+                let until_ms = *until_ms;
                 self.purged_leases.insert(*token, PurgedLease { id, group, until_ms });
             }
         }

@@ -104,7 +104,8 @@ impl Selection<'_> {
 impl Change {
     fn between(before: Option<&Stats>, now: Option<&Stats>) -> Self {
         let of = |stats: Option<&Stats>| stats.map(|stats| stats.totals).unwrap_or_default();
-        let (old, new) = (of(before), of(now));
+        let old = of(before);
+        let new = of(now);
         // Totals fall when a queue is deleted, or a backup is restored.
         let more = |old: u64, new: u64| u32::try_from(new.saturating_sub(old)).unwrap_or(u32::MAX);
         let ready = |stats: Option<&Stats>| stats.map_or(0, |stats| stats.ready.cast_signed());
@@ -139,7 +140,8 @@ impl StatsHistory {
         if let Some(before) = self.at_ms {
             let changes = changes(&self.queues, &queues);
             self.changes += changes.len();
-            let (length_ms, is_gap) = (at_ms.saturating_sub(before), self.has_gap);
+            let length_ms = at_ms.saturating_sub(before);
+            let is_gap = self.has_gap;
             self.steps.push_front(Step { end_ms: at_ms, length_ms, is_gap, changes });
         }
         (self.at_ms, self.queues, self.has_gap) = (Some(at_ms), queues, false);
@@ -162,7 +164,8 @@ impl StatsHistory {
         let mut ready: u64 = queues.iter().map(|stats| stats.ready).sum();
         let mut points = Vec::new();
         for step in &self.steps {
-            let (ago_ms, length_ms) = (now_ms.saturating_sub(step.end_ms), step.length_ms);
+            let ago_ms = now_ms.saturating_sub(step.end_ms);
+            let length_ms = step.length_ms;
             if ago_ms > span_ms {
                 break;
             }
@@ -216,7 +219,8 @@ mod tests {
         history.add(10, vec![queue("a/1", 8, 1), queue("b", 7, 0)]);
         history.add(20, vec![queue("a/1", 8, 8), queue("a/2", 2, 0)]);
         assert_eq!(seen(&history, ALL), [[10, 3, 1, 14], [0, 2, 7, 2]]);
-        let (prefixes, deleted) = (["a/".to_owned()], Name::parse("queue", "b").unwrap());
+        let prefixes = ["a/".to_owned()];
+        let deleted = Name::parse("queue", "b").unwrap();
         let within = Selection::Within(Some(&prefixes));
         assert_eq!(seen(&history, within), [[10, 3, 1, 7], [0, 2, 7, 2]]);
         assert_eq!(seen(&history, Selection::One(&deleted)), [[10, 0, 0, 7], [0, 0, 0, 0]]);

@@ -76,7 +76,8 @@ impl JobId {
     pub(super) fn random_bits(&self) -> Option<u128> {
         let digits = <&[u8; 32]>::try_from(self.text.as_bytes()).ok()?;
         // Without a branch for each digit: the processor could not guess any of them.
-        let (mut bits, mut is_hex) = (0, true);
+        let mut bits = 0;
+        let mut is_hex = true;
         for digit in digits {
             is_hex &= (digit.wrapping_sub(b'0') < 10) | (digit.wrapping_sub(b'a') < 6);
             bits = bits << 4 | u128::from(((digit & 15) + 9 * (digit >> 6)) & 15);

@@ -289,7 +289,8 @@ mod tests {
     #[test]
     fn a_successor_counts_with_the_memory_of_its_headers() {
         let headers = (0..1_000).map(|name| (format!("{name}"), "v".to_owned())).collect();
-        let (job, state) = (NewJob { headers, ..plain() }, JobState::Ready { order: 1 });
+        let job = NewJob { headers, ..plain() };
+        let state = JobState::Ready { order: 1 };
         let alone = Job::new(job.clone(), 1, state.clone(), None);
         let successor = Some(Arc::new(Submission { job, options: JobOptions::default() }));
         let extra = Box::new(Extra { successor, ..Extra::default() });

@@ -148,7 +148,8 @@ impl<'de> Visitor<'de> for JobsVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Jobs, A::Error> {
-        let (mut jobs, mut texts) = (Jobs::default(), SharedTexts::default());
+        let mut jobs = Jobs::default();
+        let mut texts = SharedTexts::default();
         while let Some((no, mut job)) = map.next_entry()? {
             texts.share(&mut job);
             texts.add(&job);

@@ -63,7 +63,8 @@ impl Queue {
         let skip = cursor.try_into().map_or(0, u64::from_be_bytes);
         let skipped = usize::try_from(skip).unwrap_or(usize::MAX);
         let (numbers, all) = self.numbers(state, skipped, SCAN_PAGE, time.1);
-        let (mut items, mut bytes) = (Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut bytes = 0;
         for job in numbers.iter().filter_map(|no| self.jobs.get(*no)) {
             let details = job.details(time, whole);
             bytes += details.size();
@@ -117,7 +118,8 @@ impl JobEnd {
 
 impl Job {
     pub(super) fn details(&self, time: (u64, Clock), whole: bool) -> JobDetails {
-        let ((now, _), mut view) = (time, self.view(time));
+        let (now, _) = time;
+        let mut view = self.view(time);
         if whole {
             view.payload = self.payload.to_vec();
         }

@@ -103,7 +103,8 @@ pub fn find_largest_memory_use<'a>(
         bytes.jobs.max(bytes.dead_letters).max(bytes.other).max(history)
     };
     let (queue, bytes) = queues.into_iter().max_by_key(|(_, bytes)| largest_part(bytes))?;
-    let (size, word) = (largest_part(&bytes), shell_word(queue.as_str()));
+    let size = largest_part(&bytes);
+    let word = shell_word(queue.as_str());
     let command =
         |verb: &str, flags: &str| dsctl_command(&format!("queue {verb}"), &[queue.as_str()], flags);
     // A value that begins with a dash would be taken for a flag.
@@ -193,7 +194,8 @@ impl Ledger {
 impl Queue {
     pub(super) fn memory(&self) -> QueueMemory {
         let Indexes { live, letters, done_memory, result_bytes, schedule_memory, .. } = &self.order;
-        let (live, letters) = (&live.memory, &letters.memory);
+        let live = &live.memory;
+        let letters = &letters.memory;
         let records =
             2_048 + records_size(self.pops.len(), 240) + records_size(self.extra.fences.len(), 160);
         let (deletable_count, deletable_bytes) = self.deletable_dead_letters();
@@ -218,7 +220,8 @@ impl Queue {
 
     pub(super) fn charge(&self) -> Charge {
         let QueueMemory { bytes, deletable_bytes, .. } = self.memory();
-        let (live, letters) = (&self.order.live.memory, &self.order.letters.memory);
+        let live = &self.order.live.memory;
+        let letters = &self.order.letters.memory;
         Charge {
             bytes,
             texts: live.texts.bytes() + letters.texts.bytes(),

@@ -38,7 +38,9 @@ impl Queue {
         self.readmit(step);
         let allowed = self.allowed(step.now_ms).min(u64::from(options.max));
         let mut popped = Popped::default();
-        let (mut taken, mut bytes, mut set_aside) = (Vec::new(), 0, 0);
+        let mut taken = Vec::new();
+        let mut bytes = 0;
+        let mut set_aside = 0;
         while u64::try_from(taken.len()).unwrap_or(u64::MAX) < allowed
             && set_aside < SWEEP_MAX.get()
         {

@@ -128,7 +128,8 @@ impl Queue {
     /// When the oldest ready job was pushed: the minimum over the first job of each priority.
     fn oldest(&self) -> Option<u64> {
         let ready = &self.order.ready;
-        let (mut first, mut oldest) = (ready.first(), None);
+        let mut first = ready.first();
+        let mut oldest = None;
         while let Some(((found, _), no)) = first {
             let pushed = self.jobs.get(*no).map(|job| job.pushed_ms);
             oldest = [oldest, pushed].into_iter().flatten().min();

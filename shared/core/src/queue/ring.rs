@@ -125,7 +125,8 @@ mod tests {
     #[test]
     fn a_node_that_comes_or_goes_moves_little_beside_its_own() {
         for count in 2..=12 {
-            let (fewer, more) = (Assignment::of(&nodes(count)), Assignment::of(&nodes(count + 1)));
+            let fewer = Assignment::of(&nodes(count));
+            let more = Assignment::of(&nodes(count + 1));
             let moved = (0..=u8::MAX).filter(|p| fewer.owner(*p) != more.owner(*p)).count();
             let needed = 256 / (count + 1);
             assert!(moved <= needed * 2 + 8, "{count}: {moved} moved, {needed} needed");

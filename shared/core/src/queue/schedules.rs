@@ -88,7 +88,8 @@ impl Queue {
 }
 
 fn page<'a>(all: impl Iterator<Item = (&'a JobId, &'a Arc<StoredSchedule>)>) -> QueryResult {
-    let (mut items, mut bytes) = (Vec::new(), 0);
+    let mut items = Vec::new();
+    let mut bytes = 0;
     for (name, stored) in all {
         if items.len() == SCHEDULES_PAGE || bytes >= SCHEDULES_PAGE_BYTES {
             return QueryResult::Schedules { items, more: true };

@@ -83,7 +83,8 @@ impl<'de> Visitor<'de> for Parts {
         let version: u32 = parts.next_element()?.ok_or_else(|| missing(0))?;
         let (index, now_ms, token) = parts.next_element()?.ok_or_else(|| missing(1))?;
         let mut queues: BTreeMap<Name, Queue> = parts.next_element()?.ok_or_else(|| missing(2))?;
-        let (mut answers, mut clock) = (ReplyCache::default(), Clock::default());
+        let mut answers = ReplyCache::default();
+        let mut clock = Clock::default();
         // Later versions cannot be read. They are refused by their number.
         if let 2..=4 = version {
             answers = parts.next_element()?.ok_or_else(|| missing(3))?;

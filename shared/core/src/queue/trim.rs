@@ -116,7 +116,8 @@ impl Queue {
                 )
             }
             Trim::Errors { .. } if step.format.has(Rule::TrimKeepsSummary) => {
-                let (most, of_progress) = (trim.batch(), self.trim_progress(trim.batch()));
+                let most = trim.batch();
+                let of_progress = self.trim_progress(trim.batch());
                 count(of_progress) + self.trim_errors(most - of_progress, shortened)
             }
             Trim::Errors { .. } => {

@@ -66,7 +66,8 @@ impl JobEventCounts {
 
 /// As many jobs as fit into one answer, at least one, and whether more follow.
 pub(super) fn fitting(jobs: impl Iterator<Item = JobView>, mut more: bool) -> (Vec<JobView>, bool) {
-    let (mut items, mut bytes) = (Vec::new(), 0);
+    let mut items = Vec::new();
+    let mut bytes = 0;
     for job in jobs {
         // Add an overhead per header: in memory, a short header can use ten times its length.
         bytes += job.size() + job.headers.len() * 64;

@@ -51,13 +51,15 @@ impl Admission<'_> {
     }
 
     fn newcomer(&self, answer: &PeerAnswer) -> Result<Option<Newcomer>, Fault> {
-        let (me, address) = (self.me, answer.address.clone());
+        let me = self.me;
+        let address = answer.address.clone();
         let hello = answer.hello.as_ref().map_err(|why| {
             let text = format!("the leader {} cannot reach {address}: {why}", me.node);
             Fault::new(Code::Unavailable, text)
                 .hint("check that the node is running, and that its NODE_ADVERTISE is correct")
         })?;
-        let (node, id) = (hello.node.to_string(), hello.raft_id);
+        let node = hello.node.to_string();
+        let id = hello.raft_id;
         let anew =
             format!("stop {node}, move its DATA_DIR away, and start it with a member in JOIN");
         let namesakes = || self.seats.all.iter().filter(|seat| seat.node == node);
@@ -181,7 +183,8 @@ impl Admission<'_> {
         voters.extend(
             joining.map(|one| &one.node).filter(|node| !voters.contains(node)).collect::<Vec<_>>(),
         );
-        let (count, mut advice) = (voters.len(), Vec::new());
+        let count = voters.len();
+        let mut advice = Vec::new();
         if count.is_multiple_of(2) {
             advice.push(format!(
                 "with {count} voters, only {} can fail, the same as with {}: add or remove a voter",
@@ -248,7 +251,8 @@ mod tests {
         let add = |answer| with("vvv", &[7], |group| group.add(&[answer]));
         assert!(matches!(add(answer(hello(4))), Ok(Some(Intent::Add(_)))));
         assert_eq!(add(answer(hello(2))), Ok(None));
-        let (voters, ours) = (vec![("n4".to_owned(), 4)], Some(ClusterId(6)));
+        let voters = vec![("n4".to_owned(), 4)];
+        let ours = Some(ClusterId(6));
         for (refused, why) in [
             (answer(Hello { role: Role::Queue, ..hello(4) }), "is a queue node"),
             (answer(hello(7)), "was removed"),

@@ -35,7 +35,8 @@ pub fn is_itself(me: &Hello, hello: &Hello) -> bool {
 /// The only address in the peer's list that is missing in this node's list, unless the peer lists
 /// the node's own address.
 pub fn address_used_by(me: &Hello, peer: &Hello) -> Option<String> {
-    let (mine, theirs) = (spelt(&me.address), spelt(&peer.address));
+    let mine = spelt(&me.address);
+    let theirs = spelt(&peer.address);
     if peer.role != me.role || peer.members.contains(&mine) {
         return None;
     }

@@ -179,7 +179,8 @@ impl Seats {
     /// change of the voters must pass this check.
     pub fn voter_change_blocker(&self, voters: &BTreeSet<RaftId>) -> Option<Blocker> {
         let seats = || self.all.iter().filter(|seat| voters.contains(&seat.id));
-        let (live, all) = (seats().filter(|seat| seat.is_live).count(), voters.len());
+        let live = seats().filter(|seat| seat.is_live).count();
+        let all = voters.len();
         if 2 * live <= all {
             let silent = names(seats().filter(|seat| !seat.is_live));
             let why = format!(

@@ -242,7 +242,8 @@ mod tests {
             let day = (0..86_400_000).step_by(700);
             day.filter(|t| begins_period(*t, t + 700, || bytes)).collect()
         };
-        let (small, large) = (hashed(1_000), hashed(1 << 30));
+        let small = hashed(1_000);
+        let large = hashed(1 << 30);
         assert_eq!((small.len(), large.len()), (21_093, 5));
         assert!(large.iter().all(|t| small.contains(t)));
         assert!(!begins_period(1, 2, || unreachable!("not asked")));

@@ -183,7 +183,8 @@ mod tests {
         roster.apply(add(2, "b"));
         roster.apply(add(3, "b"));
         assert!(roster.has_removed_id(2) && !roster.has_removed_node("b"), "its disk was lost");
-        let (old, new) = (BTreeSet::from([1]), BTreeSet::from([1, 3]));
+        let old = BTreeSet::from([1]);
+        let new = BTreeSet::from([1, 3]);
         roster.note([(1, "a"), (3, "b")].into_iter(), &[old, new.clone()]);
         assert_eq!((roster.joining().len(), roster.changes()), (1, 3));
         roster.note([(1, "a"), (3, "b")].into_iter(), &[new]);

@@ -93,7 +93,9 @@ mod tests {
     fn what_is_due_at_once_is_done_at_once_though_one_entry_does_a_part_of_it() {
         const JOBS: usize = 30_000;
         let [many, one] = ["many", "one"].map(|name| Name::parse("queue", name).unwrap());
-        let (mut machine, mut ticks, mut t) = (QueueMachine::new(), Ticks::default(), 0);
+        let mut machine = QueueMachine::new();
+        let mut ticks = Ticks::default();
+        let mut t = 0;
         let mut requests: Vec<Request> =
             (0..30).map(|part| push("many", part * 1_000..(part + 1) * 1_000)).collect();
         requests.push(push("one", 0..1));

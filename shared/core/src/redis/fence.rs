@@ -34,7 +34,8 @@ pub fn calls(format: Format) -> Vec<Call> {
             args: std::iter::once(format.to_string().into_bytes()).chain(names).collect(),
         }
     };
-    let (state, signs) = (cache::redis::KEY.as_bytes(), cache::redis::HEARTBEAT_KEYS.as_bytes());
+    let state = cache::redis::KEY.as_bytes();
+    let signs = cache::redis::HEARTBEAT_KEYS.as_bytes();
     let nodes = [
         call(&[(queue::redis::HEARTBEAT_KEYS.as_bytes(), "beats")]),
         call(&[(state, "state"), (signs, "beats")]),
@@ -53,10 +54,9 @@ mod tests {
         let check = include_str!("lua/format.lua");
         assert!(check.contains(&format!("FORMAT_MAX = {}\n", Format::LATEST)));
         assert!(check.contains(&format!("fenced = format >= {}\n", Rule::RedisFence.since())));
-        let (of_queue, of_cache) = (
-            [queue::redis::COMMANDS.as_str(), queue::redis::READS, queue::redis::MEMBERS],
-            [cache::redis::COMMANDS.as_str(), cache::redis::READS],
-        );
+        let of_queue =
+            [queue::redis::COMMANDS.as_str(), queue::redis::READS, queue::redis::MEMBERS];
+        let of_cache = [cache::redis::COMMANDS.as_str(), cache::redis::READS];
         assert!(of_queue.iter().chain(&of_cache).all(|script| script.starts_with(check)));
     }
 }

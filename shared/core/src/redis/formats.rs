@@ -126,7 +126,8 @@ impl Users {
             let value = text(value)?;
             let (_, rest) = value.split_once(' ')?;
             let (incarnation, address) = rest.split_once(' ')?;
-            let (node, address) = (text(node)?, address.to_owned());
+            let node = text(node)?;
+            let address = address.to_owned();
             Some(Heartbeat {
                 role: Role::Queue,
                 node,
@@ -136,7 +137,8 @@ impl Users {
         });
         let cache = pairs(of_cache).filter_map(|(_, value)| {
             let member = cache::redis::sign(&value)?;
-            let (node, address) = (member.node.to_string(), member.address);
+            let node = member.node.to_string();
+            let address = member.address;
             Some(Heartbeat { role: Role::Cache, node, incarnation: member.incarnation, address })
         });
         Self { announced: announced.collect(), signs: queue.chain(cache).collect() }
@@ -250,7 +252,8 @@ mod tests {
 
     /// Nobody was greeted.
     fn silent(role: Role, node: &str, address: &str) -> Member {
-        let (node, address) = (node.to_owned(), address.to_owned());
+        let node = node.to_owned();
+        let address = address.to_owned();
         Member { role, node, address, version: None, format: None, up: false }
     }
 

@@ -215,7 +215,8 @@ fn gathered(
     class: Class,
     steps: impl Iterator<Item = Result<Reply, Failure>>,
 ) -> Result<Reply, Failure> {
-    let (mut replies, mut failed) = (Vec::new(), None);
+    let mut replies = Vec::new();
+    let mut failed = None;
     for step in steps {
         match step {
             Ok(reply) => replies.push(reply),

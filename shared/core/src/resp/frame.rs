@@ -267,7 +267,8 @@ impl Decoder {
             return Ok(Frame::Partial(bytes.len() + 1));
         };
         self.at = 0;
-        let (mut words, mut rest) = (Vec::new(), bytes.get(..end).unwrap_or_default().trim_ascii());
+        let mut words = Vec::new();
+        let mut rest = bytes.get(..end).unwrap_or_default().trim_ascii();
         while !rest.is_empty() {
             let begin = words.len();
             let Some(after) = word(rest, &mut words) else {

@@ -86,7 +86,9 @@ pub fn info(about: About<'_>, wanted: &[Vec<u8>]) -> Reply {
          dsync_version:{version}\ndsync_node:{node}\nuptime_in_seconds:{uptime}\n"
     );
     let memory = usage.map(|usage| {
-        let (used, most, policy) = (usage.size.bytes, usage.size.limit, policy(usage));
+        let used = usage.size.bytes;
+        let most = usage.size.limit;
+        let policy = policy(usage);
         format!("used_memory:{used}\nmaxmemory:{most}\nmaxmemory_policy:{policy}\n")
     });
     let keys = usage.map(|usage| usage.size.keys).filter(|keys| *keys > 0);

@@ -160,8 +160,10 @@ impl Clock<'_> {
 }
 
 fn set_with(bytes: &[u8], mut options: &[&[u8]], clock: Clock<'_>) -> Result<Step, Reply> {
-    let (mut when, mut reply) = (When::Always, SetReply::Status);
-    let (mut keeps, mut time) = (false, None::<(&[u8], &[u8])>);
+    let mut when = When::Always;
+    let mut reply = SetReply::Status;
+    let mut keeps = false;
+    let mut time = None::<(&[u8], &[u8])>;
     while let [option, rest @ ..] = options {
         options = rest;
         // An option may be repeated, but not contradicted.

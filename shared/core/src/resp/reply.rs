@@ -204,7 +204,8 @@ fn header(kind: u8, number: i64, out: &mut Vec<u8>) {
     if number < 0 {
         out.push(b'-');
     }
-    let (begin, mut rest) = (out.len(), number.unsigned_abs());
+    let begin = out.len();
+    let mut rest = number.unsigned_abs();
     loop {
         out.push(b'0' + u8::try_from(rest % 10).unwrap_or(0));
         rest /= 10;

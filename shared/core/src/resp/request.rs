@@ -161,7 +161,8 @@ fn read<S: LoadedScripts>(
     arguments: &[&[u8]],
     context: &Context<'_, S>,
 ) -> Result<Request, Reply> {
-    let (db, now_us) = (context.db, context.now_us);
+    let db = context.db;
+    let now_us = context.now_us;
     let owned = |words: &[&[u8]]| words.iter().map(|word| word.to_vec()).collect();
     let control = |control| Ok(Request::Control(control));
     match (name, arguments) {
@@ -285,7 +286,9 @@ pub fn scanned(cursor: u64, keys: Vec<Reply>) -> Reply {
 /// The error is also the answer if no key can match.
 fn scan(cursor: &[u8], options: &[&[u8]]) -> Result<Listing, Reply> {
     let cursor = shown(cursor).parse().map_err(|_| Reply::error("invalid cursor"))?;
-    let (mut wanted, mut is_for_strings, mut keys) = (b"*".to_vec(), true, SCAN_KEYS);
+    let mut wanted = b"*".to_vec();
+    let mut is_for_strings = true;
+    let mut keys = SCAN_KEYS;
     for option in options.chunks(2) {
         match option {
             [name, text] if is(name, "match") => wanted = pattern(text)?,

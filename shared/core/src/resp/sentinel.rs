@@ -91,7 +91,8 @@ impl Master {
     }
 
     fn to_sentinel_info_reply(&self) -> Reply {
-        let (name, port) = (format!("{}:{}", self.host, self.port), self.port.to_string());
+        let name = format!("{}:{}", self.host, self.port);
+        let port = self.port.to_string();
         let state = [
             ("name", name.as_str()),
             ("ip", &self.host),
@@ -143,7 +144,8 @@ impl Subscriptions {
 
     /// Carries out a command, which has a reply for each channel.
     pub fn change(&mut self, Subscribe { command, mut names }: Subscribe) -> Vec<Reply> {
-        let (is_pattern, ends) = (command.starts_with('p'), command.contains("unsub"));
+        let is_pattern = command.starts_with('p');
+        let ends = command.contains("unsub");
         let is_event = |name: &Vec<u8>| {
             let is_signed = matches!(name.first(), Some(b'+' | b'-'));
             let matches = |event: &&str| is_pattern && glob::matches(name, event.as_bytes());
@@ -165,7 +167,8 @@ impl Subscriptions {
             return vec![reply(Reply::Nil, self.0.len())];
         }
         let change = |name: Vec<u8>| {
-            let (shown, entry) = (Reply::bulk(&name), (is_pattern, name));
+            let shown = Reply::bulk(&name);
+            let entry = (is_pattern, name);
             if ends {
                 self.0.remove(&entry)
             } else {

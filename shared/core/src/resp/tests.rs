@@ -140,8 +140,9 @@ fn first_bytes_tell_a_redis_client() {
 #[test]
 fn a_caller_through_a_published_port_is_no_neighbour() {
     let hex = |address: [u8; 4]| format!("{:08X}", u32::from_ne_bytes(address));
-    let (gateway, network, mask) =
-        (hex([172, 18, 0, 1]), hex([172, 18, 0, 0]), hex([255, 255, 0, 0]));
+    let gateway = hex([172, 18, 0, 1]);
+    let network = hex([172, 18, 0, 0]);
+    let mask = hex([255, 255, 0, 0]);
     let routes = format!(
         "Iface\tDestination\tGateway\neth0\t00000000\t{gateway}\t0003\t0\t0\t0\t00000000\t0\n\
          eth0\t{network}\t00000000\t0001\t0\t0\t0\t{mask}\t0\n"
@@ -157,7 +158,8 @@ fn a_command_that_copies_its_arguments_is_refused_at_the_second_long_one() {
     let pairs = format!("$1\r\nk\r\n${size}\r\n{}\r\n", "x".repeat(size)).repeat(2);
     for (name, wanted) in [("INFO", [None, Some(1)]), ("MSET", [Some(5), Some(1)])] {
         let mut bytes = format!("*5\r\n$4\r\n{name}\r\n{pairs}PING\r\n").into_bytes();
-        let (mut decoder, mut words) = (Decoder::default(), Vec::new());
+        let mut decoder = Decoder::default();
+        let mut words = Vec::new();
         while !bytes.is_empty() {
             let used = match decoder.decode(&bytes).unwrap() {
                 Frame::Command(length) => {

@@ -141,7 +141,8 @@ impl ScheduleRequest {
     #[doc(hidden)]
     pub fn spec(&self) -> Spec {
         let Self::Change { change, .. } = self else {
-            let (kind, read) = (RequestKind::Look, Idempotency::ReadOnly);
+            let kind = RequestKind::Look;
+            let read = Idempotency::ReadOnly;
             return Spec::new("queue cron list", Reader, kind, read, Rule::Schedules.since());
         };
         let (name, right, adds_data) = match change {

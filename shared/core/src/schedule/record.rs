@@ -84,7 +84,8 @@ impl Record {
         time_ms: Option<u64>,
         calendar: Calendar<'_>,
     ) -> Firing {
-        let (next_ms, last_ms) = (calendar(span.1), time_ms.or(self.last_ms));
+        let next_ms = calendar(span.1);
+        let last_ms = time_ms.or(self.last_ms);
         let record = Self { next_ms, last_ms, problem: None, ..self.clone() };
         Firing { record, time_ms, skipped_ms: None, span }
     }

@@ -43,7 +43,8 @@ fn changed(old: Option<&Record>, asked: &ScheduleChange, now_ms: u64) -> (Record
 fn fired(interval_ms: u64, missed: Missed, now_ms: u64) -> (Vec<u64>, usize) {
     let (record, _) = changed(None, &put(every(interval_ms, missed)), 0);
     let mut record = Record { next_ms: Some(interval_ms), ..record };
-    let (mut times, mut missed) = (Vec::new(), 0);
+    let mut times = Vec::new();
+    let mut missed = 0;
     while let Some(step) = record.fire(now_ms, &calendar(interval_ms)) {
         times.extend(step.time_ms);
         missed += step.missed(&calendar(interval_ms));
@@ -82,7 +83,8 @@ fn after_fifty_years_the_latest_thousand_are_caught_up() {
 
 #[test]
 fn adding_again_keeps_the_pending_time_and_the_pause() {
-    let (add, other) = (put(every(HOUR, Missed::Skip)), put(every(HOUR, Missed::All)));
+    let add = put(every(HOUR, Missed::Skip));
+    let other = put(every(HOUR, Missed::All));
     let (first, _) = changed(None, &add, 0);
     assert_eq!(changed(Some(&first), &add, 5 * HOUR), (first.clone(), ScheduleStatus::Unchanged));
     let (replaced, status) = changed(Some(&first), &other, 5 * HOUR);

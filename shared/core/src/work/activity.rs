@@ -139,7 +139,8 @@ impl Activity {
         self.consumers.sort_by_key(|one| (one.name.clone(), !one.is_waiting, one.seen_ms_ago));
         self.consumers.dedup_by(|later, first| later.name == first.name);
         self.consumers.sort_by_key(|one| one.seen_ms_ago);
-        let (own, theirs) = (std::mem::take(&mut self.tally), other.tally);
+        let own = std::mem::take(&mut self.tally);
+        let theirs = other.tally;
         let weight = |tally: &Tally| (tally.recent_counts().delivered, tally.duplicates.0);
         self.tally = Tally {
             earlier: own.earlier.plus(theirs.earlier),

@@ -10,7 +10,8 @@ use crate::lock::{HolderDetails, LockView};
 /// therefore not a warning if the holder has set a note (which says why it holds the lock or where
 /// it runs) and renews a short lease, or has a maximum hold time.
 pub fn explain_lock(lock: &LockView, first: Option<&HolderDetails>) -> Option<Finding> {
-    let (holder, waiter) = (lock.holders.first()?, lock.waiters.first()?);
+    let holder = lock.holders.first()?;
+    let waiter = lock.waiters.first()?;
     let waited_ms = lock.waiters.iter().map(|one| one.waiting_ms).max()?;
     let listed = u64::try_from(lock.waiters.len()).unwrap_or(0);
     let held_ms = first.and_then(|first| first.held_ms);

@@ -132,7 +132,8 @@ pub fn explain_schedule(
         return Some(Obstacle::SchedulePaused { schedule }.into_finding(false));
     }
     let next = record.next_ms?;
-    let (for_ms, problem) = (now_ms.saturating_sub(next), record.problem.clone());
+    let for_ms = now_ms.saturating_sub(next);
+    let problem = record.problem.clone();
     if for_ms > GRACE_MS || problem.is_some() {
         return Some(Obstacle::ScheduleOverdue { schedule, for_ms, problem }.into_finding(true));
     }
@@ -143,7 +144,9 @@ pub fn explain_schedule(
 }
 
 fn not_due_finding(job: &JobDetails) -> Finding {
-    let (id, due_ms, attempts) = (job.view.id.to_string(), job.view.time_ms, job.view.attempts);
+    let id = job.view.id.to_string();
+    let due_ms = job.view.time_ms;
+    let attempts = job.view.attempts;
     Obstacle::NotDue { id, due_ms, attempts }.into_finding(false)
 }
 
@@ -180,7 +183,8 @@ impl QueueChecker<'_> {
 
     fn check_paused(&self) -> Option<Finding> {
         let reason = self.stats.paused.clone()?;
-        let (by, for_ms) = (self.facts.paused_by.clone(), self.facts.paused_for_ms);
+        let by = self.facts.paused_by.clone();
+        let for_ms = self.facts.paused_for_ms;
         let waiting = self.stats.ready + self.facts.waiting_for_group;
         let waited = self.stats.oldest_ms.map(|oldest| for_ms.unwrap_or(oldest));
         let is_forgotten = waited.is_some_and(|waited| waited >= self.warning_threshold_ms());
@@ -190,7 +194,8 @@ impl QueueChecker<'_> {
     /// Returns the reason why ready jobs are not being delivered, or `None` if no job is ready.
     fn check_ready_jobs(&self) -> Option<Finding> {
         let Self { facts, stats, activity } = self;
-        let (waiting, oldest_ms) = (stats.ready, stats.oldest_ms?);
+        let waiting = stats.ready;
+        let oldest_ms = stats.oldest_ms?;
         let holders: Vec<Holder> = facts.leased.iter().map(to_holder).collect();
         // A shrinking backlog is healthy, unless the operator has set how long jobs may wait.
         let is_growing = activity.tally.is_backlog_growing()
@@ -237,7 +242,8 @@ impl QueueChecker<'_> {
     /// Reports workers that take jobs but finish none. `is_late` decides from the time since the last
     /// success whether that is a warning.
     fn check_progress(&self, is_late: impl Fn(u64) -> bool) -> Option<Finding> {
-        let (deliveries, for_ms) = (self.activity.unfinished_in_a_row, self.activity.done_ms_ago);
+        let deliveries = self.activity.unfinished_in_a_row;
+        let for_ms = self.activity.done_ms_ago;
         let waiting = self.stats.ready + self.stats.delayed;
         // Failures and expired leases have their own warnings.
         let other = self.check_failure_streak().or_else(|| self.check_expired_leases());
@@ -265,13 +271,15 @@ impl QueueChecker<'_> {
     }
 
     fn no_consumer_finding(&self, oldest_ms: u64) -> Finding {
-        let (last, waiting) = (self.activity.consumers.first(), self.stats.ready);
+        let last = self.activity.consumers.first();
+        let waiting = self.stats.ready;
         let unasked = self.activity.asked_ms_ago;
         let for_ms = last.map_or(unasked, |last| last.seen_ms_ago.min(unasked));
         let usual = if self.is_barely_used() { HOUR_MS } else { WARN_AFTER_MS };
         let waited = self.age_excluding_delay(oldest_ms);
         let is_warning = for_ms.min(waited) >= self.facts.warn_after_ms.unwrap_or(usual);
-        let (last, unused_queues) = (last.map(|last| last.name.clone()), Vec::new());
+        let last = last.map(|last| last.name.clone());
+        let unused_queues = Vec::new();
         Obstacle::NoConsumer { for_ms, waiting, last, unused_queues }.into_finding(is_warning)
     }
 
@@ -313,8 +321,8 @@ impl QueueChecker<'_> {
 
     /// Reports the oldest leased job if it runs far longer than any job before it.
     fn check_long_job(&self) -> Option<Finding> {
-        let (holder, longest_ms) =
-            (to_holder(self.facts.leased.first()?), self.activity.run_time_record_ms?);
+        let holder = to_holder(self.facts.leased.first()?);
+        let longest_ms = self.activity.run_time_record_ms?;
         let unusual_ms = longest_ms.saturating_mul(HANG_FACTOR);
         let is_warning = holder.leased_for_ms >= self.facts.warn_after_ms.unwrap_or(HANG_MIN_MS);
         (holder.leased_for_ms >= unusual_ms.max(self.warning_threshold_ms().min(WARN_AFTER_MS)))
@@ -337,7 +345,8 @@ impl QueueChecker<'_> {
         let worst = workers.iter().filter(is_failing).max_by_key(|one| one.failed_in_a_row)?;
         let is_healthy = |one: &&Worker| one.failed_in_a_row < PATTERN_MIN;
         let others_done = workers.iter().filter(is_healthy).map(|one| one.done).sum();
-        let (consumer, error) = (worst.name.clone(), worst.last_error.clone());
+        let consumer = worst.name.clone();
+        let error = worst.last_error.clone();
         let obstacle =
             Obstacle::WorkerFails { consumer, in_a_row: worst.failed_in_a_row, others_done, error };
         (others_done >= PATTERN_MIN).then(|| obstacle.into_finding(true))
@@ -348,8 +357,11 @@ impl QueueChecker<'_> {
     }
 
     fn check_expired_leases(&self) -> Option<Finding> {
-        let (tally, lately) = (&self.activity.tally, self.activity.tally.recent_counts());
-        let (expired, delivered, late) = (lately.expired, lately.delivered, lately.late);
+        let tally = &self.activity.tally;
+        let lately = self.activity.tally.recent_counts();
+        let expired = lately.expired;
+        let delivered = lately.delivered;
+        let late = lately.late;
         // Expiries followed by successes suggest a one-off crash, after which another consumer
         // completed the jobs.
         let is_ongoing = tally.done_since_expiry
@@ -368,8 +380,10 @@ impl QueueChecker<'_> {
     }
 
     fn check_dead_letters(&self) -> Option<Finding> {
-        let (last, dead) = (&self.facts.last_dead.as_ref()?.view, self.stats.dead);
-        let (lately, done) = (self.facts.died_lately, self.activity.tally.recent_counts().done);
+        let last = &self.facts.last_dead.as_ref()?.view;
+        let dead = self.stats.dead;
+        let lately = self.facts.died_lately;
+        let done = self.activity.tally.recent_counts().done;
         // Also warn if no job has succeeded since the last one died. This catches low-volume
         // queues, such as one with a single nightly job.
         let is_latest_outcome = (self.warning_threshold_ms()..self.activity.done_ms_ago)
@@ -394,7 +408,8 @@ impl QueueChecker<'_> {
     }
 
     fn check_dead_letter_limit(&self) -> Option<Finding> {
-        let (dead, oldest_ms) = (self.stats.dead, self.facts.oldest_dead_ms);
+        let dead = self.stats.dead;
+        let oldest_ms = self.facts.oldest_dead_ms;
         let dropped = self.facts.memory.discarded.dead_letters;
         let are_many = usize::try_from(dead).unwrap_or(usize::MAX) >= DEAD_MAX / 10 * 8;
         let is_near = are_many || oldest_ms >= DEAD_MS / 10 * 9;
@@ -411,8 +426,8 @@ impl QueueChecker<'_> {
     }
 
     fn check_job_limit(&self) -> Option<Finding> {
-        let (limit, refused) =
-            (self.stats.limits.max_jobs, self.activity.tally.recent_counts().refused);
+        let limit = self.stats.limits.max_jobs;
+        let refused = self.activity.tally.recent_counts().refused;
         let drops_oldest = self.stats.limits.overflow == Overflow::DropOldest;
         let loses_jobs =
             refused >= PATTERN_MIN || drops_oldest && self.facts.died_lately >= PATTERN_MIN;

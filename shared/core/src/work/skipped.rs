@@ -73,7 +73,8 @@ impl SkippedLocks {
     pub fn finding(&self, now: u64, details: &HolderDetails) -> Option<Finding> {
         let HolderDetails { lock, holder, note, held_ms, hold_left_ms } = details;
         let tries = self.0.get(lock).filter(|tries| tries.token == holder.token)?;
-        let (held_ms, last_ms_ago) = ((*held_ms)?, now.saturating_sub(tries.last_ms));
+        let held_ms = (*held_ms)?;
+        let last_ms_ago = now.saturating_sub(tries.last_ms);
         let is_pattern = tries.count >= TRIES_MIN
             && tries.last_ms - tries.first_ms >= SPAN_MIN_MS
             && last_ms_ago < WARN_AFTER_MS.max(2 * tries.longest_gap_ms);
@@ -82,7 +83,8 @@ impl SkippedLocks {
             holder.expires_in_ms > SHORT_LEASE_MS && held_at_last_try >= WARN_AFTER_MS;
         let hangs = note.is_none() && held_at_last_try >= LIVE_HOLDER_MS;
         let is_warning = (is_forgotten || hangs) && hold_left_ms.is_none();
-        let (owner, token) = (holder.owner.clone(), holder.token.0.to_string());
+        let owner = holder.owner.clone();
+        let token = holder.token.0.to_string();
         let obstacle =
             Obstacle::LockSkipped { owner, token, held_ms, tries: tries.count, last_ms_ago };
         is_pattern.then(|| obstacle.into_finding(is_warning))
@@ -98,7 +100,9 @@ mod tests {
     /// the times in `tries`. All times are in seconds.
     fn warns(tries: &[u64], now: u64, lease: u64, note: Option<&str>) -> Option<bool> {
         let name = |text: &str| Name::parse("lock", text).unwrap();
-        let (lock, token, mut skipped) = (name("nightly"), Token(1), SkippedLocks::default());
+        let lock = name("nightly");
+        let token = Token(1);
+        let mut skipped = SkippedLocks::default();
         for at in tries {
             skipped.record_blocked_request(at * 1_000, &lock, token, |_, _| true);
             for other in 2..2_000 {
@@ -119,7 +123,8 @@ mod tests {
             count: 1,
             expires_in_ms: lease * 1_000,
         };
-        let (note, held_ms) = (note.map(str::to_owned), Some(now * 1_000));
+        let note = note.map(str::to_owned);
+        let held_ms = Some(now * 1_000);
         let details = HolderDetails { lock, holder, note, held_ms, hold_left_ms: None };
         skipped.finding(now * 1_000, &details).map(|finding| finding.is_warning)
     }

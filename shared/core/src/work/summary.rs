@@ -32,7 +32,9 @@ fn prefix_if_some(words: &str, value: Option<impl fmt::Display>) -> String {
 
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (id, held, left) = (&self.id, duration(self.leased_for_ms), duration(self.left_ms));
+        let id = &self.id;
+        let held = duration(self.leased_for_ms);
+        let left = duration(self.left_ms);
         match &self.consumer {
             Some(name) => {
                 write!(f, "{name} has had job {id} for {held}, with {left} of its lease left")
@@ -54,10 +56,8 @@ impl Obstacle {
         let first = |holders: &[Holder]| prefix_if_some("; ", holders.first());
         match self {
             Self::Paused { reason, by, for_ms, waiting } => {
-                let (by, since) = (
-                    prefix_if_some(" by ", by.as_ref()),
-                    prefix_if_some(" for ", for_ms.map(duration)),
-                );
+                let by = prefix_if_some(" by ", by.as_ref());
+                let since = prefix_if_some(" for ", for_ms.map(duration));
                 format!(
                     "{}: the queue has been paused{since}{by} (reason: {reason})",
                     jobs(waiting)

@@ -52,7 +52,8 @@ impl Work {
 
     fn push(&mut self, count: usize, delay_ms: u64) {
         for _ in 0..count {
-            let (id, backoff) = (JobId::random(self.index.into()), Backoff::default());
+            let id = JobId::random(self.index.into());
+            let backoff = Backoff::default();
             let (payload, headers) = Default::default();
             let job = NewJob {
                 id,
@@ -115,7 +116,8 @@ impl Work {
 
 #[test]
 fn a_backlog_without_a_worker_warns_after_minutes_and_a_first_push_after_an_hour() {
-    let (mut backlog, mut first) = (Work::with_jobs(500), Work::with_jobs(1));
+    let mut backlog = Work::with_jobs(500);
+    let mut first = Work::with_jobs(1);
     assert_eq!(backlog.warnings_after(MINUTE), NONE);
     assert_eq!(backlog.warnings_after(MINUTE), ["no_consumer"]);
     assert_eq!(first.warnings_after(59 * MINUTE), NONE);
@@ -197,7 +199,9 @@ fn leases_that_run_out_warn_until_jobs_succeed() {
 
 #[test]
 fn a_holder_with_waiters_warns_after_minutes_unless_it_has_a_note() {
-    let (session, mode, owner) = (SessionId(1), Mode::Exclusive, name("a"));
+    let session = SessionId(1);
+    let mode = Mode::Exclusive;
+    let owner = name("a");
     let holder = lock::Holder { owner, session, mode, token: Token(7), count: 1, expires_in_ms: 1 };
     let waiter = Waiter {
         owner: name("b"),
@@ -208,7 +212,8 @@ fn a_holder_with_waiters_warns_after_minutes_unless_it_has_a_note() {
         group: Vec::new(),
         upgrade: false,
     };
-    let (holders, waiters) = (vec![holder.clone()], vec![waiter; 3]);
+    let holders = vec![holder.clone()];
+    let waiters = vec![waiter; 3];
     let view = LockView {
         name: name("l"),
         mode: Some(mode),
@@ -219,11 +224,9 @@ fn a_holder_with_waiters_warns_after_minutes_unless_it_has_a_note() {
         more_waiters: 0,
     };
     let warns_with_lease = |minutes: u64, note: Option<&str>, expires_in_ms| {
-        let (holder, note, held_ms) = (
-            lock::Holder { expires_in_ms, ..holder.clone() },
-            note.map(str::to_owned),
-            Some(minutes * MINUTE),
-        );
+        let holder = lock::Holder { expires_in_ms, ..holder.clone() };
+        let note = note.map(str::to_owned);
+        let held_ms = Some(minutes * MINUTE);
         let details = HolderDetails { lock: name("l"), holder, note, held_ms, hold_left_ms: None };
         explain_lock(&view, Some(&details)).unwrap().is_warning
     };
@@ -234,8 +237,8 @@ fn a_holder_with_waiters_warns_after_minutes_unless_it_has_a_note() {
 
 #[test]
 fn refusals_are_a_finding_while_they_go_on() {
-    let (mut log, why) =
-        (RefusalLog::default(), "password=hunter2 is wrong, and so is \"card hunter2\"");
+    let mut log = RefusalLog::default();
+    let why = "password=hunter2 is wrong, and so is \"card hunter2\"";
     let refused = Refused {
         protocol: "http",
         code: Code::Denied,

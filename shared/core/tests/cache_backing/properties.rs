@@ -121,7 +121,8 @@ fn comparable(mut found: QueryResult) -> QueryResult {
 }
 
 fn run(acts: &[Act]) -> Result<(), String> {
-    let (mut bench, mut reference) = (Bench::default(), Reference::default());
+    let mut bench = Bench::default();
+    let mut reference = Reference::default();
     let mut told: Vec<Command> = Vec::new();
     let view = View { epoch: 2, ..View::default() };
     let begin = [Command::Replace { epoch: 0, view }, Command::TakeOver { epoch: 2, skip: 0 }];
@@ -136,8 +137,8 @@ fn run(acts: &[Act]) -> Result<(), String> {
                 continue;
             }
             Act::Look(query) => {
-                let (result, expected) =
-                    (comparable(bench.look(query)), reference.look(bench.now, query));
+                let result = comparable(bench.look(query));
+                let expected = reference.look(bench.now, query);
                 if result != expected {
                     return Err(format!("{query:?}: {result:?}, the reference says {expected:?}"));
                 }

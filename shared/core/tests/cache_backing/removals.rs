@@ -37,7 +37,8 @@ fn a_late_delete_takes_what_builds_on_its_value_and_nothing_else() {
 
 #[test]
 fn nothing_builds_on_a_value_that_is_being_removed() {
-    let (mut bench, add) = (Bench::serving(1), || Action::Increment { by: 1 });
+    let mut bench = Bench::serving(1);
+    let add = || Action::Increment { by: 1 };
     let scope = Scope::new(vec![Selector::Prefix("k".to_owned())], None);
     let begin = Command::BeginRemoval { id: 1, by: name("n"), scope };
     change(&mut bench, plain());
@@ -77,7 +78,8 @@ fn a_plain_write_ends_a_pin_once_the_upgrade_is_finished() {
 
 #[test]
 fn a_lock_is_pinned_for_any_time_and_a_session_of_django_is_not() {
-    let (session, day) = (":1:django.contrib.sessions.cacheabc", 86_400_000);
+    let session = ":1:django.contrib.sessions.cacheabc";
+    let day = 86_400_000;
     for (format, key, ttl_ms, is_pinned) in [
         (4, "monthly", 30 * day, true),
         (4, session, day, false),
@@ -94,7 +96,8 @@ fn a_lock_is_pinned_for_any_time_and_a_session_of_django_is_not() {
 
 #[test]
 fn an_abandoned_delete_removes_any_old_value_and_an_abandoned_write_only_evicts() {
-    let (delete, write) = (Action::Delete { condition: Condition::Always }, plain());
+    let delete = Action::Delete { condition: Condition::Always };
+    let write = plain();
     for (action, format, policy, fence, bound, keys_left) in [
         (&delete, 5, Policy::Refuse, Some(7), 1, 0),
         (&delete, 5, Policy::Evict, None, 0, 1),

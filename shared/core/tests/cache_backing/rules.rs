@@ -65,7 +65,8 @@ fn what_is_over_makes_room() {
         put(&mut bench, &format!("k{id}"), id + 1, "x", Some(1_000));
     }
     (bench.limit, bench.now) = (size(&bench).1, 1_000);
-    let (large, limit) = ("x".repeat(400_000), bench.limit);
+    let large = "x".repeat(400_000);
+    let limit = bench.limit;
     assert!(matches!(put(&mut bench, "large", 9_000, &large, None), CommandResult::Written { .. }));
     assert!(size(&bench).1 <= limit);
     let done = put(&mut bench, "larger", 9_001, &large, None);
@@ -120,7 +121,8 @@ fn a_look_passes_over_few_keys_whose_time_is_over() {
     }
     put(&mut bench, "last", 20_000, "x", None);
     let mut query = Query::Keys { of: Selector::Prefix(String::new()), after: None, limit: 10 };
-    let (mut looks, mut last) = (1, None);
+    let mut looks = 1;
+    let mut last = None;
     let found = loop {
         match bench.machine.look_at_some(1_000, &query) {
             Ok(found) => break found,
@@ -145,7 +147,9 @@ fn a_page_has_no_more_bytes_than_it_may() {
         let action = set(value("x", &tags), Condition::Always, None);
         bench.run(by(&format!("k{n:03}"), Writer::Home(1), n + 1, action));
     }
-    let (mut after, mut result, mut pages) = (None, 0, 0);
+    let mut after = None;
+    let mut result = 0;
+    let mut pages = 0;
     loop {
         let of = Selector::Prefix("k".to_owned());
         let query = Query::Keys { of, after: after.clone(), limit: 1_000 };
@@ -176,7 +180,8 @@ fn a_deleted_keys_last_write_is_known_for_a_minute() {
 }
 
 fn member(node: &str, incarnation: u64) -> Member {
-    let (node, address) = (name(node), "a:1".to_owned());
+    let node = name(node);
+    let address = "a:1".to_owned();
     Member { node, incarnation, address, lease_ms: 2_000, writes_back: false }
 }
 
@@ -227,7 +232,8 @@ fn a_backup_that_is_restored_in_two_clusters_gives_no_version_twice() {
         let CommandResult::Written { item, .. } = done else { panic!("{done:?}") };
         item.version
     };
-    let (first, second) = (1 << 50, (1 << 50) + (1 << 20));
+    let first = 1 << 50;
+    let second = (1 << 50) + (1 << 20);
     assert_eq!([version_after(first), version_after(second)], [first + 1, second + 1]);
 }
 

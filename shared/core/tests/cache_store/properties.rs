@@ -26,7 +26,8 @@ enum Call {
 const KEYS: u64 = 24;
 
 fn call() -> impl Strategy<Value = Call> {
-    let (key, bytes) = (0..KEYS, 0_u64..400);
+    let key = 0..KEYS;
+    let bytes = 0_u64..400;
     prop_oneof![
         8 => key.clone().prop_map(Call::Get),
         1 => key.clone().prop_map(Call::Useless),

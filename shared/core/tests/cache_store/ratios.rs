@@ -41,7 +41,8 @@ fn shard_ratio(trace: &[u64], policy: Policy, limits: Limits) -> f64 {
 fn compare(what: &str, trace: &[u64], capacity: usize) -> (f64, f64) {
     let entries = Limits { entries: Some(capacity as u64), bytes: None };
     let bytes = Limits { entries: None, bytes: Some(capacity as u64 * Small::OVERHEAD) };
-    let (mut lru, mut lfu) = (LongLru::new(capacity), SlowLfu::new(capacity));
+    let mut lru = LongLru::new(capacity);
+    let mut lfu = SlowLfu::new(capacity);
     let wanted = [ratio(trace, |key| lru.ask(key)), ratio(trace, |key| lfu.ask(key))];
     let ours = [Policy::Lru, Policy::TinyLfu].map(|policy| shard_ratio(trace, policy, entries));
     let by_bytes = [Policy::Lru, Policy::TinyLfu].map(|policy| shard_ratio(trace, policy, bytes));

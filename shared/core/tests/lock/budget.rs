@@ -54,7 +54,8 @@ fn wound_wait_refuses_to_preempt_too_many_grants() {
         }
         node.ask(key(eldest, 1), command)
     };
-    let (before, now) = (preempt(Format(5)), preempt(Format::LATEST));
+    let before = preempt(Format(5));
+    let now = preempt(Format::LATEST);
     assert!(matches!(before, Outcome::Queued { .. }), "{before:?}");
     assert!(matches!(&now, Outcome::LimitReached(why) if why.contains("10000")), "{now:?}");
 }

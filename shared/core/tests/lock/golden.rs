@@ -26,12 +26,16 @@ fn grant() -> Grant {
 }
 
 fn holder() -> Holder {
-    let (owner, mode, token) = (name("owner"), Mode::Exclusive, Token(7));
+    let owner = name("owner");
+    let mode = Mode::Exclusive;
+    let token = Token(7);
     Holder { owner, session: SESSION, mode, token, count: 1, expires_in_ms: 15_000 }
 }
 
 fn step() -> CycleStep {
-    let (waiter, lock, holder) = (name("a"), name("lock"), name("b"));
+    let waiter = name("a");
+    let lock = name("lock");
+    let holder = name("b");
     CycleStep { waiter, session: SESSION, lock, holder }
 }
 

@@ -75,7 +75,8 @@ impl World {
             take.with_keeper_named().encoded_for(dsync_core::compat::format::Format(3)),
         );
         let Outcome::Taken { session, grants, .. } = outcome else { panic!("{outcome:?}") };
-        let (token, promised_ms) = (grants[0].token, self.now_ms + ttl_ms);
+        let token = grants[0].token;
+        let promised_ms = self.now_ms + ttl_ms;
         self.clients.push(Client { session, token, stays, has_left: false, promised_ms });
     }
 

@@ -97,7 +97,8 @@ fn a_queue_a_session_and_the_sessions_are_limited() {
     for (nonce, _) in (2..).zip(2..SESSIONS_MAX) {
         node.open(nonce);
     }
-    let (owner, meta) = (name("o"), String::new());
+    let owner = name("o");
+    let meta = String::new();
     let command = Command::OpenSession { ttl_ms: 15_000, owner, meta, ephemeral: false };
     let full = node.ask(RequestKey::Detached(1 << 90), command);
     assert!(matches!(&full, Outcome::LimitReached(text) if text.contains("100000")), "{full:?}");

@@ -116,7 +116,8 @@ impl World {
             world.index += 1;
             let session = SessionId(world.index);
             let key = RequestKey::Detached(u128::from(world.index));
-            let (owner, meta) = (name("c"), String::new());
+            let owner = name("c");
+            let meta = String::new();
             let command = Command::OpenSession { ttl_ms: TTL_MS, owner, meta, ephemeral: false };
             world.apply(vec![], vec![Request { key, first_outstanding: 0, command }]);
             world.clients.push(Client { session, seq: 0, token: None, lease_until_ms: TTL_MS });
@@ -234,7 +235,8 @@ impl Model for Locks {
                 if action != Action::Repeat(who) {
                     client.seq += 1;
                 }
-                let (session, seq) = (client.session, client.seq);
+                let session = client.session;
+                let seq = client.seq;
                 // It stops believing before it tells; one who only waits withdraws.
                 let command = match (seq % 2, client.token.take_if(|_| seq % 2 == 0)) {
                     (1, _) => acquire(),

@@ -107,7 +107,8 @@ fn the_wait_graph_of_a_long_queue_is_cut_before_it_takes_long() {
     node.ask(key(session, 1), group(&name("a"), 0));
     for seq in 2..=1_001 {
         let wants = vec![LockSpec { lock: long(0), mode: Mode::Shared }];
-        let (owner, policy) = (name(&format!("o{seq}")), Policy::Detect);
+        let owner = name(&format!("o{seq}"));
+        let policy = Policy::Detect;
         let wait_ms = 60_000;
         let command = Command::Acquire { wants, owner, wait_ms, policy, age: 0, max_hold_ms: 0 };
         node.ask(key(session, seq), command);

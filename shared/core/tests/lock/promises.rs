@@ -52,7 +52,8 @@ impl Cluster {
     }
 
     fn open_by(&mut self, request: u128, who: &str) -> SessionId {
-        let (owner, meta) = (name(who), String::new());
+        let owner = name(who);
+        let meta = String::new();
         let open = Command::OpenSession { ttl_ms: TTL_MS, owner, meta, ephemeral: false };
         let key = RequestKey::Detached(request);
         let Outcome::SessionOpened { session, .. } = self.request(key, 0, open) else { panic!() };
@@ -105,7 +106,8 @@ fn token(outcome: &Outcome) -> Token {
 fn a_late_release_is_carried_out_however_many_others_were_answered() {
     for acknowledges in [false, true] {
         let mut cluster = Cluster::new();
-        let (other, busy) = (cluster.open("other"), cluster.open("busy"));
+        let other = cluster.open("other");
+        let busy = cluster.open("busy");
         cluster.take(other, 1, "far", 0);
         assert!(matches!(cluster.take(busy, 1, "far", 86_400_000), Outcome::Queued { .. }));
         let held = token(&cluster.take(busy, 2, "late", 0));
@@ -146,7 +148,8 @@ fn by_the_first_format_it_is_refused_as_before() {
 #[test]
 fn a_wound_ends_with_the_request_that_caused_it() {
     let mut cluster = Cluster::new();
-    let (older, younger) = (cluster.open("older"), cluster.open("younger"));
+    let older = cluster.open("older");
+    let younger = cluster.open("younger");
     let held = token(&cluster.take(younger, 1, "x", 0));
     let wound = |wait_ms| acquire("x", "o", wait_ms, Policy::WoundWait);
     let asked = cluster.request(key(older, 1), 1, wound(500));
@@ -194,7 +197,8 @@ fn a_wound_does_not_end_where_a_cycle_would_be_left() {
 #[test]
 fn a_backup_gives_nobody_what_a_living_session_holds() {
     let mut cluster = Cluster::new();
-    let (a, b) = (cluster.open("a"), cluster.open("b"));
+    let a = cluster.open("a");
+    let b = cluster.open("b");
     let first = token(&cluster.take(a, 1, "x", 0));
     assert!(matches!(cluster.take(b, 1, "x", 60_000), Outcome::Queued { .. }));
     assert!(matches!(cluster.take(b, 2, "x", 60_000), Outcome::Queued { .. }));
@@ -244,7 +248,8 @@ fn a_backup_brings_back_to_a_new_cluster_what_is_in_nobodys_way() {
 #[test]
 fn sessions_of_two_clusters_are_told_apart() {
     let (mut lost, mut cluster) = (Cluster::new(), Cluster::new());
-    let (old, new) = (lost.open_by(500, "old"), cluster.open_by(600, "new"));
+    let old = lost.open_by(500, "old");
+    let new = cluster.open_by(600, "new");
     assert_eq!(old, new);
     let x = token(&lost.take(old, 1, "x", 0));
     lost.take(old, 2, "y", 0);
@@ -274,7 +279,8 @@ fn a_later_backup_replaces_what_an_earlier_one_brought() {
     for format in [Format::LATEST, Format::FIRST] {
         let mut lost = Cluster::new();
         lost.machine.set_format(format);
-        let (ann, bob) = (lost.open_by(500, "a"), lost.open_by(501, "b"));
+        let ann = lost.open_by(500, "a");
+        let bob = lost.open_by(501, "b");
         let x = token(&lost.take(ann, 1, "x", 0));
         let y = token(&lost.take(bob, 1, "y", 0));
         let z = token(&lost.take(bob, 2, "z", 0));
@@ -346,7 +352,8 @@ fn a_session_that_acknowledges_is_sound_at_every_limit() {
         let _drawn = draw(seed);
         let mut cluster = Cluster::new();
         let session = cluster.open("a");
-        let (mut seq, mut lost) = (0, Vec::new());
+        let mut seq = 0;
+        let mut lost = Vec::new();
         let mut next = || {
             seq += 1;
             seq

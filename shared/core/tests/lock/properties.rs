@@ -110,7 +110,8 @@ fn a_session_that_is_restored_twice_may_outlive_its_first_lease() {
 /// `tests/suites/mutants` can require that a known bug is caught by the right one.
 #[test]
 fn fixed_histories_break_no_invariant() {
-    let (mut runner, strategy) = (deterministic_runner(), history::history(120));
+    let mut runner = deterministic_runner();
+    let strategy = history::history(120);
     let broken: BTreeSet<&str> = (0..300)
         .map(|_| strategy.new_tree(&mut runner).unwrap().current())
         .filter_map(|events| suite::run(&events, suite::Judge::Invariants).err())

@@ -28,7 +28,8 @@ impl Node {
     fn with_sessions(number: u128) -> Self {
         let mut node = Self::default();
         for nonce in 0..number {
-            let (owner, meta) = (name("bench"), String::new());
+            let owner = name("bench");
+            let meta = String::new();
             let command = Command::OpenSession { ttl_ms: 15_000, owner, meta, ephemeral: false };
             node.push(RequestKey::Detached(nonce), 0, command);
         }
@@ -46,7 +47,8 @@ impl Node {
     fn ask(&mut self, who: usize, command: Command) {
         let (session, seq) = &mut self.seqs[who];
         *seq += 1;
-        let (session, seq) = (*session, *seq);
+        let session = *session;
+        let seq = *seq;
         self.push(RequestKey::Session { session, seq }, seq, command);
     }
 
@@ -166,11 +168,13 @@ fn speed_of_a_long_chain_of_waiters() {
 #[test]
 fn speed_of_a_long_chain_of_groups() {
     let count = 1_000 * usize::try_from(SCALE).unwrap();
-    let (start, beside) = (count, count + 1);
+    let start = count;
+    let beside = count + 1;
     let mut node = Node::with_sessions(u128::try_from(count).unwrap() + 2);
     let both = |one: String, other: String, mode| {
         let wants = [one, other].map(|lock| LockSpec { lock: name(&lock), mode }).to_vec();
-        let (policy, owner) = (Policy::Detect, name("bench"));
+        let policy = Policy::Detect;
+        let owner = name("bench");
         Command::Acquire { wants, owner, wait_ms: 60_000, policy, age: 0, max_hold_ms: 0 }
     };
     for who in 0..=start {

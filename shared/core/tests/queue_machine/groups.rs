@@ -124,7 +124,8 @@ proptest! {
         limit in 1..4_u32,
         acts in prop::collection::vec((0..4_u8, 0..6_u8, 0..3_usize), 1..120),
     ) {
-        let (mut bench, mut held) = (limited(limit), Vec::new());
+        let mut bench = limited(limit);
+        let mut held = Vec::new();
         let mut last = BTreeMap::new();
         for (serial, (act, how, which)) in acts.into_iter().enumerate() {
             match act {

@@ -110,7 +110,8 @@ fn a_delivery_is_not_extended_beyond_its_time_limit() {
 fn a_result_is_kept_for_its_time_and_goes_without_a_command() {
     let mut bench = Bench::default();
     bench.submit(job("a"), JobOptions { retention_ms: Some(500_000), ..JobOptions::default() });
-    let (receipt, result) = (bench.pop(1).remove(0).receipt, JobResult(b"42".to_vec()));
+    let receipt = bench.pop(1).remove(0).receipt;
+    let result = JobResult(b"42".to_vec());
     bench.settle(Command::Complete { receipt, result: result.clone() });
     bench.now = 499_999;
     assert!(matches!(bench.lookup("a"), JobLookup::Ended(end) if end.result == Some(result)));
@@ -124,7 +125,8 @@ fn a_result_is_kept_for_its_time_and_goes_without_a_command() {
 fn defaults_fill_only_what_is_left_to_them() {
     let mut bench = Bench::default();
     let backoff = Some(Backoff { base_ms: 0, max_ms: 0 });
-    let (lease_ms, max_attempts) = (Some(700), Some(9));
+    let lease_ms = Some(700);
+    let max_attempts = Some(9);
     bench.configure(Settings { lease_ms, max_attempts, backoff, ..Settings::default() });
     assert_eq!(bench.counts(), [0; 4], "it exists");
     bench.submit(job("left"), JobOptions { default_attempts: true, ..JobOptions::default() });

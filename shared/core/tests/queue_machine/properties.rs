@@ -12,8 +12,10 @@ use crate::support::reference::Reference;
 
 /// Runs a history on the machine and the reference; what the judge saw, or what is wrong.
 fn run(acts: &[Act]) -> Result<Judge, String> {
-    let (mut bench, mut reference) = (Bench::default(), Reference::default());
-    let (mut judge, mut receipts) = (Judge::default(), Vec::new());
+    let mut bench = Bench::default();
+    let mut reference = Reference::default();
+    let mut judge = Judge::default();
+    let mut receipts = Vec::new();
     for (serial, act) in (0_u64..).zip(acts) {
         if let Act::Wait(ms) = act {
             bench.now += ms;
@@ -112,7 +114,8 @@ fn broken_answers_are_seen() {
         steps.iter().try_for_each(|(now, command, outcome)| judge.see(*now, command, outcome))
     };
     let begin = (0, &push, &created);
-    let (one, two) = (pop(1), pop(2));
+    let one = pop(1);
+    let two = pop(2);
     let Outcome::Popped(popped) = &first else { panic!("{first:?}") };
     let mut other = popped.clone();
     other.jobs.iter_mut().for_each(|job| job.receipt.token += 1);

@@ -77,7 +77,8 @@ impl Operation for Mget {
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheValueList> {
         check_count(backend, self.keys.len())?;
-        let (mut all, mut bytes) = (Vec::with_capacity(self.keys.len()), 0);
+        let mut all = Vec::with_capacity(self.keys.len());
+        let mut bytes = 0;
         // Large values come in several replies.
         while let Some(rest) = self.keys.get(all.len()..).filter(|rest| !rest.is_empty()) {
             let some = read(backend, rest.get(..KEYS_MAX).unwrap_or(rest), None).await?;

@@ -77,7 +77,8 @@ struct CacheLine {
 
 impl CacheLine {
     fn of((node, line): (String, std::result::Result<LineView, String>)) -> Self {
-        let (error, line) = (line.as_ref().err().cloned(), line.ok());
+        let error = line.as_ref().err().cloned();
+        let line = line.ok();
         Self {
             node,
             version: line.as_ref().and_then(|line| line.version).map(Long),

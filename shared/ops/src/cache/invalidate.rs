@@ -35,7 +35,9 @@ pub struct Invalidate {
 impl Invalidate {
     /// An empty prefix, for example from an unset variable in a script, must not delete everything.
     fn selector(self, spell: impl Fn(&str) -> String) -> Result<Selector> {
-        let (prefix, tag, all) = (spell("prefix"), spell("tag"), spell("all"));
+        let prefix = spell("prefix");
+        let tag = spell("tag");
+        let all = spell("all");
         match (self.prefix.as_deref(), self.tag, self.all) {
             (None, Some(tag), false) => Ok(Selector::Tag(tag)),
             (None, None, true) => Ok(Selector::Prefix(String::new())),
@@ -60,7 +62,8 @@ impl Operation for Invalidate {
         let of = self.selector(|name| backend.spell(name))?;
         let read =
             |reply| if let CacheReply::Invalidated(count) = reply { Some(count) } else { None };
-        let (mut before, mut has_advanced) = (0, false);
+        let mut before = 0;
+        let mut has_advanced = false;
         loop {
             let error =
                 match request(backend, CacheRequest::Invalidate { of: of.clone() }, read).await {

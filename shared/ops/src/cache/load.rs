@@ -90,7 +90,8 @@ impl Operation for RenewLoad {
     type Answer = CacheLoad;
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheLoad> {
-        let (Version(ticket), lease_ms) = (self.ticket, human::millis(self.lease));
+        let Version(ticket) = self.ticket;
+        let lease_ms = human::millis(self.lease);
         let renewal = KeyRequest::RenewLoad { key: self.key.clone(), ticket, lease_ms };
         if !request(backend, renewal, found).await?.reply {
             let text = format!("this load of {} has ended", self.key);

@@ -95,7 +95,8 @@ impl KeyResults {
         let results = keys.into_iter().zip(change(backend, changes).await?);
         let (items, errors): (Vec<_>, Vec<_>) =
             results.map(|(key, change)| KeyResult::of(&key, change)).unzip();
-        let (failed, all) = (errors.iter().flatten().count(), items.len());
+        let failed = errors.iter().flatten().count();
+        let all = items.len();
         let mut causes = errors.into_iter().flatten();
         let first = causes.find(|why| !matches!(why, CacheError::NotTried { .. }));
         let verdict = match first.map(|why| error(why, Condition::Always, backend.request_id())) {

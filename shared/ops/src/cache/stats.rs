@@ -63,8 +63,8 @@ impl Operation for Stats {
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheStatsList> {
         let replies = survey(backend, CacheRequest::Stats, stats).await?;
-        let (usage, lookups) =
-            (Self::usage(backend, &replies).await, Self::lookups(backend, &replies).await);
+        let usage = Self::usage(backend, &replies).await;
+        let lookups = Self::lookups(backend, &replies).await;
         Ok(CacheStatsList::of(&replies, None).with_usage(usage).with_lookups(&lookups))
     }
 }

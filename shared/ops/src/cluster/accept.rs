@@ -42,9 +42,11 @@ impl Operation for Accept {
         nodes.retain(|one| one.known.role != Some(role) && seen.insert(one.known.address.clone()));
         let results =
             join_all(nodes.iter().map(|one| ask_node_to_accept_cluster(one, role, backend))).await;
-        let (mut items, mut failure) = (Vec::new(), None);
+        let mut items = Vec::new();
+        let mut failure = None;
         for (one, result) in nodes.iter().zip(results) {
-            let (node, accepted) = (one.known.label().to_owned(), result.is_ok());
+            let node = one.known.label().to_owned();
+            let accepted = result.is_ok();
             let message = result.unwrap_or_else(|error| {
                 let message = error.fault.message.clone();
                 failure.get_or_insert(error);
@@ -64,8 +66,8 @@ async fn ask_node_to_accept_cluster(
     role: Role,
     backend: &dyn Backend,
 ) -> Result<String> {
-    let (route, request) =
-        (backend.route_to(&one.known), AdminRequest::Accept(RoleRequest { role }));
+    let route = backend.route_to(&one.known);
+    let request = AdminRequest::Accept(RoleRequest { role });
     match backend.admin_within(&route, request, NODE_TIMEOUT).await.map(|served| served.reply) {
         Ok(AdminReply::Done(message)) => Ok(message),
         Ok(_) => Err(Error::unexpected(one.known.label())),

@@ -74,7 +74,8 @@ impl Operation for Remove {
 
 /// The role of these nodes, as far as any node knows them.
 async fn role_of(nodes: &[String], of: OfRole, backend: &dyn Backend) -> Result<Option<Role>> {
-    let (known, mut role) = (backend.nodes().await?, None);
+    let known = backend.nodes().await?;
+    let mut role = None;
     for given in nodes {
         let is_it = |one: &&NodeRef| one.address == *given || same_node(one.label(), given);
         let its = known.iter().filter(is_it).find_map(|one| one.role);
@@ -113,7 +114,9 @@ async fn send_to_all_groups(
     request: MemberRequest,
     backend: &dyn Backend,
 ) -> Result<ClusterMembers> {
-    let (mut answers, mut unknown, mut lacking) = (Vec::new(), None, Vec::new());
+    let mut answers = Vec::new();
+    let mut unknown = None;
+    let mut lacking = Vec::new();
     let is_removal = matches!(request, MemberRequest::Remove(_));
     for group in groups {
         match ask(group, request.clone(), backend).await {

@@ -35,7 +35,8 @@ pub async fn node_infos(backend: &dyn Backend) -> Result<Vec<NodeReply<NodeInfo>
 /// Like [`node_infos`], but returns one reply per process instead of one per role. Use this for
 /// data that the roles of a process share, such as its log.
 pub async fn processes(backend: &dyn Backend) -> Result<Vec<NodeReply<NodeInfo>>> {
-    let (mut all, mut met) = (node_infos(backend).await?, BTreeSet::new());
+    let mut all = node_infos(backend).await?;
+    let mut met = BTreeSet::new();
     all.retain(|one| met.insert((one.known.node.clone(), one.known.address.clone())));
     Ok(all)
 }
@@ -301,7 +302,8 @@ mod tests {
     #[test]
     fn the_role_of_an_address_elsewhere_is_unknown_and_it_counts_once_it_was_heard() {
         let peer = NodeRef { role: Some(Role::Lock), ..known(None, "h:8002") };
-        let (queue, cache) = (known(None, "h:9001"), known(Some("cache"), "h:7001"));
+        let queue = known(None, "h:9001");
+        let cache = known(Some("cache"), "h:7001");
         let all: Vec<NodeRef> = configured(&lock_node()).collect();
         assert_eq!(all, [peer.clone(), queue, cache.clone()]);
         let there: Vec<NodeRef> = all.into_iter().filter(is_there).collect();

@@ -157,7 +157,8 @@ pub async fn audit_queues(examinees: &[impl Examinee]) -> Option<QueuesObservati
     };
     let mut observed = QueuesObservation { more, ..QueuesObservation::default() };
     for stats in items {
-        let (queue, left) = (stats.queue, until.saturating_duration_since(Instant::now()));
+        let queue = stats.queue;
+        let left = until.saturating_duration_since(Instant::now());
         let audit = examinee.query(Query::Audit { queue: queue.clone() }, left).await;
         let Some(QueryResult::Audit(found)) = audit else {
             observed.late = Some(queue);

@@ -79,7 +79,8 @@ mod tests {
     fn exit_notes_are_read_across_versions() {
         let reason =
             Explanation::new("taken").of(Condition::DataDirInUse).advise(Fix::start("wait"));
-        let (node, address) = ("a".to_owned(), "h:1".to_owned());
+        let node = "a".to_owned();
+        let address = "h:1".to_owned();
         let exit = ExitReport { node, role: Role::Lock, address, ms_ago: 0, reason };
         let note = encode(exit.clone()).unwrap();
         assert_eq!(decode(&note), Some(exit));

@@ -231,7 +231,8 @@ mod tests {
             last_error,
         };
         let peers = vec![peer(2, None), peer(3, refused()), peer(4, refused()), peer(5, refused())];
-        let (one, new) = (info(1, 90_000, peers), info(4, 100, Vec::new()));
+        let one = info(1, 90_000, peers);
+        let new = info(4, 100, Vec::new());
         let mut seen = node("h:1", &one);
         let checked = Dial { class: DialClass::Busy, detail: String::new(), node: None };
         seen.dials.insert("h:5".to_owned(), checked);

@@ -92,7 +92,8 @@ impl DoctorReport {
             let count = self.checks.iter().filter(|check| check.status == status).count();
             format!("{count} {what}{}", if count == 1 { "" } else { "s" })
         };
-        let (warned, passed) = (count(Status::Warn, "warning"), count(Status::Pass, "check"));
+        let warned = count(Status::Warn, "warning");
+        let passed = count(Status::Pass, "check");
         match self.verdict {
             Verdict::Healthy => format!("healthy: {passed} passed."),
             Verdict::Degraded => format!("degraded: {warned}; {passed} passed."),
@@ -178,7 +179,8 @@ impl Answer for DoctorReport {
 /// A text beside its label, broken between words. A longer word, such as a path, stays whole.
 fn wrapped(label: &str, text: &str, width: usize) -> Vec<String> {
     const MARGIN: usize = 11;
-    let (mut lines, mut line) = (Vec::new(), format!("{label:MARGIN$}"));
+    let mut lines = Vec::new();
+    let mut line = format!("{label:MARGIN$}");
     for word in text.split_whitespace() {
         let length = line.chars().count();
         if length > MARGIN && length + 1 + word.chars().count() > width {

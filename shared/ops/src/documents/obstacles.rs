@@ -28,10 +28,8 @@ impl Obstacle {
     /// Converts the findings about the queue or lock `name` into obstacles.
     pub(crate) fn from_findings(name: &Name, findings: &[Finding]) -> Vec<Self> {
         let of = |Finding { obstacle, is_warning }: &Finding| {
-            let (reason, tagged) = (
-                obstacle.name_and_check_id().0,
-                serde_json::to_value(obstacle).unwrap_or_default(),
-            );
+            let reason = obstacle.name_and_check_id().0;
+            let tagged = serde_json::to_value(obstacle).unwrap_or_default();
             let details =
                 tagged.get(reason).and_then(Value::as_object).cloned().unwrap_or_default();
             Self {

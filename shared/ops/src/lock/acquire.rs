@@ -114,7 +114,8 @@ impl AcquireOptions {
                 "at most {GROUP_MAX} locks can be acquired together, not {count}"
             )));
         }
-        let (mode, wait) = (self.mode.mode(), self.wait.unwrap_or_default());
+        let mode = self.mode.mode();
+        let wait = self.wait.unwrap_or_default();
         if human::millis(wait) > DAY_MS {
             return Err(Error::usage("wait is longer than 24h, the longest wait"));
         }

@@ -57,7 +57,8 @@ impl Convert {
             ConvertTo::Shared => Mode::Shared,
             ConvertTo::Exclusive => Mode::Exclusive,
         };
-        let (lock, wait_ms) = (self.name.clone(), human::millis(self.wait));
+        let lock = self.name.clone();
+        let wait_ms = human::millis(self.wait);
         Command::Convert { lock, token: self.token, to, wait_ms }
     }
 

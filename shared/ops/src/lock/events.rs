@@ -92,20 +92,26 @@ impl LockEvent {
         let name = lock_of(event).unwrap_or_default().to_owned();
         let (what, details) = match event.kind.clone() {
             EventKind::Granted { grant, owner, session } => {
-                let (session, token) = (Long(session.0), Long(grant.token.0));
-                let (mode, owner) = (mode(grant.mode), owner.into());
+                let session = Long(session.0);
+                let token = Long(grant.token.0);
+                let mode = mode(grant.mode);
+                let owner = owner.into();
                 ("granted", Details::Granted { name, mode, owner, session, token })
             }
             EventKind::Released { token, owner, why, .. } => {
-                let (owner, token) = (owner.into(), Long(token.0));
+                let owner = owner.into();
+                let token = Long(token.0);
                 ("released", Details::Released { name, owner, token, why })
             }
             EventKind::Revoke { token, session, by, grace_ms, .. } => {
-                let (token, session, by) = (Long(token.0), Long(session.0), by.into());
+                let token = Long(token.0);
+                let session = Long(session.0);
+                let by = by.into();
                 ("revoke", Details::Revoke { name, token, session, by, grace_ms })
             }
             EventKind::SessionExpired { session, owner } => {
-                let (session, owner) = (Long(session.0), owner.into());
+                let session = Long(session.0);
+                let owner = owner.into();
                 ("session-expired", Details::SessionExpired { session, owner })
             }
             EventKind::Deadlock(steps) => {
@@ -113,7 +119,8 @@ impl LockEvent {
                 ("deadlock", Details::Deadlock { cycle, text: describe_cycle(&steps) })
             }
         };
-        let (time, note) = (time_ms.map(human::utc), note.clone());
+        let time = time_ms.map(human::utc);
+        let note = note.clone();
         Self { event: what, index: Long(event.index), at_ms: event.at_ms, time, note, details }
     }
 }

@@ -58,7 +58,8 @@ async fn search(
 ) {
     for holder in &waiting.blockers {
         for want in &request.wants {
-            let (lock, token) = (want.lock.clone(), holder.token);
+            let lock = want.lock.clone();
+            let token = holder.token;
             let holding =
                 LockRequest::Holding { lock, token, known: GrantStatus::Held, wait_ms: 0 };
             let read =
@@ -69,7 +70,8 @@ async fn search(
                 Ok(GrantStatus::Gone) if request.wants.len() == 1 => 0,
                 _ => continue,
             };
-            let (name, owner) = (want.lock.to_string(), holder.owner.to_string());
+            let name = want.lock.to_string();
+            let owner = holder.owner.to_string();
             found.push(PreemptedHolder { name, owner, token: Long(token.0), grace_ms });
         }
     }

@@ -41,7 +41,9 @@ impl Operation for Renew {
     type Answer = LockRenewal;
 
     async fn run(self, backend: &dyn Backend) -> Result<LockRenewal> {
-        let (lock, token, ttl_ms) = (self.name.clone(), self.token, self.ttl.map(human::millis));
+        let lock = self.name.clone();
+        let token = self.token;
+        let ttl_ms = self.ttl.map(human::millis);
         let command = match self.session {
             Some(session) => Command::RenewLevel { lock, token, session, ttl_ms },
             None => Command::Renew { lock, token, ttl_ms },
@@ -53,7 +55,8 @@ impl Operation for Renew {
             let error = refusal::of_token(&outcome, &self.name, token, self.session);
             return Err(error.of_request(backend.request_id()));
         };
-        let (token, session) = (Long(token.0), Long(session.0));
+        let token = Long(token.0);
+        let session = Long(session.0);
         Ok(LockRenewal { name: self.name.into(), token, session, expires_in_ms })
     }
 }

@@ -183,7 +183,8 @@ impl Answer for Lock {
         let document = self.document();
         let table = self.table(&document);
         let mut view = View::from(document).table(table).named("name");
-        let (holders, waiters) = (self.more_holders, self.more_waiters);
+        let holders = self.more_holders;
+        let waiters = self.more_waiters;
         if holders + waiters > 0 {
             view = view
                 .note(format!("{holders} more holders and {waiters} more waiters are not shown"));

@@ -177,7 +177,8 @@ impl Source {
     /// How far the clock of the node is ahead of this machine's; 0 if it does not say.
     async fn clock_ahead_ms(&self, backend: &dyn Backend) -> i64 {
         let now_ms = || human::millis(human::since_1970());
-        let (asked, request) = (now_ms(), AdminRequest::Surroundings { writes: false });
+        let asked = now_ms();
+        let request = AdminRequest::Surroundings { writes: false };
         let served = backend.admin_within(&self.route, request, CLOCK).await;
         let Ok(Served { reply: AdminReply::Surroundings(around), .. }) = served else { return 0 };
         ahead(around.wall_ms, asked, now_ms())

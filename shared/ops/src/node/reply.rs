@@ -94,7 +94,8 @@ mod tests {
     #[test]
     fn a_reason_leaves_out_what_is_beside_it() {
         let reason = |message: &str| {
-            let (node, address) = (Some("a".to_owned()), "a:8001".to_owned());
+            let node = Some("a".to_owned());
+            let address = "a:8001".to_owned();
             let known = NodeRef { node, role: None, address };
             NodeReply::<()> { known, answer: Err(Fault::unavailable(message)) }.error().unwrap()
         };

@@ -69,7 +69,9 @@ pub fn exceeds_value_count(json: &[u8], limit: usize) -> bool {
     if json.len() <= limit {
         return false;
     }
-    let (mut values, mut in_string, mut is_escaped) = (0, false, false);
+    let mut values = 0;
+    let mut in_string = false;
+    let mut is_escaped = false;
     json.iter().any(|byte| {
         match byte {
             _ if is_escaped => is_escaped = false,

@@ -122,9 +122,13 @@ pub struct Spec {
 impl Spec {
     /// A parameter of this type.
     pub fn of<T: Parameter>(name: &'static str, about: &'static str, location: Location) -> Self {
-        let (shape, is_required) = (T::SHAPE, T::absent().is_none());
-        let (default, range, schema) = (None, None, T::schema);
-        let (has_no_blanks, is_verbatim) = (T::HAS_NO_BLANKS, T::IS_VERBATIM);
+        let shape = T::SHAPE;
+        let is_required = T::absent().is_none();
+        let default = None;
+        let range = None;
+        let schema = T::schema;
+        let has_no_blanks = T::HAS_NO_BLANKS;
+        let is_verbatim = T::IS_VERBATIM;
         Self {
             name,
             about,

@@ -55,7 +55,8 @@ pub fn rate(text: &str) -> Result<RateLimit, String> {
         return Ok(RateLimit(None));
     }
     let common = greatest_divisor(jobs, scale);
-    let (jobs, per_ms) = (jobs / common, per_ms.saturating_mul(scale / common));
+    let jobs = jobs / common;
+    let per_ms = per_ms.saturating_mul(scale / common);
     let limit = RateLimit(u32::try_from(jobs).ok().map(|jobs| Rate { jobs, per_ms }));
     if jobs > JOBS_MAX || per_ms > DELAY_MAX_MS || u64::from(limit.per_second()) > JOBS_MAX {
         return Err(format!(

@@ -121,8 +121,8 @@ impl NewDefaults {
     ) -> Result<QueueDefaults> {
         let found = details(backend, &self.queue).await?;
         let now = found.as_ref().and_then(|found| found.settings);
-        let (change, mut settings) =
-            (self.to_settings_change(unset, creates)?, now.unwrap_or_default());
+        let change = self.to_settings_change(unset, creates)?;
+        let mut settings = now.unwrap_or_default();
         let changes = change.settings(now) != now;
         if changes {
             update_settings(backend, &self.queue, change, (&Limits::default(), now)).await?;

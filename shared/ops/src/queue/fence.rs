@@ -25,7 +25,8 @@ pub(super) struct FenceFlags {
 impl FenceFlags {
     pub(super) fn fence(&self, backend: &dyn Backend) -> Result<Option<Fence>> {
         if self.fence.is_none() && self.fence_name.is_some() {
-            let (name, fence) = (backend.spell("fence_name"), backend.spell("fence"));
+            let name = backend.spell("fence_name");
+            let fence = backend.spell("fence");
             return Err(Error::usage(format!("{name} needs {fence}")));
         }
         Ok(self.fence.map(|Token(token)| Fence { name: self.fence_name.clone(), token }))

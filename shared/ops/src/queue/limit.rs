@@ -108,7 +108,8 @@ impl Operation for Limit {
     type Answer = QueueLimits;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueLimits> {
-        let (queue, change) = (&self.queue, self.to_settings_change());
+        let queue = &self.queue;
+        let change = self.to_settings_change();
         let (mut limits, mut settings) = current(backend, queue).await?;
         if self.warn_after.is_some()
             || self.dead_letters.is_some()

@@ -34,7 +34,8 @@ pub struct List {
 impl List {
     /// One page, sorted by name, and whether more follow.
     pub async fn page(&self, backend: &dyn Backend) -> Result<QueryReply<(Vec<Stats>, bool)>> {
-        let (prefix, after) = (self.prefix.clone(), self.after.clone());
+        let prefix = self.prefix.clone();
+        let after = self.after.clone();
         let page = Query::Queues { prefix, after, limit: self.limit.unwrap_or(PAGE) };
         let read = |result| {
             if let QueryResult::Queues { items, more } = result {

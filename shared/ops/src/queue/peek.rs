@@ -100,7 +100,9 @@ impl Peek {
         };
         let count = |number: u32| usize::try_from(number).unwrap_or(usize::MAX);
         let max = count(if backend.is_paged() { self.max.clamp(1, PAGE) } else { self.max });
-        let (mut items, mut skip, mut next) = (Vec::new(), count(self.skip), Some(Vec::new()));
+        let mut items = Vec::new();
+        let mut skip = count(self.skip);
+        let mut next = Some(Vec::new());
         while let Some(cursor) = next.take_if(|_| items.len() <= max) {
             let queue = self.queue.clone();
             let scan = Query::Scan { queue, state: State::Leased, cursor, whole: false };
@@ -154,9 +156,11 @@ pub(super) async fn jobs(
     max: u32,
 ) -> Result<QueueJobViewList> {
     let size = if backend.is_paged() { max } else { PAGE };
-    let (mut all, mut count) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut count = 0;
     let more = loop {
-        let (skip, limit) = (skip.saturating_add(count), size.min(max - count));
+        let skip = skip.saturating_add(count);
+        let limit = size.min(max - count);
         let (items, more) = Peek::page(backend, queue, state, skip, limit).await?;
         let is_last = !more || items.is_empty() || backend.is_paged();
         all.extend(items);

@@ -51,9 +51,11 @@ impl Operation for Push {
 
     async fn run(self, backend: &dyn Backend) -> Result<QueuePush> {
         let Self { queue, payload, id, fields, wait } = self;
-        let (request_id, mut new) = (backend.request_id(), fields.template(backend)?);
+        let request_id = backend.request_id();
+        let mut new = fields.template(backend)?;
         if id.is_none() && matches!(new.options.if_exists, IfExists::Replace | IfExists::Again) {
-            let (how, id) = (backend.spell("if_exists"), backend.spell("id"));
+            let how = backend.spell("if_exists");
+            let id = backend.spell("id");
             return Err(Error::usage(format!("{how} needs {id}: without one, every job is new")));
         }
         if wait.is_some() && new.options.retention_ms == Some(0) {
@@ -71,7 +73,8 @@ impl Operation for Push {
         if wait.is_some() && new.options.retention_ms.is_none() {
             new.options.retention_ms = retention_for_a_wait(backend, &queue).await?;
         }
-        let (sent, wanted) = (SentJob::of(&new), fields.durability.map(Into::into));
+        let sent = SentJob::of(&new);
+        let wanted = fields.durability.map(Into::into);
         let Pushes { mut pushed, reached, mistaken, generation } =
             push(backend, &queue, vec![new.into()], wait.is_some(), wanted).await?;
         if !mistaken.is_empty() {

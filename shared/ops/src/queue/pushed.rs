@@ -87,7 +87,8 @@ pub fn durability_not_reached(
 ) -> Option<Error> {
     let rank = |one: Durability| Durability::ALL.iter().position(|other| *other == one);
     let wanted = wanted.filter(|wanted| rank(reached) < rank(*wanted))?.as_str();
-    let (reached, id) = (reached.as_str(), hex_id(request_id));
+    let reached = reached.as_str();
+    let id = hex_id(request_id);
     let why = format!("{what} pushed, but --durability {wanted} was not reached, only {reached}");
     let hint = format!(
         "repeat the command with --request-id {id} to wait for it again without pushing a second job"
@@ -134,7 +135,9 @@ impl QueuePush {
             Pushed::Follows => ("follows", None),
             Pushed::Refused(_) | Pushed::StaleFence(_) => ("refused", None),
         };
-        let (queue, id, durability) = (queue.to_string(), id.to_string(), durability.as_str());
+        let queue = queue.to_string();
+        let id = id.to_string();
+        let durability = durability.as_str();
         Self {
             queue,
             id,
@@ -179,8 +182,8 @@ impl QueuePushList {
     /// The document of these outcomes.
     pub(super) fn of(queue: &Name, jobs: &[SentJob], all: &[Pushed], reached: Durability) -> Self {
         let item = |(job, pushed): (&SentJob, &Pushed)| {
-            let (refusal, mut push) =
-                (job.refusal(queue, pushed), QueuePush::of(queue, &job.id, pushed, reached));
+            let refusal = job.refusal(queue, pushed);
+            let mut push = QueuePush::of(queue, &job.id, pushed, reached);
             push.note = job.note(pushed);
             if refusal.is_some() {
                 push.status = "refused";
@@ -242,7 +245,8 @@ mod tests {
 
     #[test]
     fn a_push_that_is_less_durable_than_asked_is_done_and_fails() {
-        let (memory, replica) = (Durability::Memory, Durability::Replica);
+        let memory = Durability::Memory;
+        let replica = Durability::Replica;
         let shortfall = |wanted, reached| durability_not_reached(wanted, reached, "the job is", 1);
         assert_eq!(shortfall(None, memory), None);
         assert_eq!(shortfall(Some(memory), replica), None);

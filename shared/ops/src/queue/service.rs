@@ -77,7 +77,8 @@ pub async fn update_settings(
     change: SettingsChange,
     current: (&Limits, Option<Settings>),
 ) -> Result<()> {
-    let (limits, settings) = (change.limits(current.0), change.settings(current.1));
+    let limits = change.limits(current.0);
+    let settings = change.settings(current.1);
     let has_no_fallback = change.warn_after_ms.is_some() || change.deletes_dead_letters.is_some();
     let command = Command::Adjust(Box::new(change));
     if has_no_fallback {
@@ -86,8 +87,8 @@ pub async fn update_settings(
     if let Some(reply) = if_supported(execute(backend, queue, command).await)? {
         return reply.set();
     }
-    let (limits_change, settings) =
-        (limits != *current.0, settings.filter(|_| settings != current.1));
+    let limits_change = limits != *current.0;
+    let settings = settings.filter(|_| settings != current.1);
     if limits_change && settings.is_some() {
         // Settings need format 3. On an older cluster, fail here before the limits are changed.
         details(backend, queue).await?;

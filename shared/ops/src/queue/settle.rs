@@ -303,7 +303,8 @@ impl QueueReceiptList {
         if let Some(more @ 1..) = stale.len().checked_sub(NAMED) {
             names.push(format!("{more} more"));
         }
-        let (names, done) = (names.join(", "), items.len() - stale.len());
+        let names = names.join(", ");
+        let done = items.len() - stale.len();
         let others = match done {
             0 => String::new(),
             1 => format!("; {verb} of the other one succeeded"),

@@ -91,7 +91,8 @@ impl Counts {
     /// The counts out of all that is known of a queue.
     pub fn of(stats: &core::Stats) -> Self {
         let core::Stats { ready, delayed, leased, dead, oldest_ms, bytes, .. } = *stats;
-        let (queue, paused) = (stats.queue.to_string(), stats.paused.clone());
+        let queue = stats.queue.to_string();
+        let paused = stats.paused.clone();
         Self { queue, ready, delayed, leased, dead, oldest_ms, bytes, paused, memory: None }
     }
 }
@@ -265,7 +266,10 @@ struct QueueConsumer {
 
 impl QueueConsumer {
     fn describe_work(&self) -> Option<String> {
-        let (name, running, done, failed) = (&self.name, self.running?, self.done?, self.failed?);
+        let name = &self.name;
+        let running = self.running?;
+        let done = self.done?;
+        let failed = self.failed?;
         let oldest = self.oldest_lease_ms.map(|ms| format!(" (the oldest for {})", human::ms(ms)));
         let oldest = oldest.unwrap_or_default();
         (running + done + failed > 0).then(|| {
@@ -395,7 +399,8 @@ impl Answer for Queue {
     const KIND: &'static str = "Queue";
 
     fn view(&self) -> View {
-        let (document, counts) = (self.document(), &self.stats.counts);
+        let document = self.document();
+        let counts = &self.stats.counts;
         let columns = "queue:queue,state,ready:ready,delayed:delayed,leased:leased,dead:dead,\
                        oldest ready:oldest_ms,payloads,owner:owner,store:store";
         let totals = "pushed:totals.pushed,duplicates:totals.duplicates,refused:totals.refused,\

@@ -134,7 +134,9 @@ async fn change(
     if groups.is_empty() {
         groups.push(group_route::of_node(&node, of.role(), backend).await?);
     }
-    let (mut done, mut served_by, mut failure) = (Vec::new(), String::new(), None);
+    let mut done = Vec::new();
+    let mut served_by = String::new();
+    let mut failure = None;
     // Continue after an error. When the command is repeated, a group that already made the change
     // may refuse it, and the remaining groups must still get the request.
     for group in &groups {
@@ -160,8 +162,8 @@ async fn change(
             }
         }
     }
-    let (message, role) =
-        (done.join("; "), if let [one] = &groups[..] { one.role.as_str() } else { ALL_ROLES });
+    let message = done.join("; ");
+    let role = if let [one] = &groups[..] { one.role.as_str() } else { ALL_ROLES };
     match failure {
         None => Ok(Change { node, message, served_by, role }),
         Some(error) if done.is_empty() => Err(error),

@@ -265,7 +265,8 @@ mod tests {
     #[test]
     fn the_main_group_is_the_first_that_has_a_raft() {
         let group = |role, elsewhere| Group { role, replies: Vec::new(), elsewhere };
-        let (lock, queue) = (group(Role::Lock, false), group(Role::Queue, false));
+        let lock = group(Role::Lock, false);
+        let queue = group(Role::Queue, false);
         assert_eq!(main(&[lock, queue]).unwrap().role, Role::Lock);
         assert_eq!(main(&[group(Role::Queue, false)]).unwrap().role, Role::Queue);
         let failure = main(&[group(Role::Queue, true)]).unwrap_err();

@@ -176,7 +176,8 @@ mod tests {
 
     #[test]
     fn a_role_that_is_not_the_one_of_the_node_is_refused() {
-        let (lock, queue) = (Some(Role::Lock), Some(Role::Queue));
+        let lock = Some(Role::Lock);
+        let queue = Some(Role::Queue);
         assert_eq!(agreed("a is", queue, None, "--role").unwrap(), queue);
         assert_eq!(agreed("a is", queue, queue, "--role").unwrap(), queue);
         assert_eq!(agreed("a is", None, lock, "--role").unwrap(), lock);

@@ -82,7 +82,8 @@ pub(super) struct RaftMember {
 
 impl RaftLeadership {
     fn of(role: Role, leader: &RaftStatus) -> Self {
-        let (node, address) = (leader.node.clone(), leader.address.clone());
+        let node = leader.node.clone();
+        let address = leader.address.clone();
         Self {
             leader: RaftMember { id: Long(leader.id), node, address },
             term: Long(leader.term),

@@ -57,7 +57,8 @@ pub fn peers_of<'a>(group: &'a Group) -> Vec<Peer<'a>> {
     if group.elsewhere {
         return Vec::new();
     }
-    let (role, replies) = (group.role, &group.replies);
+    let role = group.role;
+    let replies = &group.replies;
     let answers = || replies.iter().filter_map(|one| one.answer.as_ref().ok());
     let newest = answers().max_by_key(|status| (status.term, status.voters.len()));
     let voters = newest.map(|status| status.voters.as_slice()).unwrap_or_default();
@@ -98,7 +99,8 @@ fn twins<'a>(rows: &'a [Peer<'_>]) -> impl Iterator<Item = String> + 'a {
             && rows.iter().any(|one| one.voter && (one.role, one.node) == (row.role, row.node))
     };
     rows.iter().filter(is_twin).map(|row| {
-        let (node, address) = (row.node, row.address);
+        let node = row.node;
+        let address = row.address;
         format!(
             "two nodes have the NODE_ID {node}: stop the one at {address}, which does not vote."
         )
@@ -113,7 +115,8 @@ fn line(group: &Group, one_of_several: bool) -> String {
     let answers = group.replies.iter().filter_map(|one| one.answer.as_ref().ok());
     let clusters: BTreeSet<_> = answers.filter_map(|status| status.cluster).collect();
     if clusters.len() > 1 {
-        let (role, count) = (group.role, clusters.len());
+        let role = group.role;
+        let count = clusters.len();
         return format!(
             "the {role} nodes belong to {count} clusters: see `dsctl doctor cluster health`."
         );

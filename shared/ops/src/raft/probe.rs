@@ -142,7 +142,8 @@ impl Answer for RaftProbes {
         replied.sort_unstable();
         match (replied.get(replied.len() / 2), replied.as_slice()) {
             (Some(median), [_, .., slowest]) => {
-                let (median, slowest) = (human::us(*median), human::us(*slowest));
+                let median = human::us(*median);
+                let slowest = human::us(*slowest);
                 view.note(format!("replied: median {median}, slowest {slowest}"))
             }
             _ => view,

@@ -27,7 +27,9 @@ pub fn leader(group: &Group) -> Result<&RaftStatus, String> {
     let mut parts: Vec<String> =
         claims.iter().filter_map(|claim| objection(claim, highest)).collect();
     if answers.len() < replies.len() || claims.is_empty() {
-        let (answered, all, role) = (answers.len(), replies.len(), group.role);
+        let answered = answers.len();
+        let all = replies.len();
+        let role = group.role;
         parts.push(format!("{answered} of {all} {role} nodes answered"));
     }
     parts.extend(

@@ -120,7 +120,8 @@ impl AckAndPop {
         else {
             return None;
         };
-        let (queue, wait_ms) = (queue.clone(), crate::dial::millis(wait.min(ACK_AND_POP_WAIT)));
+        let queue = queue.clone();
+        let wait_ms = crate::dial::millis(wait.min(ACK_AND_POP_WAIT));
         let both = Self { queue, done, request, max, lease_ms, consumer, wait_ms };
         Some(QueueRequest::AckAndPop(Box::new(both)))
     }

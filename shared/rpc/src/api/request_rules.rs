@@ -279,7 +279,8 @@ impl ServiceRequest for QueueRequest {
             return Some(both.pop());
         }
         let Self::Do { queue, command, wait_ms, durability } = self else { return None };
-        let (queue, command) = (queue.clone(), command.to_older_format()?);
+        let queue = queue.clone();
+        let command = command.to_older_format()?;
         Some(Self::Do { queue, command, wait_ms: *wait_ms, durability: *durability })
     }
 

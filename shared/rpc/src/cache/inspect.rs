@@ -165,7 +165,8 @@ impl CacheClient {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn lost(&self) -> Result<Vec<LostKey>, CacheError> {
-        let (mut all, mut of) = (Vec::new(), self.clone());
+        let mut all = Vec::new();
+        let mut of = self.clone();
         loop {
             let from = u64::try_from(all.len()).unwrap_or(u64::MAX);
             let (reply, served_by) = of.ask(CacheRequest::Lost { from }).await?;

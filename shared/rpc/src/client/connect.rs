@@ -183,8 +183,10 @@ mod tests {
     #[test]
     fn the_variable_at_fault_is_named_and_a_token_is_never_shown() {
         let secret = ClusterSecret::new([1; 32]);
-        let (authority, token) = (secret.authority().to_string(), secret.token(Right::Writer));
-        let (authority, token) = (authority.as_str(), token.expose());
+        let authority = secret.authority().to_string();
+        let token = secret.token(Right::Writer);
+        let authority = authority.as_str();
+        let token = token.expose();
         let from = |values: [&str; 3]| {
             let names = ["DSCTL_ENDPOINTS", "DSCTL_AUTHORITY", "DSCTL_TOKEN"];
             let at = |name: &str| names.iter().position(|known| *known == name);

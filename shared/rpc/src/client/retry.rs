@@ -324,7 +324,8 @@ impl<'a> CallInProgress<'a> {
             self.broke.push(address);
             return;
         }
-        let (class, detail) = (if lost { Class::Reset } else { Class::Timeout }, error.to_string());
+        let class = if lost { Class::Reset } else { Class::Timeout };
+        let detail = error.to_string();
         let elapsed = self.begun.elapsed();
         self.note(ConnectError { address, class, detail, node: None, elapsed });
         // The attempt had only a part of the time.

@@ -231,7 +231,8 @@ impl Routes {
         let Ok(following) = Arc::clone(&this.following).try_lock_owned() else { return };
         let known = this.endpoints.iter().find(|link| link.address() == address);
         let link = known.cloned().unwrap_or_else(|| Link::new(address));
-        let (this, node) = (Arc::clone(this), node.to_owned());
+        let this = Arc::clone(this);
+        let node = node.to_owned();
         tokio::spawn(async move {
             let limit = this.config.connect_timeout;
             match link.lane(&this, false, limit).await {

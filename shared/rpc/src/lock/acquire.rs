@@ -62,7 +62,8 @@ impl Session {
     ) -> Result<Vec<Grant>, LockError> {
         // The confirmation of a grant costs a round trip, which a short session has no need for.
         let mut is_short = millis(self.ttl()) > DEFAULT_TTL_MS && !how.wait.is_zero();
-        let (began, mut wait) = (Instant::now(), how.wait);
+        let began = Instant::now();
+        let mut wait = how.wait;
         loop {
             let command = self.command(wants.to_vec(), owner.clone(), how, wait, is_short);
             match decide(&self.inner, command, wait, is_short.then_some(WAITING)).await {
@@ -112,7 +113,8 @@ impl Session {
         max_hold: Option<Duration>,
     ) -> Option<Duration> {
         // A lock that was entered keeps the time that it had.
-        let (asked, is_new) = (self.inner.now(), guard.count() == 1);
+        let asked = self.inner.now();
+        let is_new = guard.count() == 1;
         let own = max_hold.filter(|_| is_new);
         if own.is_some() && asked.saturating_sub(sent) <= AT_ONCE {
             return own.map(|hold| sent.saturating_add(hold));

@@ -153,7 +153,8 @@ impl LockGuard {
             tokio::time::timeout(self.session.client.call_timeout(), self.session.withdrawn())
                 .await,
         );
-        let (session, grant) = (&self.session, &self.grant);
+        let session = &self.session;
+        let grant = &self.grant;
         let release = || session.release(grant.lock.clone(), grant.token);
         let request = self.releasing.get_or_insert_with(release).clone();
         let outcome =
@@ -191,7 +192,8 @@ impl LockGuard {
             tokio::time::timeout(self.session.client.call_timeout(), self.session.withdrawn())
                 .await,
         );
-        let (lock, token) = (self.grant.lock.clone(), self.session.current(self.grant.token));
+        let lock = self.grant.lock.clone();
+        let token = self.session.current(self.grant.token);
         let command = Command::Convert { lock, token, to, wait_ms: millis(wait) };
         let outcome = decide(&self.session, command, wait, None).await?;
         if let Outcome::Converted(grant) = outcome {
@@ -213,7 +215,8 @@ impl LockGuard {
 impl Drop for LockGuard {
     fn drop(&mut self) {
         if !self.released {
-            let (lock, token) = (self.grant.lock.clone(), self.grant.token);
+            let lock = self.grant.lock.clone();
+            let token = self.grant.token;
             self.session.release_in_background(self.releasing.take(), lock, token);
         }
     }

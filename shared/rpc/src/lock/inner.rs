@@ -43,10 +43,13 @@ pub(super) struct Inner {
 
 impl Inner {
     pub(super) fn new(client: Client, id: SessionId, owner: Name, lease: Lease) -> Self {
-        let (seqs, over) = (Mutex::default(), CancellationToken::new());
-        let (lease, withdrawals) = (Mutex::new(lease), watch::Sender::new(0));
+        let seqs = Mutex::default();
+        let over = CancellationToken::new();
+        let lease = Mutex::new(lease);
+        let withdrawals = watch::Sender::new(0);
         let releases = watch::Sender::new(0);
-        let (upgraded, home) = (Mutex::default(), Handle::try_current().ok());
+        let upgraded = Mutex::default();
+        let home = Handle::try_current().ok();
         let has_max_hold = AtomicBool::new(false);
         Self {
             client,

@@ -35,13 +35,16 @@ pub(super) async fn keep_alive(session: Weak<Inner>) {
 /// While it waits, it does not keep the session alive, so that dropping the last handle ends it.
 async fn renew(session: &Weak<Inner>) -> Option<Duration> {
     let inner = session.upgrade()?;
-    let (client, id, left) = (inner.client.clone(), inner.id, inner.time_left());
+    let client = inner.client.clone();
+    let id = inner.id;
+    let left = inner.time_left();
     if left.is_zero() {
         inner.end();
         note(id, "its lease expired before a keep-alive was acknowledged", true);
         return None;
     }
-    let (sent, lease) = (inner.now(), inner.lease());
+    let sent = inner.now();
+    let lease = inner.lease();
     drop(inner);
     let renewed = lease::renew(&client, id, lease).await;
     let inner = session.upgrade()?;

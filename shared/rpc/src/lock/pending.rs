@@ -71,7 +71,8 @@ pub(super) async fn decide(
     // `patience` is unlimited, because the session's lease already ends the wait if the cluster
     // stops answering.
     let limits = Limits { until, parks: false, deadline: until, patience: Duration::MAX };
-    let (key, wait) = (request.key, Wait::ask(request, session.id, lease, limits));
+    let key = request.key;
+    let wait = Wait::ask(request, session.id, lease, limits);
     let mut pending = Pending { session, key, converting, wait };
     let waiter = SessionWaiter { session, until };
     let end = tokio::select! {

@@ -63,7 +63,8 @@ pub struct Watch {
 /// # Errors
 /// Same as [`holders`](fn@holders).
 pub async fn watch(client: &Client, lock: &str) -> Result<Watch, Fault> {
-    let (client, lock) = (client.clone(), Name::parse("lock", lock)?);
+    let client = client.clone();
+    let lock = Name::parse("lock", lock)?;
     let (held, ready) = Default::default();
     let mut watch = Watch { client, lock, next_index: None, listed: Token(0), held, ready };
     watch.fetch_changes().await?;
@@ -119,7 +120,8 @@ impl Watch {
         self.record_releases(|token| now.iter().all(|one| one.holder.token != token), None);
         self.listed = now.last().map_or(Token(0), |one| one.holder.token);
         for one in now {
-            let (owner, token) = (one.holder.owner, one.holder.token);
+            let owner = one.holder.owner;
+            let token = one.holder.token;
             self.record_grant(Change {
                 is_granted: true,
                 owner,

@@ -147,7 +147,8 @@ impl Resolver {
         let name = Arc::clone(&self.0.lock().get(host)?.1);
         let newest = name.borrow().running.last().copied();
         if let Some(newest) = newest.filter(|_| !within.is_zero()) {
-            let (now, mut awaited) = (Instant::now(), newest);
+            let now = Instant::now();
+            let mut awaited = newest;
             name.send_if_modified(|known| {
                 if now > newest + OLD && known.running.len() < 2 * RUNNING_MAX {
                     known.running.push(now);

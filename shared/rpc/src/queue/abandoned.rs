@@ -36,7 +36,9 @@ pub async fn requeue_with_retries<F: Future<Output = Returned>>(
     wait_guard: impl Sized,
 ) {
     let until = Instant::now() + Duration::from_millis(LEASE_MAX_MS);
-    let (mut wait_guard, mut permit, mut found_none) = (Some(wait_guard), None, false);
+    let mut wait_guard = Some(wait_guard);
+    let mut permit = None;
+    let mut found_none = false;
     loop {
         match send().await {
             Returned::Jobs(0) if !found_none => {
@@ -64,7 +66,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn it_goes_on_through_an_outage_of_hours_and_looks_once_more_for_a_late_pop() {
-        let (back, answers) = (Instant::now() + Duration::from_secs(5 * 3_600), Cell::new(0));
+        let back = Instant::now() + Duration::from_secs(5 * 3_600);
+        let answers = Cell::new(0);
         let send = || async {
             if Instant::now() < back {
                 return Returned::Unanswered;

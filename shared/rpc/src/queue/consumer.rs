@@ -49,7 +49,8 @@ impl ConsumerOptions {
     /// Creates options with the queue's default lease, one job at a time, and a grace period of
     /// 30 s.
     pub fn new(name: impl Into<String>) -> Self {
-        let (lease, grace) = (Duration::ZERO, Duration::from_secs(30));
+        let lease = Duration::ZERO;
+        let grace = Duration::from_secs(30);
         Self { lease, concurrency: 1, name: name.into(), grace }
     }
 
@@ -128,8 +129,10 @@ impl Consumer {
             if sources.iter().any(|source| source.queue == queue) {
                 return Err(invalid(format!("the queue {queue} is named twice")));
             }
-            let (consumer, unheard) = (Name::parse("consumer", &options.name)?, unheard.clone());
-            let (client, lease) = (client.clone(), options.lease);
+            let consumer = Name::parse("consumer", &options.name)?;
+            let unheard = unheard.clone();
+            let client = client.clone();
+            let lease = options.lease;
             let acks = Gatherer::new(Acks { client: client.clone(), queue: queue.clone() });
             let send_acks_separately = false.into();
             sources.push(Source {

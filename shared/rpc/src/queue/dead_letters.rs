@@ -23,7 +23,8 @@ impl Queue {
     /// # Errors
     /// See [`Queue`].
     pub async fn dead_letters(&self, max: u32) -> Result<Vec<JobView>, QueueError> {
-        let (mut letters, mut skip) = (Vec::new(), 0);
+        let mut letters = Vec::new();
+        let mut skip = 0;
         while skip < max {
             let limit = PAGE.min(max - skip);
             let query = Query::Peek { queue: self.name().clone(), state: State::Dead, skip, limit };

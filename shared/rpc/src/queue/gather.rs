@@ -220,7 +220,8 @@ impl<C: ListCall> Drop for Departure<C> {
 
 /// The requests that somebody still waits for, in lists that fit into a command.
 fn parts<C: ListCall>(requests: Vec<Request<C>>) -> Vec<Vec<Request<C>>> {
-    let (mut parts, mut bytes) = (Vec::<Vec<_>>::new(), 0);
+    let mut parts = Vec::<Vec<_>>::new();
+    let mut bytes = 0;
     for request in requests.into_iter().filter(|(_, reply)| !reply.is_closed()) {
         let size = C::size(&request.0);
         match parts.last_mut() {

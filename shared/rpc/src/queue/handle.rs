@@ -200,7 +200,8 @@ impl Queue {
         generation: u64,
         wait: Duration,
     ) -> Result<Option<Finished>, QueueError> {
-        let (begun, mut pause) = (Instant::now(), LOOK_MIN);
+        let begun = Instant::now();
+        let mut pause = LOOK_MIN;
         loop {
             let query = Query::lookup_awaited_job(self.name.clone(), id.clone(), generation);
             let found = find(&self.client, query).await;
@@ -211,7 +212,8 @@ impl Queue {
                 }
                 Ok(JobLookup::Ended(end)) => return Ok(Some(finished(end))),
                 Ok(JobLookup::Present(job)) if job.view.state == State::Dead => {
-                    let (cause, errors) = (job.view.cause.unwrap_or_default(), job.view.errors);
+                    let cause = job.view.cause.unwrap_or_default();
+                    let errors = job.view.errors;
                     return Ok(Some(Finished::Dead { cause, errors }));
                 }
                 Ok(JobLookup::Present(_)) if left.is_zero() => return Ok(None),
@@ -272,7 +274,8 @@ impl Queue {
     }
 
     async fn change(&self, id: &str, change: JobChange) -> Result<State, QueueError> {
-        let (queue, id) = (self.name.clone(), JobId::parse(id)?);
+        let queue = self.name.clone();
+        let id = JobId::parse(id)?;
         let outcome = self.ask(Command::ChangeJob { id: id.clone(), change }).await?;
         let Outcome::JobChanged { before, is_changed } = outcome else {
             return Err(QueueError::of(outcome));

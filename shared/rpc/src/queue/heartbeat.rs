@@ -89,7 +89,8 @@ async fn keep(held: &JobLease) {
 /// success), or `None` if the lease is lost.
 async fn beat(held: &JobLease) -> Option<Duration> {
     let receipt = &held.delivery.receipt;
-    let (lease, left) = (held.lease(), held.time_left());
+    let lease = held.lease();
+    let left = held.time_left();
     if left.is_zero() {
         note_end(held, "the lease expired before an extension was acknowledged");
         return None;

@@ -201,7 +201,8 @@ async fn release(mut jobs: Vec<JobGuard>) -> usize {
 /// Tries for as long as a lease lasts: an outage must not cost these jobs an attempt.
 async fn release_part(jobs: &[JobGuard]) -> Result<usize, QueueError> {
     let Some(first) = jobs.first() else { return Ok(0) };
-    let (held, receipts) = (&first.0, jobs.iter().map(|job| job.receipt().clone()).collect());
+    let held = &first.0;
+    let receipts = jobs.iter().map(|job| job.receipt().clone()).collect();
     let command = Command::Release { receipts };
     loop {
         match ask(&held.client, &held.queue, command.clone(), CommandOptions::default()).await {

@@ -191,7 +191,8 @@ impl Source {
 
     /// Returns the jobs of an abandoned pop.
     fn give_back(&self, request: u128, runtime: &Handle) {
-        let (client, queue) = (self.client.clone(), self.queue.clone());
+        let client = self.client.clone();
+        let queue = self.queue.clone();
         self.unheard.send_modify(|count| *count += 1);
         let unheard = AbandonedPopGuard(Arc::clone(&self.unheard));
         runtime.spawn(async move {

@@ -71,7 +71,8 @@ mod tests {
 
     /// Takes jobs, a round each millisecond; returns the jobs of each queue, and the pops in vain.
     fn serve(turns: &mut Turns, max: u32, has_jobs: [bool; 3], from_ms: u64) -> ([u32; 3], u32) {
-        let (mut served, mut in_vain) = ([0; 3], 0);
+        let mut served = [0; 3];
+        let mut in_vain = 0;
         for now in (from_ms..from_ms + 1_000).map(Duration::from_millis) {
             for (at, share) in turns.order(max, now) {
                 assert!((1..=max).contains(&share));

@@ -98,7 +98,8 @@ struct Pops<'a> {
 
 impl<'a> Pops<'a> {
     fn new(consumer: &'a Consumer, when_empty: WhenEmpty) -> Self {
-        let (in_flight, pause) = (None, RETRY_MIN);
+        let in_flight = None;
+        let pause = RETRY_MIN;
         Self { consumer, when_empty, in_flight, pause, is_empty: false, has_changed: false }
     }
 
@@ -207,7 +208,8 @@ impl Consumer {
             while !self.stop.is_cancelled()
                 && let Some((job, place)) = intake.start()
             {
-                let (handler, delivered) = (Arc::clone(&handler), job.delivered());
+                let handler = Arc::clone(&handler);
+                let delivered = job.delivered();
                 // The call itself may panic before it returns a future.
                 let handling =
                     tokio::spawn(run_in_job_scope(async move { handler(delivered).await }));

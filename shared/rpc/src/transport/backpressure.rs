@@ -136,7 +136,8 @@ mod tests {
 
     #[test]
     fn a_long_message_has_its_room_until_it_is_answered() {
-        let (gate, room) = (InFlightLimit::new(9), Arc::new(Semaphore::new(5)));
+        let gate = InFlightLimit::new(9);
+        let room = Arc::new(Semaphore::new(5));
         gate.arrived(Arc::clone(&room).try_acquire_many_owned(5).ok());
         let permit = gate.enter();
         gate.arrived(None);

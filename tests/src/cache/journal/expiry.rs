@@ -86,7 +86,8 @@ pub(super) fn outlives_invalidation(key: &str, entries: &[Entry]) -> Vec<String>
 
 /// Nobody finds a value whose time has long been over.
 pub(super) fn stays(key: &str, entries: &[Entry]) -> Vec<String> {
-    let (ends, there) = (ends(entries), first_seen(entries));
+    let ends = ends(entries);
+    let there = first_seen(entries);
     let mut found = Vec::new();
     for entry in entries {
         let Some(value) = entry.seen.found() else { continue };

@@ -141,7 +141,8 @@ impl<'a> History<'a> {
 
     /// A write that tells which value it replaced is the very next change after that value.
     fn not_atomic(&self) -> Vec<String> {
-        let (mut found, mut replaced) = (Vec::new(), BTreeMap::new());
+        let mut found = Vec::new();
+        let mut replaced = BTreeMap::new();
         for entry in self.entries {
             let state = |value: Option<&str>| self.values.get(value?);
             let (Some(old), Some(new)) = (state(entry.seen.found()), state(entry.seen.written()))

@@ -205,15 +205,16 @@ impl<'a> Callers<'a> {
     }
 
     fn pop_as(&mut self, max: u32, lease_ms: u64, ack: bool) -> Verdict {
-        let (request, consumer) = (self.next_request(), name("w"));
+        let request = self.next_request();
+        let consumer = name("w");
         let outcome = self.send(&Command::Pop { request, max, lease_ms, ack, consumer })?;
         let is_empty = matches!(outcome, Outcome::Popped(popped) if popped.jobs.is_empty());
         if is_empty { self.ledger.found_none() } else { Ok(()) }
     }
 
     fn pop(&mut self) -> Verdict {
-        let (max, lease_ms) =
-            (self.random.one(&[1, 1, 2, 10]), self.random.one(&[100, 800, 5_000, 200_000]));
+        let max = self.random.one(&[1, 1, 2, 10]);
+        let lease_ms = self.random.one(&[100, 800, 5_000, 200_000]);
         let ack = self.random.chance(5);
         self.pop_as(max, lease_ms, ack)
     }
@@ -229,7 +230,8 @@ impl<'a> Callers<'a> {
 
     /// Mostly one that holds.
     fn receipt(&mut self) -> Option<Receipt> {
-        let (back, is_late) = (self.random.one(&[0, 0, 1, 2, 3]), self.random.chance(15));
+        let back = self.random.one(&[0, 0, 1, 2, 3]);
+        let is_late = self.random.chance(15);
         let held = self.ledger.leases.keys().cycle().nth(back).filter(|_| !is_late);
         held.or_else(|| self.ledger.receipts.iter().rev().nth(back)).cloned()
     }
@@ -237,7 +239,8 @@ impl<'a> Callers<'a> {
     fn settle(&mut self) -> Verdict {
         let mut receipts: Vec<_> =
             (0..self.random.one(&[1, 1, 3])).filter_map(|_| self.receipt()).collect();
-        let (delay_ms, error) = (self.random.one(&[0, 0, 500, 4_000]), "failed".to_owned());
+        let delay_ms = self.random.one(&[0, 0, 500, 4_000]);
+        let error = "failed".to_owned();
         let command = match self.random.below(10) {
             0..=1 => Command::ack(receipts),
             2..=3 => {
@@ -271,7 +274,8 @@ impl<'a> Callers<'a> {
     }
 
     fn move_dead(&mut self) -> Verdict {
-        let (ids, max) = ((0..6).map(|_| self.id()).collect(), 10);
+        let ids = (0..6).map(|_| self.id()).collect();
+        let max = 10;
         let command = if self.random.chance(85) {
             Command::Redrive { ids, max }
         } else {
@@ -294,7 +298,8 @@ impl<'a> Callers<'a> {
 
     fn operate(&mut self) -> Verdict {
         if self.operators.is_empty() || self.random.chance(30) {
-            let (random, mut change) = (&mut self.random, SettingsChange::default());
+            let random = &mut self.random;
+            let mut change = SettingsChange::default();
             match random.below(8) {
                 0..=3 => change.max_per_group = Some(random.one(&[0, 1, 1, 2, 3])),
                 4 => change.lease_ms = Some(random.one(&[None, Some(700)])),
@@ -342,7 +347,8 @@ impl<'a> Callers<'a> {
         while export.step(&mut self.site, &self.ledger)? {}
         let first = self.site.queue.as_str().split('.').next().unwrap_or_default().to_owned();
         self.site.queue = name(&format!("{first}.{}", self.next_request()));
-        let (limits, settings) = (self.ledger.limits.clone(), self.ledger.settings);
+        let limits = self.ledger.limits.clone();
+        let settings = self.ledger.settings;
         let import = [
             Command::Configure { settings },
             Command::push_items(export.items),

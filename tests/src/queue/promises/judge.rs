@@ -24,8 +24,8 @@ impl Ledger {
             if ack {
                 self.done(serial, None);
             } else {
-                let (group, until) =
-                    (self.entry(serial).sent.options.group.clone(), self.now + lease_ms);
+                let group = self.entry(serial).sent.options.group.clone();
+                let until = self.now + lease_ms;
                 self.leases.insert(
                     job.receipt.clone(),
                     Lease { serial: Some(serial), group, until, request },
@@ -67,7 +67,8 @@ impl Ledger {
     }
 
     fn delivered(&mut self, job: &Delivery) -> Verdict<Serial> {
-        let (serial, now) = (serial_of(&job.payload), self.now);
+        let serial = serial_of(&job.payload);
+        let now = self.now;
         let entry = self.entry(serial).clone();
         let which = || format!("push {serial} is delivered: {entry:?}");
         keeps(Promise::Replaced, entry.fate == Fate::Open, which)?;
@@ -155,7 +156,8 @@ impl Ledger {
             .iter()
             .filter(|(serial, entry)| entry.stage != Stage::Gone && !there.contains(serial));
         for serial in missing.map(|(serial, _)| *serial).collect::<Vec<_>>() {
-            let (entry, is_leased) = (self.entry(serial).clone(), self.is_leased(serial));
+            let entry = self.entry(serial).clone();
+            let is_leased = self.is_leased(serial);
             // A job that follows takes the place of a dead letter.
             let is_followed = self.last.get(&entry.sent.job.id) != Some(&serial);
             let may_go =
@@ -176,8 +178,11 @@ impl Ledger {
     }
 
     fn see_job(&mut self, job: &JobView, may_drop: bool) -> Verdict {
-        let (serial, now, steps) = (serial_of(&job.payload), self.now, self.steps);
-        let (mut entry, is_leased) = (self.entry(serial).clone(), self.is_leased(serial));
+        let serial = serial_of(&job.payload);
+        let now = self.now;
+        let steps = self.steps;
+        let mut entry = self.entry(serial).clone();
+        let is_leased = self.is_leased(serial);
         if entry.stage == Stage::Following && entry.fate == Fate::Open {
             // A push may have dropped the job that it followed, before or after it added its own.
             entry.order = entry.order.map(|_| steps).filter(|_| !may_drop);

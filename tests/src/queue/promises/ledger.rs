@@ -126,7 +126,8 @@ impl Ledger {
     }
 
     fn end_lease(&mut self, receipt: &Receipt, failures: u32, delay_ms: u64) -> Option<Serial> {
-        let (serial, now) = (self.leases.remove(receipt)?.serial?, self.now);
+        let serial = self.leases.remove(receipt)?.serial?;
+        let now = self.now;
         let entry = self.entry(serial);
         (entry.failures, entry.not_before) = (entry.failures + failures, now + delay_ms);
         entry.has_returned_late = delay_ms > 0;
@@ -167,7 +168,8 @@ impl Ledger {
                 });
             }
             (Command::Redrive { ids, .. }, _) => {
-                let (now, dead) = (self.now, self.pushes.values_mut());
+                let now = self.now;
+                let dead = self.pushes.values_mut();
                 dead.filter(|entry| entry.stage == Stage::Dead && ids.contains(&entry.sent.job.id))
                     .for_each(|entry| entry.begin_life(now, 0));
             }
@@ -196,7 +198,8 @@ impl Ledger {
         if !how.is_accepted() {
             return Ok(());
         }
-        let (id, serial) = (&sent.job.id, serial_of(&sent.job.payload));
+        let id = &sent.job.id;
+        let serial = serial_of(&sent.job.payload);
         let before = self.last.insert(id.clone(), serial).filter(|_| *how != Pushed::Created);
         let mut lineage = before.map_or(serial, |before| self.entry(before).lineage);
         // A cancellation has ended the waits for the earlier pushes, though one of those may still be leased.
@@ -247,10 +250,8 @@ impl Ledger {
             other => panic!("{other:?} settles nothing"),
         };
         for (receipt, answer) in receipts.iter().zip(all) {
-            let (serial, is_stale) = (
-                self.leases.get(receipt).and_then(|lease| lease.serial),
-                *answer == Settled::Stale,
-            );
+            let serial = self.leases.get(receipt).and_then(|lease| lease.serial);
+            let is_stale = *answer == Settled::Stale;
             if let Command::Extend { lease_ms, .. } = command {
                 keeps(Promise::OneLease, is_stale || serial.is_some(), || {
                     format!("{receipt} is extended")
@@ -279,7 +280,8 @@ impl Ledger {
     pub(super) fn done(&mut self, serial: Serial, result: Option<Vec<u8>>) {
         let entry = self.entry(serial);
         entry.fate = Fate::Ended;
-        let (id, lineage) = (entry.sent.job.id.clone(), entry.lineage);
+        let id = entry.sent.job.id.clone();
+        let lineage = entry.lineage;
         if self.last.get(&id) == Some(&serial) {
             self.ends.insert(lineage, End { is_cancelled: false, result, at: self.now });
         }

@@ -84,7 +84,8 @@ pub fn check_recovery(store: &mut dyn Bounded, seed: u64) {
     let random = StdRng::seed_from_u64(seed);
     let mut run = Run { store, queues, random, now: 1_700_000_000_000, unfinished: 0 };
     run.trim();
-    let (largest, mut refused) = (run.random.random_range(8_000..60_000), 0);
+    let largest = run.random.random_range(8_000..60_000);
+    let mut refused = 0;
     let failures_in_ten = match seed / 10 % 3 {
         0 => 1,
         1 => 10,
@@ -130,8 +131,8 @@ impl Run<'_> {
     }
 
     fn push(&mut self, payload: Vec<u8>, is_follow_up: bool) -> bool {
-        let (queue, mut push) =
-            (self.any_queue(), Command::basic_push(vec![job(&self.now.to_string(), payload)]));
+        let queue = self.any_queue();
+        let mut push = Command::basic_push(vec![job(&self.now.to_string(), payload)]);
         if is_follow_up {
             push.mark_push_from_running_job();
         }

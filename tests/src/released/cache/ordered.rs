@@ -31,7 +31,8 @@ impl Sender {
         random: &mut Random,
         machine: &BackingMachine,
     ) -> Vec<Command> {
-        let (mut commands, epoch) = (Vec::new(), machine.view().epoch);
+        let mut commands = Vec::new();
+        let epoch = machine.view().epoch;
         if !machine.is_ordered() && random.chance(50) {
             let view = View { epoch: epoch + 1, run: ORDERED_RUN.to_owned(), ..View::default() };
             commands.push(Command::Replace { epoch, view });

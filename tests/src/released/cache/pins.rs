@@ -57,7 +57,8 @@ fn lock(ttl_ms: u64) -> Action {
 
 fn write(script: &mut Script<'_, BackingMachine>, key: Key, action: Action) -> Option<Outcome> {
     let machine = script.machine();
-    let (by, id) = (Writer::Home(machine.serving()), u128::from(machine.index()));
+    let by = Writer::Home(machine.serving());
+    let id = u128::from(machine.index());
     let write = WritePayload::Apply(Op { request: id, action });
     let batch =
         Batch { commands: vec![Command::Write { key, by, id, write }], limit: machine.limit() };

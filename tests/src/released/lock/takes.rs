@@ -23,7 +23,8 @@ pub(super) struct Taker {
 impl Locks {
     /// A request of such a command: its `Take`, or what it does afterwards.
     pub(super) fn of_a_shell(&mut self) -> (RequestKey, Command) {
-        let (detached, seq) = (self.detached(), self.serial);
+        let detached = self.detached();
+        let seq = self.serial;
         let taker = self.late(&self.takers.clone());
         let kind = self.rng.random_range(0..100);
         let Some(taker) = taker.clone().filter(|_| kind >= 60) else {
@@ -80,7 +81,8 @@ impl Locks {
             return;
         };
         if self.takers.iter().all(|one| one.session != *session) {
-            let (line, wants) = (line.clone(), wants.clone());
+            let line = line.clone();
+            let wants = wants.clone();
             self.takers.push(Taker { session: *session, key: request.key, line, wants });
         }
         let surplus = self.takers.len().saturating_sub(TAKERS);

@@ -15,7 +15,8 @@ impl Locks {
                 if self.chance(30) && !self.sessions.is_empty() =>
             {
                 let session = self.one(&self.sessions.clone());
-                let (self_renewing, max_hold_ms) = (self.chance(50), self.one(&[0, 0, 1_500]));
+                let self_renewing = self.chance(50);
+                let max_hold_ms = self.one(&[0, 0, 1_500]);
                 let take = Command::TakeInSession {
                     wants,
                     waiting_ttl_ms,

@@ -25,10 +25,12 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// Makes one write to a role, with the default timeout. `id` must be unique.
 async fn write(client: &Client, role: Role, id: usize) -> Result<(), Fault> {
-    let (client, key) = (client.clone(), format!("probe-{id}"));
+    let client = client.clone();
+    let key = format!("probe-{id}");
     match role {
         Role::Lock => {
-            let (owner, meta) = (name(&key), String::new());
+            let owner = name(&key);
+            let meta = String::new();
             let command =
                 lock::Command::OpenSession { ttl_ms: 60_000, owner, meta, ephemeral: false };
             let key = lock::RequestKey::Detached(u128::try_from(id).expect("it fits") + 1);
@@ -85,7 +87,8 @@ pub(super) fn write_in_bulk(sim: &mut Sim<'_>, hosts: &Hosts, bytes: usize) {
     let writers = (0..KEYS).map(|key| {
         let client = CacheTestClient::new(hosts.client("bulk"));
         let writer = async move {
-            let (key, value) = (format!("bulk-{key}"), "x".repeat(VALUE_BYTES));
+            let key = format!("bulk-{key}");
+            let value = "x".repeat(VALUE_BYTES);
             for _ in 0..bytes / KEYS / VALUE_BYTES {
                 sleep(PAUSE).await;
                 while client.set(&key, &value).await.is_err() {
@@ -120,7 +123,8 @@ impl Workload {
         this.locks.fired("slow disk");
         let mut clients = Vec::new();
         for number in 0..3 {
-            let (history, stop) = (Arc::clone(&this.locks), Arc::clone(&this.stop_locks));
+            let history = Arc::clone(&this.locks);
+            let stop = Arc::clone(&this.stop_locks);
             let client = hosts.client(CLIENTS);
             clients.push(load::work(client, history, number, seed, lock_mix, stop).boxed_local());
             let nodes =
@@ -153,7 +157,8 @@ impl Workload {
 
 /// Pushes and processes jobs, and fails the run if one is lost or leased twice.
 async fn process_jobs(client: Client, seed: u64) {
-    let (queue, pause) = (name("work"), Duration::from_secs(3));
+    let queue = name("work");
+    let pause = Duration::from_secs(3);
     let mix = jobs::Mix { producers: 1, consumers: 4, jobs: 25, rough: false, pause };
     jobs::Load::start(|_| client.clone(), &queue, seed, mix).judge(&client, &queue, true).await;
 }

@@ -107,7 +107,8 @@ async fn keep(
     guard: LockGuard,
     steps: &mut Steps,
 ) -> Result<Option<LockGuard>, LockError> {
-    let (mut second, mut is_lost) = (None, false);
+    let mut second = None;
+    let mut is_lost = false;
     loop {
         let step = tokio::select! {
             biased;
@@ -121,7 +122,8 @@ async fn keep(
         match step.as_deref() {
             Some("check") => println!("{}", if guard.is_valid() { "valid" } else { "lost" }),
             Some("second") => {
-                let (session, lock) = (session.clone(), guard.name().to_string());
+                let session = session.clone();
+                let lock = guard.name().to_string();
                 let task = async move { session.acquire(&lock, &Acquire::exclusive()).await };
                 let other = tokio::spawn(task).await.unwrap()?;
                 println!("held {}", other.token().0);
@@ -169,7 +171,8 @@ async fn batch(client: &Client, queue: &str, count: usize) {
 }
 
 async fn work(consumer: Consumer, how: &str) {
-    let (mut stop, stopper) = (signal(SignalKind::terminate()).unwrap(), consumer.clone());
+    let mut stop = signal(SignalKind::terminate()).unwrap();
+    let stopper = consumer.clone();
     tokio::spawn(async move {
         stop.recv().await;
         stopper.shutdown();

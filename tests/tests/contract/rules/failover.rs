@@ -41,7 +41,8 @@ pub(crate) async fn locks_go_on(cell: &Cell<'_>) {
     });
     tokio::join!(calling, pass(BEYOND_THE_LEASE));
     each(async |at| {
-        let ((holder, held), (waiter, blocking)) = (&holders[at], &waiters[at]);
+        let (holder, held) = &holders[at];
+        let (waiter, blocking) = &waiters[at];
         holder.expect_silence();
         releases(cell, holder, &name("hold", at), held).await;
         waiter.expect_silence();

@@ -96,7 +96,8 @@ pub(crate) async fn a_worker_is_killed(cell: &Cell<'_>) {
 
 /// When it goes on and its handler ends, another consumer has the job.
 pub(crate) async fn a_worker_is_paused(cell: &Cell<'_>) {
-    let (queue, observer) = (cell.name, &cell.observer);
+    let queue = cell.name;
+    let observer = &cell.observer;
     observer.push_with(queue, "gate", "backoff=0s").await;
     let worker = cell.start(&["work", queue, "6"]).await;
     worker.expect("started").await;

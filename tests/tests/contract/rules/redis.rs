@@ -98,7 +98,8 @@ pub(crate) async fn all_nodes_refuse(cell: &Cell<'_>) {
 
 pub(crate) async fn the_caller_sets_the_time_limit(cell: &Cell<'_>) {
     let limit = |seconds| Options { timeout: Some(seconds), ..Options::default() };
-    let (hasty, patient) = (caller(cell, limit(2)).await, caller(cell, limit(90)).await);
+    let hasty = caller(cell, limit(2)).await;
+    let patient = caller(cell, limit(90)).await;
     cell.observer.set("key", "value").await;
     cell.together(async |world| world.signal_nodes(Signal::STOP)).await;
     hasty.tell("GET key");
@@ -140,7 +141,8 @@ pub(crate) async fn a_node_fails(cell: &Cell<'_>) {
     each(async |at| {
         let read = format!("burst {KEYS} GET {}-#", name("call", (at + 1) % 3));
         assert_eq!(reply(&callers[at], &read).await, ["new"; KEYS].join(" "));
-        let ((holder, held), waiter) = (&holders[at], &waiters[at]);
+        let (holder, held) = &holders[at];
+        let waiter = &waiters[at];
         holder.expect_silence();
         releases(cell, holder, &name("hold", at), held).await;
         waiter.expect_silence();

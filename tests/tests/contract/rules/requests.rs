@@ -97,7 +97,8 @@ pub(crate) async fn a_grant_is_in_doubt(cell: &Cell<'_>) {
 }
 
 pub(crate) async fn a_queue_is_full(cell: &Cell<'_>) {
-    let (queue, brief) = (cell.name, Options { timeout: Some(3), ..Options::default() });
+    let queue = cell.name;
+    let brief = Options { timeout: Some(3), ..Options::default() };
     cell.observer.post("queue/limit", queue, "max_jobs=3").await;
     cell.start(&["batch", queue, "2"]).await.expect("pushed").await;
     cell.start_with(&["batch", queue, "2"], brief).await.expect("partly").await;

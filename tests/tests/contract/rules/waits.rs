@@ -8,7 +8,8 @@ use crate::cell::{Cell, Options};
 use crate::observer::{text, until};
 
 pub(crate) async fn a_waiter_keeps_its_place(cell: &Cell<'_>) {
-    let (lock, observer) = (cell.name, &cell.observer);
+    let lock = cell.name;
+    let observer = &cell.observer;
     let (driver, token) = waiter(cell, lock, Options::default()).await;
     // Nobody polls the ticket until all are here, and the slowest client may take longer to start than it lasts.
     cell.together(async |_| {}).await;

@@ -50,7 +50,8 @@ async fn each_key_of(role: Role, every: usize) {
     mended(&mut cluster).await;
     let keys = Key::ALL.into_iter().filter(|key| role_of(*key) == role);
     let cases = keys.flat_map(|key| wrong(key).into_iter().map(move |value| (key.name(), value)));
-    let (name, mut failures) = (cluster.nodes[2].name.clone(), Vec::new());
+    let name = cluster.nodes[2].name.clone();
+    let mut failures = Vec::new();
     for (key, value) in chosen(cases, every) {
         cluster.node(2).kill();
         cluster.node(2).environment = vec![(key.to_owned(), value.to_owned())];

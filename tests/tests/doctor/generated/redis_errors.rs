@@ -45,7 +45,8 @@ fn provoke(redis: &Redis, commands: &str) -> redis::Connection {
 }
 
 async fn each_error_of(role: Role, every: usize) {
-    let (mut failures, mut ports) = (Vec::new(), Ports::claim());
+    let mut failures = Vec::new();
+    let mut ports = Ports::claim();
     for (args, commands, word) in chosen(CASES, every) {
         let args = args.replace("FREE", &ports.take().to_string());
         let redis = redis(&args.split_whitespace().collect::<Vec<_>>()).await;

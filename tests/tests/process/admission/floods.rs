@@ -40,10 +40,12 @@ async fn with_values() -> Nodes {
 
 /// Sends these bytes on each connection to the node of that role.
 async fn flood(nodes: &Nodes, role: Role, what: &str, bytes: Vec<u8>) {
-    let (address, bytes) = (&nodes.of(role).listen, bytes::Bytes::from(bytes));
+    let address = &nodes.of(role).listen;
+    let bytes = bytes::Bytes::from(bytes);
     let mut connections = JoinSet::new();
     for _ in 0..CONNECTIONS {
-        let (mut raw, bytes) = (Raw::silent(address).await.unwrap(), bytes.clone());
+        let mut raw = Raw::silent(address).await.unwrap();
+        let bytes = bytes.clone();
         connections.spawn(async move {
             drop(raw.send(&bytes).await);
             std::future::pending::<()>().await;
@@ -276,14 +278,16 @@ mod seldom {
 
     async fn late_consumers(ack: bool, pause: Duration) {
         let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
-        let (node, mut consumers) = (nodes.of(Role::Queue), Vec::new());
+        let node = nodes.of(Role::Queue);
+        let mut consumers = Vec::new();
         for _ in 0..384 {
             ask(&node.listen, "POST /v1/queue/push/q", &VALUE).await.expect(201);
         }
         for _ in 0..3 {
             let mut raw = Raw::greeted(&node.listen).await;
             for id in 0..128 {
-                let (request, consumer) = (rand::random(), name("c"));
+                let request = rand::random();
+                let consumer = name("c");
                 let pop = Command::Pop { request, max: 1, lease_ms: 600_000, ack, consumer };
                 raw.request(id, &of_queue(pop)).await.unwrap();
             }

@@ -106,7 +106,8 @@ async fn surprises(
     let lower = Right::ALL.into_iter().filter(|right| Some(*right) <= needs);
     let verdict = |right| if Some(right) == needs { LetIn } else { Denied };
     callers.extend(lower.map(|right| (right.as_str(), token_of(right), vec![], verdict(right))));
-    let (mut wrong, mut audited) = (Vec::new(), 0);
+    let mut wrong = Vec::new();
+    let mut audited = 0;
     for (who, token, headers, wanted) in callers {
         audited = nodes.audit_lines();
         let got = nodes.verdict(&token, request, &headers).await;

@@ -318,7 +318,8 @@ async fn nodes_of_other_roles_hand_requests_on() {
     for role in [Role::Lock, Role::Queue] {
         let plan = Plan { size: 1, role: Some(role), lines: lines.clone(), ..Plan::default() };
         let others = Cluster::start_plan(plan).await;
-        let (through, key) = (others.endpoints(), format!("by-{role}"));
+        let through = others.endpoints();
+        let key = format!("by-{role}");
         let set = others
             .wait_until("it to know the cache nodes", async || {
                 let run = at(&through, &["set", &key, "x"]).await;
@@ -338,8 +339,10 @@ async fn nodes_of_other_roles_hand_requests_on() {
 
 #[tokio::test]
 async fn a_command_loads_once_and_one_that_fails_stores_nothing() {
-    let (nodes, folder) = (start().await, tempfile::tempdir().unwrap());
-    let (endpoints, runs) = (nodes.cluster.endpoints(), folder.path().join("runs"));
+    let nodes = start().await;
+    let folder = tempfile::tempdir().unwrap();
+    let endpoints = nodes.cluster.endpoints();
+    let runs = folder.path().join("runs");
     let load = async |script: &str| {
         let arguments = ["cache", "get", "k", "--or-load", "-o", "plain", "--", "sh", "-c", script];
         dsctl::run(&endpoints, &arguments).await
@@ -360,8 +363,10 @@ async fn a_command_loads_once_and_one_that_fails_stores_nothing() {
 
 #[tokio::test]
 async fn several_values_come_from_files_and_are_printed_whole() {
-    let (nodes, folder) = (start().await, tempfile::tempdir().unwrap());
-    let (file, long) = (folder.path().join("value"), "x".repeat(200));
+    let nodes = start().await;
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("value");
+    let long = "x".repeat(200);
     std::fs::write(&file, [0, 255]).unwrap();
     cache(&nodes, &["mset", &format!("a=@{}", file.display()), &format!("b={long}")]).await.ok();
     cache(&nodes, &["mset", "c=@ada"]).await.expect(66);

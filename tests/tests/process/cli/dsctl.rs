@@ -266,7 +266,8 @@ async fn rare_exit_codes_are_as_promised() {
     let backup = backup.to_str().unwrap();
     cluster.dsctl(&["raft", "snapshot", "save", backup, "-o", "json"]).await.ok();
     let whole = fs::read(backup).unwrap();
-    let (noise, short) = (folder.join("noise"), folder.join("short"));
+    let noise = folder.join("noise");
+    let short = folder.join("short");
     fs::write(&noise, [7; 3_000]).unwrap();
     fs::write(&short, &whole[..whole.len() - 1]).unwrap();
     for bad in ["/etc/passwd", noise.to_str().unwrap(), short.to_str().unwrap()] {

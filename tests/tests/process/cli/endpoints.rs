@@ -135,7 +135,8 @@ async fn a_node_of_another_cluster_is_refused_by_the_nodes_of_this_one() {
 async fn a_plan_without_a_node_of_its_own_waits_and_says_for_whom() {
     let mut cluster = Cluster::prepare(Plan::default());
     cluster.node(0).spawn();
-    let (second, third) = (cluster.nodes[1].listen.clone(), cluster.nodes[2].listen.clone());
+    let second = cluster.nodes[1].listen.clone();
+    let third = cluster.nodes[2].listen.clone();
     cluster
         .wait_until("the log to name the missing nodes", async || {
             let logged = cluster.nodes[0].logged();
@@ -223,13 +224,15 @@ async fn an_imported_context_leads_where_the_flag_says() {
 #[tokio::test]
 async fn files_that_many_change_at_once_lose_nothing() {
     let home = tempfile::TempDir::new().unwrap();
-    let (file, real) = (home.path().join("dsctl/contexts.json"), home.path().join("real.json"));
+    let file = home.path().join("dsctl/contexts.json");
+    let real = home.path().join("real.json");
     std::fs::create_dir(home.path().join("dsctl")).unwrap();
     std::fs::write(&real, "{}").unwrap();
     std::os::unix::fs::symlink(&real, &file).unwrap();
     let tokens = home.path().join("tokens");
     let all = (0..20).map(|n| {
-        let (home, tokens) = (home.path(), tokens.to_str().unwrap());
+        let home = home.path();
+        let tokens = tokens.to_str().unwrap();
         async move {
             let name = format!("c{n}");
             by_context(home, &["context", "add", &name, "--endpoints", "127.0.0.1:1"])

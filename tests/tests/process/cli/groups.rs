@@ -44,7 +44,8 @@ fn served(document: &Value) -> (&str, &str) {
 async fn a_raft_is_steered_by_its_own_nodes_whichever_endpoint_answers_first() {
     let (locks, jobs) = tokio::join!(Cluster::start(1), queues(1));
     let file = |name: &str| locks.folder().join(name).to_str().unwrap().to_owned();
-    let (lock_file, queue_file) = (file("locks.snap"), file("jobs.snap"));
+    let lock_file = file("locks.snap");
+    let queue_file = file("jobs.snap");
     locks.dsctl(&["lock", "acquire", "kept", "--ttl", "10m"]).await.expect(0);
     jobs.dsctl(&["queue", "push", "kept", "x"]).await.expect(0);
     // Each run begins at another endpoint.

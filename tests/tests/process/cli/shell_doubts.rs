@@ -53,7 +53,8 @@ fn kebab(name: &str) -> String {
 /// The first example in the help of each verb is run with two letters of its name swapped.
 #[tokio::test]
 async fn every_verb_does_with_a_mistyped_name_what_its_policy_says() {
-    let (shell, mut wrong) = (Shell::start(), Vec::new());
+    let shell = Shell::start();
+    let mut wrong = Vec::new();
     for (noun, verbs) in [
         ("lock", dsync_ops::lock_verbs!(verbs)),
         ("queue", dsync_ops::queue_verbs!(verbs)),

@@ -96,7 +96,8 @@ async fn workers_of_an_inner_command_are_dead_before_the_next_grant_however_they
         ..Plan::default()
     })
     .await;
-    let (job, ids) = (file(&cluster, "job", WORKERS), file(&cluster, "ids", ""));
+    let job = file(&cluster, "job", WORKERS);
+    let ids = file(&cluster, "ids", "");
     let dsctl = binaries::dsctl().display().to_string();
     let inner = [&dsctl, "lock", "run", "b", "--", "env", "WITHOUT=env -i", "sh", &job, &ids];
     let words = [&["lock", "run", "a", "--"], &inner[..]].concat();
@@ -149,14 +150,16 @@ async fn a_lost_job_takes_its_workers_along_and_not_those_of_another() {
     let cluster = Cluster::start_plan(plan).await;
     let job =
         format!("set -- \"$1/$DSYNC_JOB_ID\"\necho $DSYNC_RECEIPT > \"$1.receipt\"\n{WORKERS}");
-    let (job, folder) = (file(&cluster, "job", &job), cluster.folder().display().to_string());
+    let job = file(&cluster, "job", &job);
+    let folder = cluster.folder().display().to_string();
     for id in ["lost", "kept"] {
         cluster.dsctl(&["queue", "push", "q", "x", "--id", id]).await.expect(0);
     }
     let work = ["queue", "work", "q", "--concurrency", "2", "--lease", "6s", "--"];
     let _work =
         Background::start(&cluster.endpoints(), &[&work[..], &["sh", &job, &folder]].concat());
-    let (lost, kept) = (workers(&cluster, "lost").await, workers(&cluster, "kept").await);
+    let lost = workers(&cluster, "lost").await;
+    let kept = workers(&cluster, "kept").await;
     let receipt = fs::read_to_string(cluster.folder().join("lost.receipt")).unwrap();
     cluster.dsctl(&["queue", "ack", "q", receipt.trim()]).await.expect(0);
     // They do not stay as zombies either.

@@ -120,7 +120,8 @@ impl Case<'_> {
     }
 
     fn start(&self) -> Started {
-        let (file, job) = (self.file(), self.cluster.folder().join("job"));
+        let file = self.file();
+        let job = self.cluster.folder().join("job");
         let how = if let End::Itself(code) = self.end { code.to_string() } else { "stay".into() };
         let ttl = if self.end == End::Pause { "2s" } else { "1h" };
         let program = binaries::dsctl();

@@ -113,8 +113,8 @@ async fn man_renders_every_page_without_a_warning() {
     let mut arguments = vec!["--warnings", "-P", "cat", "-l"];
     arguments.extend(files.iter().map(String::as_str));
     let output = run("man", "man-db", &arguments, folder.path());
-    let (text, said) =
-        (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let text = String::from_utf8_lossy(&output.stdout);
+    let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && said.is_empty(), "{said}");
     assert!(text.contains("dsctl-lock-acquire") && text.contains("--ttl"), "{text}");
 }

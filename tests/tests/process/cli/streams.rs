@@ -9,7 +9,8 @@ use dsync_tests::process::{Cluster, Dev, dsctl, shape};
 async fn a_backup_on_stdout_replaces_nothing() {
     let cluster = Cluster::start(1).await;
     cluster.dsctl(&["lock", "acquire", "kept", "--ttl", "1h"]).await.expect(0);
-    let (out, back) = (cluster.folder().join("out"), cluster.folder().join("back.snap"));
+    let out = cluster.folder().join("out");
+    let back = cluster.folder().join("back.snap");
     fs::write(&out, "before").unwrap();
     let mut command =
         dsctl::command(&cluster.endpoints(), &["raft", "snapshot", "save", "/dev/stdout"]);

@@ -93,7 +93,8 @@ impl OnTerminal {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
         let mut script = command.spawn().unwrap();
-        let (keys, mut out) = (script.stdin.take().unwrap(), script.stdout.take().unwrap());
+        let keys = script.stdin.take().unwrap();
+        let mut out = script.stdout.take().unwrap();
         let seen = Arc::new(Mutex::new(String::new()));
         let all = Arc::clone(&seen);
         std::thread::spawn(move || {

@@ -97,7 +97,8 @@ impl Terminal {
     fn works(&self, commands: &str) -> String {
         let output = self.run(commands);
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let (said, wrong) = (text(&output.stdout), text(&output.stderr));
+        let said = text(&output.stdout);
+        let wrong = text(&output.stderr);
         assert!(output.status.success(), "{}\n{commands}\n{said}\n{wrong}", output.status);
         said
     }

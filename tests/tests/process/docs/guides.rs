@@ -60,7 +60,8 @@ fn the_references_go_as_printed_with_dsd_dev() {
     terminal.start_dev();
     std::thread::scope(|scope| {
         for page in REFERENCES {
-            let (terminal, all) = (&terminal, shown(&reference(page)));
+            let terminal = &terminal;
+            let all = shown(&reference(page));
             assert!(all.len() > 5, "{page} has examples");
             scope.spawn(move || all.iter().for_each(|shown| terminal.check(shown)));
         }

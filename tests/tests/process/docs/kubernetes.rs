@@ -116,7 +116,8 @@ impl Kubernetes {
     fn start(&mut self, pod: &str) {
         self.pods.remove(pod);
         self.starts += 1;
-        let (address, set) = (Ipv4Addr::new(10, 97, 0, self.starts), self.set_of(pod));
+        let address = Ipv4Addr::new(10, 97, 0, self.starts);
+        let set = self.set_of(pod);
         let service = text(&set["serviceName"]);
         assert_eq!(self.object("Service", service)["spec"]["publishNotReadyAddresses"], true);
         self.names.set(&format!("{pod}.{service}.{NAMESPACE}.svc"), address);

@@ -209,8 +209,10 @@ async fn one_node_of_each_role_becomes_three_others() {
         put(&cluster, role).await;
         cluster.spawn_all().await;
         let newcomers: Vec<_> = cluster.nodes[1..].iter().map(|node| node.listen.clone()).collect();
-        let (newcomers, first) = (newcomers.join(" "), cluster.node(0).name.clone());
-        let (lock, ours) = ("--role lock", &*format!("--role {role}"));
+        let newcomers = newcomers.join(" ");
+        let first = cluster.node(0).name.clone();
+        let lock = "--role lock";
+        let ours = &*format!("--role {role}");
         follow(
             &mut cluster,
             0,
@@ -273,7 +275,8 @@ async fn a_majority_of_the_queue_nodes_is_gone() {
 /// With the line of the backup that the page has for them.
 #[tokio::test]
 async fn all_disks_of_the_cache_nodes_are_gone() {
-    let (role, lines) = (Some(Role::Cache), "STORE=raft\n".to_owned());
+    let role = Some(Role::Cache);
+    let lines = "STORE=raft\n".to_owned();
     let mut cluster = Cluster::start_plan(Plan { role, lines, ..Plan::default() }).await;
     put(&cluster, Role::Cache).await;
     shell(
@@ -327,8 +330,9 @@ async fn the_disk_of_redis_is_gone() {
     // With users, as in Compose.
     let secrets = tempfile::TempDir::new().unwrap();
     let file = |name: &str| secrets.path().join(name).display().to_string();
-    let (secret, acl, password) =
-        (file("cluster.secret"), file("users.acl"), file("redis.password"));
+    let secret = file("cluster.secret");
+    let acl = file("users.acl");
+    let password = file("redis.password");
     let init = ["init", "--no-context", "--secret", &secret, "--redis-acl", &acl];
     dsctl::run("", &init).await.expect(0);
     let args = vec!["--aclfile".to_owned(), acl];
@@ -381,7 +385,8 @@ async fn the_disk_of_redis_is_gone() {
 #[tokio::test]
 async fn redis_is_moved() {
     let plan = RedisPlan { append_only: true, ..RedisPlan::default() };
-    let (old, new) = (Redis::start(plan.clone()).await, Redis::start(plan).await);
+    let old = Redis::start(plan.clone()).await;
+    let new = Redis::start(plan).await;
     let [from, to] = [&old, &new].map(|redis| format!("REDIS_PORT={}\n", redis.port()));
     let lines = format!("REDIS_HOST=127.0.0.1\n{from}");
     let role = Some(Role::Queue);

@@ -14,7 +14,8 @@ use super::manual::{FOUNDED, TOKEN, WRITTEN, page, shell, steps};
 async fn nine_nodes_serve_from_the_file_on_the_page() {
     let name = "docs::manual_start::nine_nodes_serve_from_the_file_on_the_page";
     let Some(_network) = Namespace::enter(name) else { return };
-    let (folder, (blocks, _)) = (TempDir::new().unwrap(), blocks(&page()));
+    let folder = TempDir::new().unwrap();
+    let (blocks, _) = blocks(&page());
     let here = folder.path();
     shell(here, "", &steps(WRITTEN));
     let first = fs::read_to_string(here.join("lock1.env")).unwrap();

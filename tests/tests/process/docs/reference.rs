@@ -19,7 +19,8 @@ async fn the_reference_is_that_of_the_programs() {
     let codes = codes.lines().skip(1).filter_map(|line| line.split_once(' '));
     let codes: Vec<_> =
         codes.map(|(code, meaning)| format!("| {code} | {} |", meaning.trim())).collect();
-    let (commands, codes) = (command_rows().join("\n"), codes.join("\n"));
+    let commands = command_rows().join("\n");
+    let codes = codes.join("\n");
     let text = format!(
         "`dsctl COMMAND --help` explains each flag, with its default. `dsctl --help` has the global flags.\n\n\
          | command | flags | description |\n|---|---|---|\n{commands}\n\n\

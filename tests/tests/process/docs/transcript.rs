@@ -116,7 +116,8 @@ impl Terminal {
         let [listen, queues, caches] = [(); 3].map(|()| [(); 3].map(|()| ports.take()));
         let [first_queue, ..] = queues;
         let elsewhere = [first_queue, ports.take()];
-        let (nodes, redis) = (Vec::new(), None);
+        let nodes = Vec::new();
+        let redis = None;
         Self { folder, listen, queues, caches, elsewhere, nodes, redis, _ports: ports }
     }
 
@@ -191,7 +192,8 @@ impl Terminal {
 
     /// Runs the command, which must end and print as shown.
     pub(super) fn check(&self, shown: &Shown) {
-        let (command, (code, said)) = (&shown.command, self.run(&shown.command));
+        let command = &shown.command;
+        let (code, said) = self.run(&shown.command);
         assert_eq!(code, shown.code, "`{command}` exits with another code\n{said}");
         let expected = || shown.output.iter().map(String::as_str);
         assert_eq!(

@@ -46,7 +46,8 @@ async fn a_value_has_a_version_and_conditions() {
 async fn no_condition_is_ignored() {
     let dev = Dev::start();
     let tag = key(&dev, "PUT", &[], b"1").await.header("etag").to_owned();
-    let (put, incr) = (format!("PUT {KEY}"), "POST /v1/cache/incr/user/42");
+    let put = format!("PUT {KEY}");
+    let incr = "POST /v1/cache/incr/user/42";
     for (line, headers) in [
         (&*put, &[("If-Match", "“1”")][..]),
         (&put, &[("If-None-Match", "✱")]),

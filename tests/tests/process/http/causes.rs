@@ -61,7 +61,8 @@ async fn an_error_of_redis_keeps_its_cause_through_a_node_that_forwards() {
 #[tokio::test]
 async fn a_write_that_redis_does_not_confirm_has_redis_as_its_cause() {
     let queues = Nodes::start(Role::Queue, Store::Redis, 1).await;
-    let (address, push) = (&queues.cluster.nodes[0].listen, "POST /v1/queue/push/q");
+    let address = &queues.cluster.nodes[0].listen;
+    let push = "POST /v1/queue/push/q";
     ask(address, push, b"before").await.expect(201);
     let mut connection = queues.redis.as_ref().unwrap().connection();
     redis::cmd("CLIENT").arg(&["PAUSE", "60000", "WRITE"]).exec(&mut connection).unwrap();

@@ -182,7 +182,8 @@ async fn tokens_open_what_is_theirs() {
 async fn slow_readers_leave_room_for_writers() {
     let cluster = closed("MAX_ARRIVING_BYTES=4194304").await;
     let folder = TempDir::new().unwrap();
-    let (authority, long) = (folder.path().join("dsync.pem"), folder.path().join("long"));
+    let authority = folder.path().join("dsync.pem");
+    let long = folder.path().join("long");
     std::fs::write(&authority, &cluster.dsctl(&["ca"]).await.expect(0).stdout).unwrap();
     std::fs::write(&long, vec![b'x'; 1 << 20]).unwrap();
     let url = format!("https://{}/v1/lock/acquire/a", cluster.nodes[0].listen);
@@ -199,7 +200,8 @@ async fn slow_readers_leave_room_for_writers() {
         cluster.nodes[0].logged().contains("MAX_ARRIVING_BYTES").then_some(())
     })
     .await;
-    let (writer, body) = (secret().token(Right::Writer), "x".repeat(100_000));
+    let writer = secret().token(Right::Writer);
+    let body = "x".repeat(100_000);
     assert!(curl(&authority, writer.expose(), &["-d", &body, &url]).ends_with("400"));
     for mut reader in readers {
         assert!(reader.try_wait().unwrap().is_none(), "the writer had to wait for a reader");
@@ -222,7 +224,8 @@ async fn a_limited_token_learns_no_other_names_and_changes_no_part_of_a_denied_b
         let url = format!("https://{}/v1/{route}", cluster.nodes[0].listen);
         curl(&authority, token, &[more, &[&url]].concat())
     };
-    let (limited, reader) = (made["token"].as_str().unwrap(), secret().token(Right::Reader));
+    let limited = made["token"].as_str().unwrap();
+    let reader = secret().token(Right::Reader);
     let held = cluster.dsctl(&["lock", "acquire", "hidden", "-o", "json"]).await.ok();
     let token = held["token"].as_str().unwrap();
     cluster

@@ -28,7 +28,8 @@ pub(super) fn run(folder: &Path, program: &str, arguments: &[&OsStr]) -> String 
 
 #[tokio::test]
 async fn a_generated_client_takes_a_lock_works_a_queue_and_uses_the_cache() {
-    let (dev, folder) = (Dev::start(), tempfile::tempdir().unwrap());
+    let dev = Dev::start();
+    let folder = tempfile::tempdir().unwrap();
     let contract = ask(&dev.lock, "GET /v1/openapi.json", b"").await;
     fs::write(folder.path().join("openapi.json"), contract.body).unwrap();
     let generate =

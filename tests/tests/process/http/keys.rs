@@ -22,7 +22,8 @@ fn assert_reused(answer: &Answer) {
 }
 
 async fn a_key_is_for_one_request(nodes: &[String]) {
-    let (first, other) = (&nodes[0], &nodes[1]);
+    let first = &nodes[0];
+    let other = &nodes[1];
     let push = "queue/push/q?header.b=1&header.a=2";
     let id = post(first, push, "push", "A").await.expect(201)["id"].clone();
     assert_reused(&post(other, push, "push", "B").await);
@@ -44,7 +45,8 @@ async fn a_key_is_for_one_request(nodes: &[String]) {
 }
 
 async fn an_answer_to_a_used_key_is_true(nodes: &[String]) {
-    let (first, other) = (&nodes[0], &nodes[1]);
+    let first = &nodes[0];
+    let other = &nodes[1];
     let jobs = r#"{"jobs": [{"payload": "a"}, {"payload": "b"}]}"#;
     post(first, "queue/push/both", "both", "one").await.expect(201);
     let refused = post(first, "queue/push-batch/both", "both", jobs).await;

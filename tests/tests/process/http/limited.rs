@@ -90,7 +90,8 @@ async fn entangle(admin: &Caller) -> BTreeMap<&'static str, String> {
     acquire("/web/s?shared").await;
     let secret = acquire("/PAYROLL/b?owner=PAYROLL&note=PAYROLL").await;
     let ticket = text(&acquire("?names=web/a&names=PAYROLL/w&wait=1h&poll=0s").await, "session");
-    let (waiter, poll) = (admin.clone(), format!("POST /v1/lock/ticket/{ticket}?wait=20s"));
+    let waiter = admin.clone();
+    let poll = format!("POST /v1/lock/ticket/{ticket}?wait=20s");
     tokio::spawn(async move {
         while waiter.send(&poll).await.answer().await.is_some_and(|answer| answer.status == 202) {}
     });
@@ -165,7 +166,8 @@ async fn outside(admin: &Caller) -> (Vec<Value>, Vec<u64>) {
 /// Sends the requests of `limited.txt`, and returns what is wrong with their answers.
 async fn call_every_route(limited: &Caller, mut values: BTreeMap<&str, String>) -> Vec<String> {
     let contract = limited.ok("GET /v1/openapi.json").await;
-    let (mut called, mut wrong) = (BTreeSet::new(), Vec::new());
+    let mut called = BTreeSet::new();
+    let mut wrong = Vec::new();
     let lines = include_str!("limited.txt").lines();
     for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let (status, request) = line.split_once(' ').unwrap();
@@ -194,7 +196,8 @@ async fn call_every_route(limited: &Caller, mut values: BTreeMap<&str, String>) 
 
 /// The pages of a listing, of two names each.
 async fn pages(limited: &Caller, route: &str, field: &str) -> Value {
-    let (mut all, mut after) = (Vec::new(), String::new());
+    let mut all = Vec::new();
+    let mut after = String::new();
     loop {
         let page = limited.ok(&format!("GET /v1/{route}?limit=2{after}")).await;
         let names: Vec<_> =
@@ -279,7 +282,8 @@ async fn hides_its_redis(role: Role, works: &str, requests: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_address_of_a_redis_that_is_down_is_not_told() {
-    let (push, set) = ("POST /v1/queue/push/web/q < job", "PUT /v1/cache/key/web/k < value");
+    let push = "POST /v1/queue/push/web/q < job";
+    let set = "PUT /v1/cache/key/web/k < value";
     let of_queues = [push, "GET /v1/queue/list", "GET /v1/queue/overview"];
     let of_keys = [set];
     tokio::join!(

@@ -92,7 +92,8 @@ async fn a_repetition_at_another_node_has_the_same_place_in_line() {
 async fn a_confirmed_level_is_renewed_by_its_token() {
     let dev = Dev::start();
     let node = &dev.lock;
-    let (a, b) = (token_of(node, "a", "id=me&ttl=1h").await, token_of(node, "b", "ttl=1h").await);
+    let a = token_of(node, "a", "id=me&ttl=1h").await;
+    let b = token_of(node, "b", "ttl=1h").await;
     let ticket = post(node, "acquire?names=a&names=b&id=me&wait=1h&poll=0").await.expect(202);
     post(node, &format!("release/b?token={b}")).await.expect(200);
     let session = ticket["session"].as_str().unwrap();

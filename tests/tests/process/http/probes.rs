@@ -48,7 +48,8 @@ async fn a_closed_node_tells_everybody_whether_it_is_ready_but_not_why() {
 async fn a_full_node_answers_probes_and_nothing_else() {
     let plan = Plan { size: 1, lines: "MAX_CLIENTS=3".to_owned(), ..Plan::default() };
     let cluster = Cluster::start_plan(plan).await;
-    let (address, list) = (&cluster.nodes[0].listen, "GET /v1/lock/list");
+    let address = &cluster.nodes[0].listen;
+    let list = "GET /v1/lock/list";
     let mut clients = Vec::new();
     for _ in 0..3 {
         let client = wait_until("a free slot", async || {

@@ -148,11 +148,12 @@ async fn a_client_that_has_gone_gets_no_lock() {
 
 /// Passes on one request, and ends the connection in place of the answer if it is a `PUT` and `cuts` is set.
 async fn relay(mut client: TcpStream, node: String, cuts: Arc<AtomicBool>) -> std::io::Result<()> {
-    let (mut node, mut method) = (TcpStream::connect(node).await?, [0; 3]);
+    let mut node = TcpStream::connect(node).await?;
+    let mut method = [0; 3];
     client.read_exact(&mut method).await?;
     node.write_all(&method).await?;
-    let ((mut requests, mut to_client), (mut answers, mut to_node)) =
-        (client.split(), node.split());
+    let (mut requests, mut to_client) = client.split();
+    let (mut answers, mut to_node) = node.split();
     let answer = async {
         let mut whole = vec![0; 4_096];
         let length = answers.read(&mut whole).await?;
@@ -171,7 +172,8 @@ async fn relay(mut client: TcpStream, node: String, cuts: Arc<AtomicBool>) -> st
 #[tokio::test]
 async fn a_change_whose_answer_is_lost_is_never_reported_as_refused() {
     let dev = Dev::start();
-    let (cuts, mut relays) = (Arc::new(AtomicBool::new(false)), Vec::new());
+    let cuts = Arc::new(AtomicBool::new(false));
+    let mut relays = Vec::new();
     for node in ready(&dev).await {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         relays.push(listener.local_addr().unwrap().to_string());
@@ -182,7 +184,8 @@ async fn a_change_whose_answer_is_lost_is_never_reported_as_refused() {
             }
         });
     }
-    let (absent, key) = (("If-None-Match", "*"), ("Idempotency-Key", "one"));
+    let absent = ("If-None-Match", "*");
+    let key = ("Idempotency-Key", "one");
     for (kind, headers, status) in [
         (Balancer::Nginx, &[absent][..], 200),
         (Balancer::Nginx, &[absent, key], 200),
@@ -202,7 +205,8 @@ async fn a_change_whose_answer_is_lost_is_never_reported_as_refused() {
 async fn waits_with_a_key_outlast_a_node() {
     for kind in BOTH {
         let mut cluster = Cluster::start(3).await;
-        let (nodes, leader) = (addresses(&cluster), cluster.wait_for_leader().await.at);
+        let nodes = addresses(&cluster);
+        let leader = cluster.wait_for_leader().await.at;
         cluster.wait_for_convergence().await;
         let proxy = in_front_of(BalancerPlan::of(kind), &nodes).await;
         let held = ask(&proxy.address, "POST /v1/lock/acquire/x?ttl=10m", b"").await.expect(200);
@@ -210,7 +214,8 @@ async fn waits_with_a_key_outlast_a_node() {
         let mut waiters = Vec::new();
         for wait in ["20s", "1h&field=token"] {
             for _ in 0..3 {
-                let (mut web, key) = (Web::open(&proxy.address).await, waiters.len().to_string());
+                let mut web = Web::open(&proxy.address).await;
+                let key = waiters.len().to_string();
                 let line = format!("POST /v1/lock/acquire/x?shared&owner={key}&wait={wait}");
                 web.ask(&line, &[("Idempotency-Key", &key)], b"").await;
                 waiters.push(web);
@@ -237,7 +242,8 @@ async fn a_long_wait_may_be_asked_for_in_the_body() {
     let edited = |kind, edits| BalancerPlan { edits, ..BalancerPlan::of(kind) };
     let nginx = edited(Balancer::Nginx, &[("read_timeout 35s", "read_timeout 1s")]);
     let haproxy = edited(Balancer::Haproxy, &[("timeout server 35s", "timeout server 1s")]);
-    let (nginx, haproxy) = (in_front_of(nginx, &nodes).await, in_front_of(haproxy, &nodes).await);
+    let nginx = in_front_of(nginx, &nodes).await;
+    let haproxy = in_front_of(haproxy, &nodes).await;
     let waits = async |proxy: &LoadBalancer, query: &str, body: &str| {
         let line = format!("POST /v1/lock/acquire/x{query}");
         ask(&proxy.address, &line, body.as_bytes()).await.expect(423);

@@ -75,7 +75,8 @@ async fn many_jobs_are_pushed_once() {
     let dev = Dev::start();
     let jobs = json!({"jobs": [{"payload": "a", "id": "one"}, {"payload_base64": "/w=="}, {"payload": "c"}]});
     let push = async || {
-        let (line, key) = ("POST /v1/queue/push-batch/q", [("Idempotency-Key", "batch")]);
+        let line = "POST /v1/queue/push-batch/q";
+        let key = [("Idempotency-Key", "batch")];
         ask_with(&dev.queue, line, &key, jobs.to_string().as_bytes()).await.expect(200)
     };
     let first = push().await;

@@ -108,7 +108,8 @@ fn recording_relay(node: String) -> (String, Arc<Mutex<Vec<u8>>>) {
     thread::spawn(move || {
         for mut client in listener.incoming().flatten() {
             let mut node = TcpStream::connect(&node).unwrap();
-            let (mut from, mut to) = (node.try_clone().unwrap(), client.try_clone().unwrap());
+            let mut from = node.try_clone().unwrap();
+            let mut to = client.try_clone().unwrap();
             thread::spawn(move || io::copy(&mut from, &mut to));
             let recording = Arc::clone(&shared);
             thread::spawn(move || {

@@ -81,7 +81,8 @@ const RECEIVE: [(&str, &str); 1] = [("X-Amz-Target", "AmazonSQS.ReceiveMessage")
 #[tokio::test]
 async fn a_poll_is_empty_while_the_queue_is_out_of_reach() {
     let mut nodes = Nodes::start(Role::Queue, Store::Raft, 3).await;
-    let (addresses, leader) = (nodes.addresses(), nodes.cluster.wait_for_leader().await.at);
+    let addresses = nodes.addresses();
+    let leader = nodes.cluster.wait_for_leader().await.at;
     let [stops, stays] = [1, 2].map(|next| (leader + next) % 3);
     let mut polls = Vec::new();
     for (at, wait) in [(stops, 20), (stays, 2)] {
@@ -166,7 +167,8 @@ fn shop(address: &str, done: &Path, arguments: &[&str]) -> Command {
 async fn celery_runs_every_task(store: Store) {
     let mut nodes = Nodes::start(Role::Queue, store, 3).await;
     let proxy = LoadBalancer::start(BalancerPlan::of(Balancer::Haproxy), &nodes.addresses()).await;
-    let (done, log) = (TempDir::new().unwrap(), nodes.cluster.folder().join("celery.log"));
+    let done = TempDir::new().unwrap();
+    let log = nodes.cluster.folder().join("celery.log");
     let shop = |arguments: &[&str]| shop(&proxy.address, done.path(), arguments);
     let [killed, mut stays] = [(); 2].map(|()| {
         let mut worker = shop(&["-m", "celery", "-A", "shop", "worker", "--concurrency", "2"]);

@@ -51,10 +51,13 @@ async fn stop_each(cluster: &mut Cluster) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_job_is_lost_between_a_node_and_its_consumer() {
     let (mut cluster, nodes) = start(Role::Queue).await;
-    let (ended, pushed) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let ended = Arc::new(AtomicBool::new(false));
+    let pushed = Arc::new(AtomicUsize::new(0));
     let taken = Arc::new(Mutex::new(BTreeSet::new()));
     let consumers = (0..16).map(|first| {
-        let (nodes, ended, taken) = (Arc::clone(&nodes), Arc::clone(&ended), Arc::clone(&taken));
+        let nodes = Arc::clone(&nodes);
+        let ended = Arc::clone(&ended);
+        let taken = Arc::clone(&taken);
         tokio::spawn(async move {
             while !ended.load(Ordering::Relaxed) {
                 let answer = ask_any(&nodes, first, "POST /v1/queue/pop/q?wait=1s&ack", "").await;
@@ -66,7 +69,9 @@ async fn no_job_is_lost_between_a_node_and_its_consumer() {
     });
     let consumers: Vec<_> = consumers.collect();
     let producers = (0..4).map(|number| {
-        let (nodes, ended, pushed) = (Arc::clone(&nodes), Arc::clone(&ended), Arc::clone(&pushed));
+        let nodes = Arc::clone(&nodes);
+        let ended = Arc::clone(&ended);
+        let pushed = Arc::clone(&pushed);
         tokio::spawn(async move {
             for job in 0.. {
                 if ended.load(Ordering::Relaxed) {
@@ -86,7 +91,8 @@ async fn no_job_is_lost_between_a_node_and_its_consumer() {
         client.await.unwrap();
     }
     let rest = ask(&nodes[0], "GET /v1/queue/stats/q", b"").await.expect(200);
-    let (pushed, taken) = (pushed.load(Ordering::Relaxed), taken.lock().len());
+    let pushed = pushed.load(Ordering::Relaxed);
+    let taken = taken.lock().len();
     assert!(taken > 0);
     assert_eq!(pushed, taken + usize::try_from(rest["ready"].as_u64().unwrap()).unwrap(), "{rest}");
 }
@@ -120,7 +126,8 @@ async fn a_cache_node_that_stops_leaves_no_request_without_an_answer() {
     let (mut cluster, nodes) = start(Role::Cache).await;
     let ended = Arc::new(AtomicBool::new(false));
     let clients = (0..12).map(|client| {
-        let (nodes, ended) = (Arc::clone(&nodes), Arc::clone(&ended));
+        let nodes = Arc::clone(&nodes);
+        let ended = Arc::clone(&ended);
         tokio::spawn(async move {
             let mut answers = 0;
             for key in 0.. {

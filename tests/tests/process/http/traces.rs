@@ -34,7 +34,8 @@ async fn a_retry_in_a_new_span_is_the_same_push(store: Store) {
     let jobs =
         json!({"jobs": [{"payload": "a"}, {"payload": "b", "headers": {"traceparent": "own"}}]});
     for parent in [traceparent(9), "invalid".to_owned()] {
-        let (headers, body) = ([("traceparent", parent.as_str())], jobs.to_string());
+        let headers = [("traceparent", parent.as_str())];
+        let body = jobs.to_string();
         ask_with(&addresses[0], "POST /v1/queue/push-batch/q", &headers, body.as_bytes())
             .await
             .expect(200);

@@ -82,7 +82,8 @@ impl Side {
 
     /// The same by HTTP, and the response as `validate.py` reads it.
     async fn http(&mut self, step: &Step) -> (Result<Value, String>, Value) {
-        let (line, body) = (self.fill(step.request), self.fill(step.body));
+        let line = self.fill(step.request);
+        let body = self.fill(step.body);
         let answer = ask(&self.dev.lock, &line, body.as_bytes()).await;
         let document = answer.json();
         if answer.status < 400 {
@@ -118,7 +119,8 @@ fn masked(value: &Value, except: &[&str]) -> Value {
 /// The path and the method of the operation that a request is for.
 pub(crate) fn route(contract: &Value, request: &str) -> (String, String) {
     let (method, target) = request.split_once(' ').unwrap();
-    let (method, path) = (method.to_lowercase(), target.split('?').next().unwrap());
+    let method = method.to_lowercase();
+    let path = target.split('?').next().unwrap();
     let matches =
         |own: &str| own.strip_suffix("{name}").map_or(own == path, |own| path.starts_with(own));
     let mut paths = contract["paths"].as_object().unwrap().iter();
@@ -154,7 +156,8 @@ async fn every_verb_answers_the_same_through_dsctl_and_http() {
         let [dsctl, http] = [dsctl, http].map(|answer| answer.map(|one| masked(&one, &except)));
         let outcome = http.as_ref().err().map_or("ok", String::as_str);
         if dsctl != http || step.outcome.split(' ').next() != Some(outcome) {
-            let (request, wanted) = (step.request, step.outcome);
+            let request = step.request;
+            let wanted = step.outcome;
             let [dsctl, http] =
                 [dsctl, http].map(|answer| answer.map_or_else(|code| code, |one| one.to_string()));
             differences

@@ -142,7 +142,8 @@ async fn a_conversion_keeps_the_level_that_waits_for_it() {
             dsctl lock show $lock -o json | jq '.holders[0].count'"
         )
     };
-    let (one, other) = (text("a", by_dsctl), text("b", by_http));
+    let one = text("a", by_dsctl);
+    let other = text("b", by_http);
     let (one, other) = tokio::join!(said(&cluster, &one), said(&cluster, &other));
     assert_eq!((one.0.as_str(), other.0.as_str()), ("2\n", "2\n"));
 }

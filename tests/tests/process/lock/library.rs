@@ -19,11 +19,13 @@ const PATIENCE: Duration = Duration::from_secs(120);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dropped_futures_leave_nothing_held_and_nobody_waiting() {
     let mut cluster = Cluster::start(3).await;
-    let (ledger, stop) = (Arc::new(Ledger::default()), Arc::new(AtomicBool::new(false)));
+    let ledger = Arc::new(Ledger::default());
+    let stop = Arc::new(AtomicBool::new(false));
     let workers: Vec<_> = (0..CLIENTS)
         .map(|number| {
             let client = cluster.client(&format!("library-{number}"));
-            let (ledger, stop) = (Arc::clone(&ledger), Arc::clone(&stop));
+            let ledger = Arc::clone(&ledger);
+            let stop = Arc::clone(&stop);
             tokio::spawn(use_library(client, ledger, number, 7, stop))
         })
         .collect();
@@ -75,7 +77,8 @@ async fn who_drops_a_lock_and_asks_again_stands_behind_those_who_wait() {
     let open = async |name: &str| {
         Session::open(&cluster.client(name), SessionOptions::new(name)).await.expect("it is opened")
     };
-    let (a, b) = (open("a").await, open("b").await);
+    let a = open("a").await;
+    let b = open("b").await;
     let now = Acquire::exclusive().wait(Duration::ZERO);
     for _ in 0..10 {
         let guard = a.acquire("x", &now).await.expect("it is free");
@@ -105,7 +108,8 @@ async fn a_busy_session_leaves_no_lock_behind_when_the_leader_changes() {
     let open = async |name: &str| {
         Session::open(&cluster.client(name), SessionOptions::new(name)).await.expect("it is opened")
     };
-    let (other, busy) = (open("other").await, open("busy").await);
+    let other = open("other").await;
+    let busy = open("busy").await;
     let far = other.acquire("far", &Acquire::exclusive()).await.expect("it is free");
     let waits = {
         let busy = busy.clone();
@@ -115,9 +119,11 @@ async fn a_busy_session_leaves_no_lock_behind_when_the_leader_changes() {
     };
     let stop = Arc::new(AtomicBool::new(false));
     let tasks = (0..TASKS).map(|number| {
-        let (busy, stop) = (busy.clone(), Arc::clone(&stop));
+        let busy = busy.clone();
+        let stop = Arc::clone(&stop);
         tokio::spawn(async move {
-            let (lock, owner) = (format!("lock-{number}"), Some(format!("task-{number}")));
+            let lock = format!("lock-{number}");
+            let owner = Some(format!("task-{number}"));
             let how = Acquire { owner, ..Acquire::exclusive() };
             let mut taken = 0_u32;
             while !stop.load(Ordering::Relaxed) {

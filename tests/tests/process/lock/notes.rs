@@ -144,7 +144,8 @@ async fn a_silent_waiter_holds_up_nobody_for_its_lease_and_waits_on_when_it_wake
     let cluster = Cluster::start(1).await;
     let first = session(&cluster, "first").await;
     let guard = first.acquire("a", &Acquire::exclusive()).await.unwrap();
-    let (endpoints, (wake, woken)) = (cluster.endpoints(), std::sync::mpsc::channel::<()>());
+    let endpoints = cluster.endpoints();
+    let (wake, woken) = std::sync::mpsc::channel::<()>();
     let (pause, paused) = tokio::sync::oneshot::channel::<()>();
     let silent = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

@@ -8,7 +8,8 @@ use dsync_tests::process::{Cluster, Plan};
 /// One port, and for each node a loopback address of its own, as machines have.
 #[tokio::test]
 async fn one_port_at_three_addresses() {
-    let (mut ports, folder) = (Ports::claim(), tempfile::tempdir().unwrap());
+    let mut ports = Ports::claim();
+    let folder = tempfile::tempdir().unwrap();
     let port = ports.take();
     let host = |at: usize| format!("127.0.0.{}", at + 1);
     let nodes = (0..3).map(|at| {

@@ -315,7 +315,8 @@ fn work_that_stays_stuck_and_what_is_running_out() {
     let alerts = |bad: u64| {
         let mut watch = Watch::default();
         for step in 0..3 {
-            let (count, days) = (bad * step * 100, 60 - 50 * bad);
+            let count = bad * step * 100;
+            let days = 60 - 50 * bad;
             let page = format!(
                 "dsync_raft_state{{state=\"leader\"}} 1\ndsync_queue_warning{{queue=\"q\",reason=\"paused\"}} {bad}\n\
                  dsync_lock_warnings {bad}\ndsync_raft_changing_members {bad}\ndsync_cache_store_keys 10\n\
@@ -352,7 +353,8 @@ async fn a_node_reports_its_process_disk_connections_and_last_backup() {
     let series =
         |name: &str| page.lines().filter(|line| line.starts_with(name)).collect::<Vec<_>>();
     let value = |name| series(name)[0].rsplit(' ').next().unwrap().parse::<u64>().unwrap();
-    let (started, saved) = (value("process_start_time_seconds"), value("dsync_last_backup"));
+    let started = value("process_start_time_seconds");
+    let saved = value("dsync_last_backup");
     assert!((started..started + 600).contains(&saved), "{page}");
     assert_eq!([series("process_resident").len(), series("dsync_last_backup").len()], [1, 3]);
     assert!((1 << 20..512 << 20).contains(&value("process_resident")), "{page}");

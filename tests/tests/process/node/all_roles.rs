@@ -215,8 +215,8 @@ async fn the_last_disk_brings_back_all_roles_and_the_tokens() {
     put(&cluster, "a").await;
     cluster.stop_all().await;
     cluster.nodes[1..].iter_mut().for_each(Node::wipe);
-    let (data, folder) =
-        (cluster.nodes[0].data_dir.display().to_string(), cluster.folder().to_owned());
+    let data = cluster.nodes[0].data_dir.display().to_string();
+    let folder = cluster.folder().to_owned();
     let file = |role: Role| folder.join(format!("{role}.snap")).display().to_string();
     let whole =
         dsctl::run("", &["raft", "snapshot", "save", "--from", &data, &file(Role::Lock)]).await;
@@ -286,7 +286,8 @@ async fn the_data_of_one_kind_of_node_is_not_opened_by_the_other() {
 async fn clients_go_on_to_an_endpoint_that_reaches_the_role() {
     let of =
         |role| Plan { size: 1, role: Some(role), lines: "STORE=raft".into(), ..Plan::default() };
-    let (locks, mut jobs) = (Cluster::start(1).await, Cluster::start_plan(of(Role::Queue)).await);
+    let locks = Cluster::start(1).await;
+    let mut jobs = Cluster::start_plan(of(Role::Queue)).await;
     let both = [locks.endpoints(), jobs.endpoints()];
     for endpoints in [both.join(","), format!("{},{}", both[1], both[0])] {
         for command in [&["queue", "push", "q", "x"][..], &["queue", "stats"], &["lock", "list"]] {
@@ -353,7 +354,8 @@ async fn a_connection_that_mixes_roles_shares_no_thread_with_producers_or_handsh
     let cluster = machines::start(1, "").await;
     let node = &cluster.nodes[0];
     let used = || ["dsd", "overflow", "mixed"].map(|name| cpu_of_threads(node, name));
-    let (mut client, before) = (web::Web::open(&node.listen).await, used());
+    let mut client = web::Web::open(&node.listen).await;
+    let before = used();
     for request in ["GET /v1/lock/list", "GET /v1/queue/list"].repeat(1_000) {
         client.ask(request, &[], b"").await;
         client.answer().await.unwrap().expect(200);

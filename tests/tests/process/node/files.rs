@@ -56,7 +56,9 @@ async fn what_holds_a_token_or_payloads_is_written_for_its_owner() {
     cluster.dsctl(&["queue", "push", "q", "hello", "-o", "json"]).await.ok();
     let folder = cluster.folder().to_owned();
     let at = |name: &str| folder.join(name).to_str().unwrap().to_owned();
-    let (jobs, secret, token) = (at("jobs.jsonl"), at("new.secret"), at("new.token"));
+    let jobs = at("jobs.jsonl");
+    let secret = at("new.secret");
+    let token = at("new.token");
     cluster.dsctl(&["queue", "export", "q", &jobs]).await.expect(0);
     let init = ["init", "--no-context", "--secret", &secret, "--reader-token", &token];
     dsctl::run(&cluster.endpoints(), &init).await.expect(0);

@@ -107,7 +107,8 @@ async fn the_data_directory_of_another_node_is_refused() {
 #[tokio::test]
 async fn one_data_directory_is_used_by_one_process_at_a_time() {
     let mut cluster = Cluster::start(1).await;
-    let (name, data) = (cluster.node(0).name.clone(), cluster.node(0).data_dir.clone());
+    let name = cluster.node(0).name.clone();
+    let data = cluster.node(0).data_dir.clone();
     let mut ports = Ports::claim();
     let other = tempfile::TempDir::new().unwrap();
     let mut twin =

@@ -53,7 +53,8 @@ async fn the_death_of_a_leader_is_an_event_at_the_others() {
     let leader = cluster.wait_for_leader().await;
     cluster.node(leader.at).kill();
     let next = cluster.wait_for_leader().await;
-    let (dead, term) = (names[leader.at].as_str(), next.term.to_string());
+    let dead = names[leader.at].as_str();
+    let term = next.term.to_string();
     let run = cluster
         .wait_until("both others to tell of the new leader", async || {
             let run = cluster.dsctl(&["events", "-o", "json"]).await;
@@ -166,8 +167,8 @@ async fn a_follow_goes_on_when_its_node_is_restarted() {
             .wait_until("the restarted node to be followed", async || {
                 let lines = seen(&file);
                 let count = |event| lines.iter().filter(|line| is(line, &name, event)).count();
-                let (ends, begins) =
-                    (count(NodeEvent::NodeStopping), count(NodeEvent::NodeStarted));
+                let ends = count(NodeEvent::NodeStopping);
+                let begins = count(NodeEvent::NodeStarted);
                 assert!(ends <= round && begins <= round, "told twice: {lines:#?}");
                 (ends == round && begins == round).then_some(())
             })

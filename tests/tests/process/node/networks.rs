@@ -380,8 +380,8 @@ async fn a_second_process_with_the_name_of_a_node_is_shown_beside_it() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.wait_for_leader().await.at;
     let others = [1, 2].map(|step| cluster.nodes[(leader + step) % 3].listen.clone());
-    let (folder, lines) =
-        (tempfile::tempdir().unwrap(), format!("PEER_ADDRESSES={}\n", others.join(",")));
+    let folder = tempfile::tempdir().unwrap();
+    let lines = format!("PEER_ADDRESSES={}\n", others.join(","));
     let (port, metrics) = (cluster.spare_port(), cluster.spare_port());
     let real = &cluster.nodes[leader];
     let mut twin = Node::prepare(folder.path(), &real.name, port, metrics, &lines);

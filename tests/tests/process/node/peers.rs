@@ -24,7 +24,8 @@ const WITHIN: Duration = Duration::from_secs(10);
 
 /// A connection as a node called `stranger` opens it.
 async fn dial(address: &str) -> PeerConnection {
-    let (id, version) = ("stranger".to_owned(), "0.1.0".to_owned());
+    let id = "stranger".to_owned();
+    let version = "0.1.0".to_owned();
     let client_hello = ClientHello { plane: Plane::Peer, id, version, auth: None };
     PeerConnection::open(&net(), address, &client_hello, WITHIN).await.unwrap()
 }
@@ -330,7 +331,8 @@ async fn heartbeat(
 async fn a_call_that_is_meant_for_someone_else_is_refused() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.wait_for_leader().await;
-    let (at, other) = ((leader.at + 1) % 3, (leader.at + 2) % 3);
+    let at = (leader.at + 1) % 3;
+    let other = (leader.at + 2) % 3;
     let (id, me) = identity(&cluster, at).await;
     let (_, neighbour) = identity(&cluster, other).await;
     let to = Destination { cluster: id, to: me, from: 7 };
@@ -395,7 +397,8 @@ async fn a_request_is_not_handed_on_for_ever() {
     let leader = cluster.wait_for_leader().await;
     let follower = cluster.nodes.get((leader.at + 1) % 3).map(|node| node.listen.clone()).unwrap();
     let target = cluster.nodes.get(leader.at).map(|node| node.name.clone());
-    let (id, version) = ("stranger".to_owned(), "0.1.0".to_owned());
+    let id = "stranger".to_owned();
+    let version = "0.1.0".to_owned();
     let client_hello = ClientHello { plane: Plane::Forward, id, version, auth: None };
     let node = NodeConnection::open(&net(), &follower, &client_hello, WITHIN).await.unwrap();
     let sessions = || LockRequest::Sessions { after: dsync_core::lock::SessionId(0), limit: 10 };

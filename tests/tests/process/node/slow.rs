@@ -20,7 +20,8 @@ const LONG: Duration = Duration::from_secs(120);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_requests_whose_replies_nobody_reads() {
     let cluster = Cluster::start(1).await;
-    let (address, pid) = (cluster.endpoints(), cluster.nodes[0].pid().unwrap());
+    let address = cluster.endpoints();
+    let pid = cluster.nodes[0].pid().unwrap();
     let client = cluster.client("good");
     let session = holdings::open(&client, "holder", 3_600_000).await;
     holdings::hold(&client, session, &"x".repeat(200), 500).await;
@@ -91,7 +92,8 @@ async fn asks_slowly(address: String) {
 #[tokio::test]
 async fn one_byte_per_second() {
     let cluster = Cluster::start(1).await;
-    let (address, pid) = (cluster.endpoints(), cluster.nodes[0].pid().unwrap());
+    let address = cluster.endpoints();
+    let pid = cluster.nodes[0].pid().unwrap();
     cluster.dsctl(&["lock", "acquire", "before", "-o", "json"]).await.ok();
     let before = Usage::of(pid);
     let greeting = join_all((0..100).map(|_| greets_slowly(address.clone())));

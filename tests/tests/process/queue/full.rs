@@ -130,7 +130,8 @@ async fn errors_yield_to_work(cluster: &Cluster) {
     for round in 0..30 {
         queue.create((0..100).map(|number| job(&format!("{round}-{number}"), "x"))).await;
         while let jobs @ [_, ..] = queue.pop(100, LEASE, Duration::ZERO).await.as_slice() {
-            let (receipts, error) = (receipts(jobs), "€".repeat(333));
+            let receipts = receipts(jobs);
+            let error = "€".repeat(333);
             queue.settle(Command::Nack { receipts, delay_ms: Some(0), error }).await;
         }
     }
@@ -160,7 +161,8 @@ async fn a_refusal_names_the_backlog_and_spares_other_queues(cluster: &Cluster) 
 }
 
 async fn follow_ups_of_a_rust_worker_are_accepted(cluster: &Cluster) {
-    let ((count, _), client) = (fill(cluster).await, cluster.client("worker"));
+    let (count, _) = fill(cluster).await;
+    let client = cluster.client("worker");
     let next = Producer::new(&client, "next").unwrap();
     let worker = Consumer::new(&client, "backlog", ConsumerOptions::new("worker")).unwrap();
     let handler = move |_| {

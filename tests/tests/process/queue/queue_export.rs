@@ -42,7 +42,8 @@ fn file(cluster: &Cluster, name: &str) -> String {
 }
 
 fn written(cluster: &Cluster, name: &str, lines: &[Value]) -> String {
-    let (path, lines) = (file(cluster, name), lines.iter().map(|line| format!("{line}\n")));
+    let path = file(cluster, name);
+    let lines = lines.iter().map(|line| format!("{line}\n"));
     fs::write(&path, lines.collect::<Vec<_>>().concat()).unwrap();
     path
 }
@@ -185,7 +186,8 @@ async fn a_queue_moves_from_redis_to_raft() {
 
 /// The exit code of dsctl in a terminal of util-linux `script`, at which the answer is typed.
 fn at_a_terminal(cluster: &Cluster, words: &str, answer: &str) -> Option<i32> {
-    let (program, endpoints) = (binaries::dsctl(), cluster.endpoints());
+    let program = binaries::dsctl();
+    let endpoints = cluster.endpoints();
     let inner = format!("{} -e {endpoints} --timeout 60s {words}", program.display());
     let mut script = Command::new("script");
     script.args(["-qec", &inner, "/dev/null"]).env_clear();
@@ -247,7 +249,8 @@ async fn an_export_has_all_jobs_that_stay_while_others_are_popped() {
         for thousand in 0..10 {
             user.create((0..1_000).map(|at| job(&(thousand * 1_000 + at).to_string(), ""))).await;
         }
-        let (path, is_over) = (file(&cluster, "all"), Cell::new(false));
+        let path = file(&cluster, "all");
+        let is_over = Cell::new(false);
         let export = async {
             queue(&cluster, &format!("export q {path}")).await.ok();
             is_over.set(true);

@@ -233,7 +233,8 @@ async fn the_library_pushes_once_and_keeps_what_it_takes() {
     kept.ack().await.unwrap();
 
     let dropped = consumer.next(Duration::ZERO).await.unwrap().unwrap();
-    let (id, late) = (dropped.id().clone(), dropped.delivered());
+    let id = dropped.id().clone();
+    let late = dropped.delivered();
     drop(dropped);
     tokio::time::timeout(Duration::from_secs(6), late.lost()).await.unwrap();
     // The lease expires in cluster time, which falls behind the client's clock during an election.
@@ -261,7 +262,8 @@ async fn a_worker_of_the_library_settles_every_job_and_ends_gracefully() {
     let lease = Duration::from_secs(5);
     let options = ConsumerOptions::new("worker").concurrency(3).lease(lease);
     let consumer = Consumer::new(&client, "q", options).unwrap();
-    let (stop, calls) = (consumer.clone(), Arc::new(AtomicU32::new(0)));
+    let stop = consumer.clone();
+    let calls = Arc::new(AtomicU32::new(0));
     let counted = Arc::clone(&calls);
     let working = tokio::spawn(async move {
         let handler = move |job: dsync::queue::Delivered| {

@@ -80,7 +80,8 @@ fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 #[tokio::test]
 async fn a_backup_that_fails_leaves_the_last_one() {
-    let (mut redis, folder) = (server(&[]).await, TempDir::new().unwrap());
+    let mut redis = server(&[]).await;
+    let folder = TempDir::new().unwrap();
     let here = folder.path();
     set(&redis, "kept");
     ends(&mut save(here, &redis), 0, "saved redis.rdb");
@@ -106,7 +107,8 @@ async fn a_backup_that_fails_leaves_the_last_one() {
 
 #[tokio::test]
 async fn a_restore_that_fails_changes_nothing() {
-    let (mut redis, folder) = (server(&[]).await, TempDir::new().unwrap());
+    let mut redis = server(&[]).await;
+    let folder = TempDir::new().unwrap();
     let here = folder.path();
     set(&redis, "saved");
     ends(&mut save(here, &redis), 0, "saved");
@@ -143,7 +145,8 @@ async fn a_restore_that_fails_changes_nothing() {
 
 #[tokio::test]
 async fn the_wrong_backup_is_undone() {
-    let (mut redis, folder) = (server(&[]).await, TempDir::new().unwrap());
+    let mut redis = server(&[]).await;
+    let folder = TempDir::new().unwrap();
     set(&redis, "saved");
     ends(&mut save(folder.path(), &redis), 0, "saved");
     set(&redis, "live");
@@ -163,7 +166,8 @@ async fn the_wrong_backup_is_undone() {
 async fn init_adds_the_rights_for_a_backup_to_the_users_of_the_first_release() {
     let folder = TempDir::new().unwrap();
     let file = |name: &str| folder.path().join(name).display().to_string();
-    let (secret, acl) = (file("cluster.secret"), file("users.acl"));
+    let secret = file("cluster.secret");
+    let acl = file("users.acl");
     let init = ["init", "--no-context", "--secret", &secret, "--redis-acl", &acl];
     dsctl::run("", &init).await.expect(0);
     let today = fs::read_to_string(&acl).unwrap();
@@ -189,7 +193,8 @@ async fn init_adds_the_rights_for_a_backup_to_the_users_of_the_first_release() {
 /// that all data is lost restores it again, and loses what came since.
 #[tokio::test]
 async fn a_backup_that_is_restored_into_a_new_deployment_is_no_loss() {
-    let (lost, folder) = (server(&[]).await, TempDir::new().unwrap());
+    let lost = server(&[]).await;
+    let folder = TempDir::new().unwrap();
     has_done(&nodes(&lost).await, &["queue", "push", "q", "kept", "--id", "kept"], "").await;
     ends(&mut save(folder.path(), &lost), 0, "saved");
 
@@ -216,7 +221,8 @@ async fn a_loss_is_not_saved<'a>(lines: String, choose: impl Fn() -> Option<&'a 
     let folder = TempDir::new().unwrap();
     let here = folder.path();
     ends(&mut save(here, redis), 0, "saved");
-    let (before, good) = (contents(here), fs::read(here.join("redis.rdb")).unwrap());
+    let before = contents(here);
+    let good = fs::read(here.join("redis.rdb")).unwrap();
     run(redis, "FLUSHALL");
     has_done(&nodes, &["cluster", "status", "-o", "json"], "has lost all its data").await;
     ends(&mut save(here, redis), 1, "has lost all its data");

@@ -36,8 +36,8 @@ async fn nine_processes_become_three() {
     let held = ask(&["lock", "acquire", "a", "--ttl", "1h"]).await;
     ask(&["queue", "push", "a", "a"]).await;
     ask(&["cache", "set", "a", "a"]).await;
-    let (kept, gone) =
-        (create(&endpoints, "kept", &[]).await, create(&endpoints, "gone", &[]).await);
+    let kept = create(&endpoints, "kept", &[]).await;
+    let gone = create(&endpoints, "gone", &[]).await;
     let file = file_in(&old[0]);
     assert_eq!(parts(&ask(&["backup", &file]).await), ["lock", "queue", "cache", "tokens"]);
     old.iter_mut().for_each(Cluster::kill_all);
@@ -90,7 +90,8 @@ async fn without_a_majority_it_names_the_other_way() {
 
 #[tokio::test]
 async fn a_cluster_need_not_have_every_role() {
-    let (role, lines) = (Some(Role::Queue), "STORE=raft".to_owned());
+    let role = Some(Role::Queue);
+    let lines = "STORE=raft".to_owned();
     let jobs = Cluster::start_plan(Plan { size: 1, role, lines, ..Plan::default() }).await;
     let lines = format!("CLUSTER_ADDRESSES={}", jobs.endpoints());
     let locks = Cluster::start_plan(Plan { size: 1, lines, ..Plan::default() }).await;
@@ -151,10 +152,11 @@ async fn a_damaged_file_restores_nothing() {
 #[tokio::test]
 async fn a_role_that_is_down_fails_the_backup_and_the_last_one_stays() {
     let locks = Cluster::start(1).await;
-    let (role, lines) = (Some(Role::Queue), "STORE=raft".to_owned());
+    let role = Some(Role::Queue);
+    let lines = "STORE=raft".to_owned();
     let mut jobs = Cluster::start_plan(Plan { size: 1, role, lines, ..Plan::default() }).await;
-    let (endpoints, file) =
-        (format!("{},{}", locks.endpoints(), jobs.endpoints()), file_in(&locks));
+    let endpoints = format!("{},{}", locks.endpoints(), jobs.endpoints());
+    let file = file_in(&locks);
     let saved = dsctl::run(&endpoints, &["backup", &file, "-o", "json"]).await.ok();
     assert_eq!((parts(&saved), &saved["absent"]), (vec!["lock", "queue"], &json!(["cache"])));
     let before = fs::read(&file).unwrap();

@@ -117,7 +117,8 @@ async fn nodes_with_join_found_one_cluster_on_request_and_never_another() {
     found.expect_healthy();
 
     // It has no address at which a node runs.
-    let (port, old) = (cluster.spare_port(), cluster.raft_id(5).await);
+    let port = cluster.spare_port();
+    let old = cluster.raft_id(5).await;
     cluster.node(5).kill();
     cluster.node(5).wipe();
     cluster.node(5).move_to(port);
@@ -299,7 +300,8 @@ async fn nodes_that_wait_to_be_added_get_no_request() {
 async fn a_node_with_the_name_of_a_living_voter_gets_its_seat_only_by_command() {
     let mut cluster = Cluster::start(3).await;
     let real = cluster.wait_for_leader().await.at;
-    let (name, id) = (cluster.nodes[real].name.clone(), cluster.raft_id(real).await);
+    let name = cluster.nodes[real].name.clone();
+    let id = cluster.raft_id(real).await;
     let others = addresses(&cluster, &[(real + 1) % 3, (real + 2) % 3]);
     let mut copy = outsider(&mut cluster, &name, &format!("PEER_ADDRESSES={others}\n"));
     copy.spawn();

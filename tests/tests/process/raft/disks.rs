@@ -51,7 +51,8 @@ fn newest(disk: &SimFs, folder: &Path) -> PathBuf {
 async fn a_log_that_comes_back_shorter_is_refused_after_a_clean_stop() {
     let (mut local, disks) = start(Role::Lock).await;
     let leader = local.leader().await;
-    let (cut, behind) = ((leader + 1) % 3, (leader + 2) % 3);
+    let cut = (leader + 1) % 3;
+    let behind = (leader + 2) % 3;
     stop(&mut local, &disks, behind).await;
     let client = local.client();
     let session = holdings::open(&client, "holder", TTL_MS).await;
@@ -327,7 +328,8 @@ async fn what_the_last_node_has_is_saved_from_its_data_directory() {
     let last = leader.at;
     let dir = cluster.node(last).data_dir.clone();
     let file = cluster.folder().join("locks.snap");
-    let (dir, file) = (dir.to_str().unwrap().to_owned(), file.to_str().unwrap().to_owned());
+    let dir = dir.to_str().unwrap().to_owned();
+    let file = file.to_str().unwrap().to_owned();
     let save = ["raft", "snapshot", "save", "--from", &dir, &file, "-o", "json"];
     let runs = dsctl::run("127.0.0.1:1", &save[..6]).await;
     assert!(runs.expect(65).stderr.contains("stop it"), "{}", runs.stderr);

@@ -83,7 +83,8 @@ async fn ask_only(cluster: &Cluster, verb: &str, places: &[usize]) {
 async fn longest_gap(client: Client, stop: CancellationToken) -> Duration {
     let options = SessionOptions::new("gaps").ttl(Duration::from_secs(60));
     let session = Session::open(&client, options).await.unwrap();
-    let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
+    let mut last = Instant::now();
+    let mut longest = Duration::ZERO;
     while !stop.is_cancelled() {
         let lock = session.acquire("gap", &Acquire::exclusive().wait(LONG)).await.unwrap();
         longest = longest.max(std::mem::replace(&mut last, Instant::now()).elapsed());
@@ -109,7 +110,8 @@ async fn one_becomes_three_five_and_three_under_load_while_leaders_are_killed() 
         cluster.spawn_all().await;
         ask_only(&cluster, verb, changed).await;
         sleep(Duration::from_millis(rand::random_range(0..300))).await;
-        let (leader, fault) = (cluster.wait_for_leader().await.at, load.begin());
+        let leader = cluster.wait_for_leader().await.at;
+        let fault = load.begin();
         cluster.node(leader).kill();
         load.recovered(&cluster, "kill -9 of the leader", fault).await;
         cluster.node(leader).spawn();
@@ -146,7 +148,8 @@ async fn a_removed_disk_never_votes_again_and_its_name_can() {
 #[tokio::test]
 async fn the_first_node_founds_no_second_cluster_from_its_old_image_or_its_old_file() {
     let mut cluster = Cluster::start_alone(Plan::default()).await;
-    let (data, image) = (cluster.node(0).data_dir.clone(), cluster.folder().join("image"));
+    let data = cluster.node(0).data_dir.clone();
+    let image = cluster.folder().join("image");
     cluster.node(0).kill();
     assert!(Command::new("cp").arg("-a").args([&data, &image]).status().unwrap().success());
     cluster.node(0).spawn();
@@ -194,7 +197,8 @@ async fn an_image_from_the_middle_of_a_change_stops_no_other_member() {
         async || cluster.raft().await[0].as_ref().filter(|view| view.learners.len() == 2).map(drop);
     cluster.wait_until("learners", has_learner).await;
     cluster.node(0).kill();
-    let (data, image) = (cluster.node(0).data_dir.clone(), cluster.folder().join("image"));
+    let data = cluster.node(0).data_dir.clone();
+    let image = cluster.folder().join("image");
     assert!(Command::new("cp").arg("-a").args([&data, &image]).status().unwrap().success());
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;

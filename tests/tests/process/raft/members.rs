@@ -45,7 +45,8 @@ async fn replace_takes_a_wiped_node_in_at_once_and_refuses_every_other_one() {
     let held = held(&cluster).await;
     let leader = cluster.wait_for_leader().await;
     let wiped = follower(&leader);
-    let (name, leads) = (cluster.node(wiped).name.clone(), cluster.node(leader.at).name.clone());
+    let name = cluster.node(wiped).name.clone();
+    let leads = cluster.node(leader.at).name.clone();
     let said = replace(&cluster, "node-lock-9", 66).await;
     assert!(said.contains("node-lock-1, node-lock-2, node-lock-3"), "{said}");
     for node in [&name, &leads] {
@@ -93,7 +94,8 @@ async fn a_node_with_the_data_of_another_cluster_replaces_nobody() {
     other.kill_all();
     let foreign = other.node(at).data_dir.clone();
     cluster.node(at).kill();
-    let (kept, data) = (cluster.folder().join("kept"), cluster.node(at).data_dir.clone());
+    let kept = cluster.folder().join("kept");
+    let data = cluster.node(at).data_dir.clone();
     assert!(std::fs::rename(&data, &kept).is_ok() && std::fs::rename(foreign, &data).is_ok());
     cluster.node(at).spawn();
     cluster
@@ -139,7 +141,8 @@ async fn the_next_leader_finishes_what_a_leader_began_that_was_killed() {
     let held = held(&cluster).await;
     let leader = cluster.wait_for_leader().await;
     let wiped = (leader.at + 1) % 5;
-    let (name, leads) = (cluster.node(wiped).name.clone(), cluster.node(leader.at).name.clone());
+    let name = cluster.node(wiped).name.clone();
+    let leads = cluster.node(leader.at).name.clone();
     let old = cluster.raft_id(wiped).await;
     cluster.node(wiped).kill();
     cluster.node(wiped).wipe();
@@ -172,7 +175,8 @@ async fn a_change_of_members_in_which_both_sets_vote_is_finished_by_the_next_lea
     let held = held(&cluster).await;
     for round in 0..6 {
         let leader = cluster.wait_for_leader().await;
-        let (wiped, watched) = ((leader.at + 1) % 5, (leader.at + 2) % 5);
+        let wiped = (leader.at + 1) % 5;
+        let watched = (leader.at + 2) % 5;
         let name = cluster.node(wiped).name.clone();
         let leads = cluster.node(leader.at).name.clone();
         let old = cluster.raft_id(wiped).await;
@@ -287,7 +291,8 @@ async fn a_former_self_that_starts_again_does_not_cut_its_successor_off() {
     let (port, metrics) = (cluster.spare_port(), cluster.spare_port());
     let folder = cluster.folder().join("former");
     let node = cluster.node(at);
-    let (name, before) = (node.name.clone(), node.listen.clone());
+    let name = node.name.clone();
+    let before = node.listen.clone();
     node.kill();
     let settings = std::fs::read_to_string(&node.env_file).unwrap_or_default();
     let own = ["NODE_ID", "NODE_HOST", "NODE_PORT", "METRICS_ADDR", "DATA_DIR"];
@@ -331,7 +336,8 @@ async fn a_node_that_moved_and_began_once_without_its_data_comes_back() {
     let port = cluster.spare_port();
     let node = cluster.node(at);
     node.kill();
-    let (data, aside) = (node.data_dir.clone(), node.data_dir.with_extension("aside"));
+    let data = node.data_dir.clone();
+    let aside = node.data_dir.with_extension("aside");
     assert!(std::fs::rename(&data, &aside).is_ok());
     node.move_to(port);
     node.spawn();

@@ -26,7 +26,8 @@ pub(crate) fn plan(size: usize) -> Plan {
 /// Pushes jobs of 100 kB until one is refused; returns how many were accepted before.
 pub(crate) async fn fill(cluster: &Cluster) -> (u64, Fault) {
     let queue = QueueTestClient::new(cluster.client("producer"), "backlog");
-    let (mut count, mut refused) = (0, None);
+    let mut count = 0;
+    let mut refused = None;
     while refused.is_none() && count < 1_000 {
         let push = Command::Push { jobs: vec![job(&count.to_string(), vec![7; 100_000])] };
         refused = queue.try_do(push, Duration::ZERO, None).await.err();
@@ -36,7 +37,8 @@ pub(crate) async fn fill(cluster: &Cluster) -> (u64, Fault) {
 }
 
 async fn drain(cluster: &Cluster) -> u64 {
-    let (queue, mut count) = (QueueTestClient::new(cluster.client("consumer"), "backlog"), 0);
+    let queue = QueueTestClient::new(cluster.client("consumer"), "backlog");
+    let mut count = 0;
     loop {
         let jobs = queue.pop(100, LEASE, Duration::ZERO).await;
         if jobs.is_empty() {

@@ -333,7 +333,8 @@ async fn a_restore_gives_no_time_back(role: Role, begin: &[&str], show: &str, le
 
 #[tokio::test]
 async fn a_restore_gives_a_lock_no_time_back() {
-    let (begin, left) = (["lock acquire a --ttl 1h"], "/holders/0/expires_in_ms");
+    let begin = ["lock acquire a --ttl 1h"];
+    let left = "/holders/0/expires_in_ms";
     a_restore_gives_no_time_back(Role::Lock, &begin, "lock show a", left).await;
 }
 

@@ -75,7 +75,8 @@ async fn two_histories(
 ) -> usize {
     cluster.wait_for_convergence().await;
     let knows = cluster.wait_for_leader().await.at;
-    let (restored, absent) = ((knows + 1) % 3, (knows + 2) % 3);
+    let restored = (knows + 1) % 3;
+    let absent = (knows + 2) % 3;
     cluster.node(absent).kill();
     let image = image(&cluster.nodes[restored]);
     take(cluster, "alice", locks).await;
@@ -120,7 +121,8 @@ async fn a_node_whose_committed_entries_the_leader_contradicts_stops_and_says_wh
     for _ in 0..2 {
         stops_as_contradicted(cluster.node(knows)).await;
     }
-    let (name, folder) = (cluster.nodes[knows].name.clone(), cluster.nodes[knows].data_dir.clone());
+    let name = cluster.nodes[knows].name.clone();
+    let folder = cluster.nodes[knows].data_dir.clone();
     let root = root_cause(&cluster.endpoints()).await;
     assert_eq!(root["node"], *name, "{root}");
     assert!(root["fix"].as_str().unwrap().contains(&format!("save what {name} has")), "{root}");
@@ -128,7 +130,8 @@ async fn a_node_whose_committed_entries_the_leader_contradicts_stops_and_says_wh
     assert!(found.stdout.contains("the leader contradicts"), "{found}");
     // As it says.
     let saved = cluster.folder().join("saved.snap");
-    let (from, to) = (folder.to_str().unwrap(), saved.to_str().unwrap());
+    let from = folder.to_str().unwrap();
+    let to = saved.to_str().unwrap();
     cluster.dsctl(&["raft", "snapshot", "save", "--from", from, to]).await.expect(0);
     assert!(find(&fs::read(&saved).unwrap(), "alice").is_some());
     cluster.node(knows).wipe();
@@ -155,8 +158,10 @@ async fn an_image_is_refused_by_a_node_that_knew_better_before_its_crash() {
     let mut cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
     let leader = cluster.wait_for_leader().await.at;
-    let (restored, knows) = ((leader + 1) % 3, (leader + 2) % 3);
-    let (image, id) = (image(&cluster.nodes[restored]), cluster.raft_id(restored).await);
+    let restored = (leader + 1) % 3;
+    let knows = (leader + 2) % 3;
+    let image = image(&cluster.nodes[restored]);
+    let id = cluster.raft_id(restored).await;
     take(&cluster, "early", 5).await;
     let written = cluster.raft().await[leader].as_ref().unwrap().committed;
     let is_stored = async || {
@@ -289,7 +294,8 @@ async fn with_a_snapshot(role: Role) -> (Local, usize) {
     let mut local = Local::start(role, engine).await;
     write(&local, role, WRITTEN).await;
     let written = local.converge().await[0].applied;
-    let (odd, mut number) = ((local.leader().await + 1) % 3, 0);
+    let odd = (local.leader().await + 1) % 3;
+    let mut number = 0;
     wait_until("a snapshot", async || {
         number += 1;
         write(&local, role, &format!("later-{number}")).await;

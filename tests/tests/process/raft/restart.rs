@@ -120,7 +120,8 @@ async fn a_wiped_node_votes_again_under_a_new_id_and_then_another_may_fail() {
 async fn a_wiped_node_never_helps_a_stale_one_to_lead() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.wait_for_leader().await;
-    let (wiped, stale) = (follower(&leader), (leader.at + 2) % 3);
+    let wiped = follower(&leader);
+    let stale = (leader.at + 2) % 3;
     // `stale` misses what the other two acknowledge.
     cluster.node(stale).kill();
     let acquire = ["lock", "acquire", "kept", "--ttl", "1h", "--timeout", "20s", "-o", "json"];
@@ -149,7 +150,8 @@ async fn a_wiped_node_never_helps_a_stale_one_to_lead() {
 async fn a_node_without_its_log_does_not_vote_under_its_old_id() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.wait_for_leader().await;
-    let (lost, stale) = (follower(&leader), (leader.at + 2) % 3);
+    let lost = follower(&leader);
+    let stale = (leader.at + 2) % 3;
     cluster.node(stale).kill();
     let acquire = ["lock", "acquire", "kept", "--ttl", "1h", "--timeout", "20s", "-o", "json"];
     let held = cluster.dsctl(&acquire).await.ok();

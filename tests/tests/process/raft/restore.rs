@@ -115,14 +115,16 @@ async fn whoever_lives_keeps_what_it_has_and_what_was_given_back_stays_so() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client("holder");
     let [a, b] = ["a", "b"].map(|owner| holdings::open(&client, owner, TTL_MS));
-    let (a, b) = (a.await, b.await);
+    let a = a.await;
+    let b = b.await;
     let take = async |session, seq, lock| {
         let reply = call(&client, request(session, seq, acquire(lock, "holder", 0))).await;
         let LockReply::Outcome(Outcome::Granted(grants)) = reply else { panic!("{reply:?}") };
         grants.first().unwrap().token
     };
     let give_back = async |session, seq, lock, token| {
-        let (lock, token) = (name(lock), Some(token));
+        let lock = name(lock);
+        let token = Some(token);
         let release = Command::Release { lock, token, owner: None, all: false };
         call(&client, request(session, seq, release)).await
     };
@@ -148,7 +150,8 @@ async fn whoever_lives_keeps_what_it_has_and_what_was_given_back_stays_so() {
 
 /// Starts `lock run a`; gives it and the file into which its child writes once it runs.
 fn run_a(cluster: &Cluster, mark: &str) -> (Background, PathBuf) {
-    let (output, started) = (cluster.folder().join(mark), cluster.folder().join("started"));
+    let output = cluster.folder().join(mark);
+    let started = cluster.folder().join("started");
     let script = "echo \"$DSYNC_LOCK_TOKEN\" > \"$1.new\"; mv \"$1.new\" \"$1\"; exec sleep 300";
     let child = ["sh", "-c", script, "child", started.to_str().unwrap()];
     let options = ["lock", "run", "a", "--ttl", "1h", "--wait", "60s", "--owner", "runner", "--"];

@@ -55,7 +55,8 @@ async fn every_role_serves(node: &Node) {
 
 /// Writes 300 MB to four keys, and calls `check` after each write.
 async fn overwrite_large_values(cluster: &Cluster, check: impl Fn()) {
-    let (client, value) = (CacheTestClient::new(cluster.client("bulk")), "x".repeat(400_000));
+    let client = CacheTestClient::new(cluster.client("bulk"));
+    let value = "x".repeat(400_000);
     let writer = async |key| {
         for _ in 0..188 {
             wait_until_ready("a write", async || client.set(key, &value).await.ok()).await;
@@ -97,7 +98,8 @@ async fn a_follower_with_a_hung_disk_gives_up_its_lease_and_reads_at_the_leader(
     let at = |node: usize| {
         CacheTestClient::new(client_of(vec![cluster.nodes[node].listen.clone()], "test"))
     };
-    let (writer, reader) = (at(1), at(2));
+    let writer = at(1);
+    let reader = at(2);
     let reads_from = async |source| {
         let has_source = async || (reader.got("k", None).await.ok()?.from == source).then_some(());
         cluster.wait_until(&format!("a read from {source:?}"), has_source).await;
@@ -154,7 +156,8 @@ async fn nobody_competes_with_the_target_of_a_transfer_when_all_disks_are_slow()
     let campaigns = |node: usize| cluster.nodes[node].logged().matches("election begins").count();
     // A busy machine can cause an unrelated election, so one undisturbed transfer is enough.
     for (node, target) in [(2, "m3"), (0, "m1"), (2, "m3")] {
-        let (by_rival, by_target) = (campaigns(1), campaigns(node));
+        let by_rival = campaigns(1);
+        let by_target = campaigns(node);
         let transfer = ["raft", "transfer", target, "--role", "queue", "--timeout", "20s"];
         if cluster.dsctl(&transfer).await.code == 0
             && campaigns(1) == by_rival

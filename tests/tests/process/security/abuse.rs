@@ -303,7 +303,8 @@ impl Siege {
             }
         }
         // The certificate of one node, the name of another.
-        let (net, hail) = (self.as_node(self.role, "node-9"), hail(Plane::Peer, "node-8", None));
+        let net = self.as_node(self.role, "node-9");
+        let hail = hail(Plane::Peer, "node-8", None);
         let refused = PeerConnection::open(&net, &self.address(), &hail, WITHIN).await;
         assert!(refused.is_err_and(|why| why.to_string().contains("belongs to node-9")));
     }

@@ -49,7 +49,8 @@ fn named(name: &str) -> CertificateParams {
 impl Authority {
     fn new() -> Self {
         let folder = TempDir::new().unwrap();
-        let (mut params, key) = (named("an authority of our own"), KeyPair::generate().unwrap());
+        let mut params = named("an authority of our own");
+        let key = KeyPair::generate().unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let own = params.self_signed(&key).unwrap();
         std::fs::write(folder.path().join("ca.pem"), pem("CERTIFICATE", own.der())).unwrap();
@@ -71,7 +72,8 @@ impl Authority {
 
     /// The same, valid to the end of that year.
     fn sign_until(&self, name: &str, subjects: Vec<SanType>, year: i32) -> (String, String) {
-        let (mut params, key) = (named(name), KeyPair::generate().unwrap());
+        let mut params = named(name);
+        let key = KeyPair::generate().unwrap();
         params.subject_alt_names = subjects;
         params.not_after = date_time_ymd(year, 12, 31);
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
@@ -198,7 +200,8 @@ async fn certificates_and_their_authority_are_replaced_without_a_restart() {
         authority.lines(&node.name, &format!("dsync://prod/lock/{}", node.name))
     };
     cluster.nodes.iter().for_each(|node| add(node, &lines_of(&old, node)));
-    let (first, second) = (known(&old).await, known(&new).await);
+    let first = known(&old).await;
+    let second = known(&new).await;
     Access { authorities: vec![first], ..Access::of(&[SECRET], Right::Admin) }.enter();
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
@@ -385,11 +388,13 @@ fn what_cannot_be_used_is_named() {
 #[tokio::test]
 async fn a_node_says_when_its_certificate_expires() {
     let authority = Authority::new();
-    let (mut params, key) = (named("n"), KeyPair::generate().unwrap());
+    let mut params = named("n");
+    let key = KeyPair::generate().unwrap();
     params.subject_alt_names =
         vec![SanType::URI("dsync://prod/lock/node-lock-1".try_into().unwrap())];
     params.not_after = (std::time::SystemTime::now() + Duration::from_secs(3 * 86_400)).into();
-    let (cert, own) = (authority.file("n.pem"), authority.file("n.key"));
+    let cert = authority.file("n.pem");
+    let own = authority.file("n.key");
     std::fs::write(
         &cert,
         pem("CERTIFICATE", params.signed_by(&key, &authority.issuer).unwrap().der()),

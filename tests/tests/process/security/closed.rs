@@ -254,7 +254,8 @@ async fn recorder(to: String) -> (String, Arc<Mutex<Vec<Vec<u8>>>>) {
             tokio::spawn(async move { tokio::io::copy(&mut from_node, &mut to_caller).await });
             let kept = Arc::clone(&kept);
             tokio::spawn(async move {
-                let (mut all, mut buffer) = (Vec::new(), [0; 4_096]);
+                let mut all = Vec::new();
+                let mut buffer = [0; 4_096];
                 while let Ok(count @ 1..) = from_caller.read(&mut buffer).await {
                     let read = buffer.get(..count).unwrap();
                     all.extend_from_slice(read);

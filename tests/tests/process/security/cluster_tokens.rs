@@ -48,7 +48,8 @@ async fn first_answer(node: &Node, token: &Token) -> bool {
 
 async fn holds_at_every_node(mut cluster: Cluster) {
     let first = cluster.nodes[0].listen.clone();
-    let (old, kept) = (create(&first, "old", &[]).await, create(&first, "kept", &[]).await);
+    let old = create(&first, "old", &[]).await;
+    let kept = create(&first, "kept", &[]).await;
     for node in &cluster.nodes {
         wait_until("the node to accept it", async || accepts(node, &old).await?.then_some(()))
             .await;
@@ -289,7 +290,8 @@ async fn one_endpoint_of_each_role_reaches_all_nodes() {
 #[tokio::test]
 async fn a_node_that_cannot_store_says_so_and_revokes_all_the_same() {
     let cluster = machines::start(1, &closed()).await;
-    let (node, endpoints) = (&cluster.nodes[0], cluster.endpoints());
+    let node = &cluster.nodes[0];
+    let endpoints = cluster.endpoints();
     let tokens =
         [("a", create(&endpoints, "a", &[]).await), ("b", create(&endpoints, "b", &[]).await)];
     let file = node.data_dir.join("stored-tokens");

@@ -84,7 +84,8 @@ async fn connections_leave_descriptors_for_the_log() {
     cluster.node(0).ulimit = Some("-n 300".to_owned());
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
-    let (address, pid) = (cluster.endpoints(), cluster.nodes[0].pid().unwrap());
+    let address = cluster.endpoints();
+    let pid = cluster.nodes[0].pid().unwrap();
     assert_eq!(soft_limit(pid), 300);
     let mut held = crowd(&address, 300).await;
     let open = Usage::of(pid).descriptors;
@@ -106,7 +107,8 @@ async fn connections_leave_descriptors_for_the_log() {
 #[tokio::test]
 async fn a_node_out_of_descriptors_serves_those_it_has() {
     let cluster = Cluster::start(1).await;
-    let (node, address) = (&cluster.nodes[0], cluster.endpoints());
+    let node = &cluster.nodes[0];
+    let address = cluster.endpoints();
     let held = connect(&address).await;
     let pid = node.pid().and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
     let few = Rlimit { current: Some(3), maximum: getrlimit(Resource::Nofile).maximum };
@@ -164,10 +166,8 @@ async fn what_is_handed_on_shares_its_connections() {
     let follower = cluster.nodes.iter().find(|node| node.name != leader.name).unwrap();
     let connection = connect(&follower.listen).await;
     let ask = |limit: u64| {
-        let (level, head) = (
-            LogLevel::Error,
-            RequestHeader { target: Some(leader.name.clone()), ..RequestHeader::default() },
-        );
+        let level = LogLevel::Error;
+        let head = RequestHeader { target: Some(leader.name.clone()), ..RequestHeader::default() };
         let logs = AdminRequest::Logs {
             after: 1 << 40,
             level,

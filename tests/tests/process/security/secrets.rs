@@ -183,7 +183,8 @@ fn nodes(
 
 async fn change(heading: &str) {
     let mut site = Site::new(heading).await;
-    let (old, steps) = (site.secret(), site.steps.clone());
+    let old = site.secret();
+    let steps = site.steps.clone();
     let nodes = site.cluster.nodes.iter();
     let endpoints: Vec<String> = nodes.map(|node| node.listen.clone()).collect();
     site.follow(

@@ -29,12 +29,14 @@ impl Good {
     pub(super) fn start(cluster: &Cluster, role: Role) -> Self {
         let enough = CancellationToken::new();
         let callers = [false, true].map(|anew| {
-            let (enough, name) = (enough.clone(), if anew { "new" } else { "old" });
+            let enough = enough.clone();
+            let name = if anew { "new" } else { "old" };
             let endpoints: Vec<String> =
                 cluster.nodes.iter().map(|node| node.listen.clone()).collect();
             let dial = move || dsync_tests::process::cluster::client_of(endpoints.clone(), name);
             tokio::spawn(async move {
-                let (mut client, mut took) = (dial(), Vec::new());
+                let mut client = dial();
+                let mut took = Vec::new();
                 while took.is_empty() || !enough.is_cancelled() {
                     if anew {
                         client = dial();

@@ -123,7 +123,9 @@ fn schedule_filter() -> [ScheduleFilter; 3] {
 }
 
 fn schedule_swap() -> ScheduleSwap {
-    let (stamp, next_ms, definition) = (any::<u64>(), any::<Option<u64>>(), any::<Vec<u8>>());
+    let stamp = any::<u64>();
+    let next_ms = any::<Option<u64>>();
+    let definition = any::<Vec<u8>>();
     ScheduleSwap {
         name: any::<JobId>(),
         expected: any::<Option<u64>>(),

@@ -13,7 +13,8 @@ use super::{count, node, queue, redis};
 
 /// Adds so many dead letters to the queue `q`.
 async fn bury(cluster: &Cluster, letters: usize) {
-    let (client, name) = (cluster.client("once"), Name::parse("queue", "q").unwrap());
+    let client = cluster.client("once");
+    let name = Name::parse("queue", "q").unwrap();
     for some in vec![(); letters].chunks(500) {
         // Before those that are ready.
         let jobs = some.iter().map(|()| job(9)).collect();
@@ -55,7 +56,8 @@ async fn twice(cluster: &Cluster) {
     }
     // Nor if they have one id, as with `dsctl` of earlier versions.
     bury(cluster, 2).await;
-    let (client, name) = (cluster.client("earlier"), Name::parse("queue", "q").unwrap());
+    let client = cluster.client("earlier");
+    let name = Name::parse("queue", "q").unwrap();
     let command = Command::PurgeDead { ids: Vec::new(), max: 1 };
     let request = QueueRequest::Do { queue: name, command, wait_ms: 0, durability: None };
     for _ in 0..2 {

@@ -36,7 +36,8 @@ struct Relay {
 impl Relay {
     async fn before(server: String, down: Duration) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (port, way) = (listener.local_addr().unwrap().port(), watch::Sender::new(Way::Before));
+        let port = listener.local_addr().unwrap().port();
+        let way = watch::Sender::new(Way::Before);
         let relay = Self { port, way: Arc::new(way) };
         let way = Arc::clone(&relay.way);
         tokio::spawn(async move {
@@ -61,7 +62,9 @@ async fn pass(
     way: Arc<watch::Sender<Way>>,
     down: Duration,
 ) -> Option<()> {
-    let (mut request, mut answer, mut changes) = (vec![], vec![], way.subscribe());
+    let mut request = vec![];
+    let mut answer = vec![];
+    let mut changes = way.subscribe();
     loop {
         tokio::select! {
             read = client.read_buf(&mut request) => read.ok().filter(|n| *n > 0).map(drop)?,

@@ -147,7 +147,8 @@ fn queue_rows(
     kind: &Command,
     (request, receipts): (u128, Vec<Receipt>),
 ) -> Vec<(Command, Command)> {
-    let (error, pause) = (String::new(), Command::Pause { reason: "why".to_owned() });
+    let error = String::new();
+    let pause = Command::Pause { reason: "why".to_owned() };
     let limit = |max_jobs| Command::Limit { limits: Limits { max_jobs, ..Limits::default() } };
     let row = |command| vec![(command, Command::Resume)];
     match kind {
@@ -182,8 +183,8 @@ async fn the_redis_script_executes_every_queue_command() {
     let cluster = node(Role::Queue, Some(redis.port())).await;
     let mut machine = Box::<QueueMachine>::default();
     machine.set_format(Format::LATEST);
-    let (mut script, mut machine) =
-        (Queues::Node(cluster.client("script")), Queues::Machine(machine, 0));
+    let mut script = Queues::Node(cluster.client("script"));
+    let mut machine = Queues::Machine(machine, 0);
     for (number, command) in golden_queue::commands_all().into_iter().enumerate() {
         if command.is_internal() {
             continue;
@@ -201,7 +202,8 @@ async fn the_redis_script_executes_every_queue_command() {
 
 async fn queues(mut place: Queues) {
     for (number, kind) in golden_queue::commands_all().iter().enumerate() {
-        let (queue, taking) = (name(&format!("q{number}")), pop(1, false));
+        let queue = name(&format!("q{number}"));
+        let taking = pop(1, false);
         let Command::Pop { request, .. } = taking else { panic!() };
         let receipts = place.lease(&queue, taking).await;
         for (command, meanwhile) in queue_rows(kind, (request, receipts)) {
@@ -249,13 +251,15 @@ async fn lock_change(client: &Client, key: RequestKey, command: lock::Command) -
 }
 
 fn open(ephemeral: bool) -> lock::Command {
-    let (owner, meta) = (name("o"), String::new());
+    let owner = name("o");
+    let meta = String::new();
     lock::Command::OpenSession { ttl_ms: HOUR_MS, owner, meta, ephemeral }
 }
 
 fn acquire(lock: &Name) -> lock::Command {
     let wants = vec![LockSpec { lock: lock.clone(), mode: Mode::Exclusive }];
-    let (owner, policy) = (name("o"), Policy::Detect);
+    let owner = name("o");
+    let policy = Policy::Detect;
     lock::Command::Acquire { wants, owner, wait_ms: 0, policy, age: 0, max_hold_ms: 0 }
 }
 
@@ -265,11 +269,16 @@ fn lock_row(
     (lock, token, session): (Name, Token, SessionId),
 ) -> (RequestKey, lock::Command) {
     use lock::Command as C;
-    let (own, detached) =
-        (RequestKey::Session { session, seq: 9 }, RequestKey::Detached(rand::random()));
+    let own = RequestKey::Session { session, seq: 9 };
+    let detached = RequestKey::Detached(rand::random());
     let wants = vec![LockSpec { lock: name(&format!("{lock}/other")), mode: Mode::Exclusive }];
-    let (owner, meta, policy, line) = (name("o"), String::new(), Policy::Detect, Vec::new());
-    let (ttl_ms, waiting_ttl_ms, wait_ms) = (HOUR_MS, HOUR_MS, 0);
+    let owner = name("o");
+    let meta = String::new();
+    let policy = Policy::Detect;
+    let line = Vec::new();
+    let ttl_ms = HOUR_MS;
+    let waiting_ttl_ms = HOUR_MS;
+    let wait_ms = 0;
     match kind {
         C::OpenSession { .. } => (detached, open(false)),
         C::CloseSession => (own, C::CloseSession),

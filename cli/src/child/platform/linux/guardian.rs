@@ -62,7 +62,8 @@ pub(in crate::child) fn prepare_guardian(
         timer.set(deadline);
     }
     let timer_fd = timer.0.as_raw_fd();
-    let (dsctl, command_line) = (getpid(), *COMMAND_LINE);
+    let dsctl = getpid();
+    let command_line = *COMMAND_LINE;
     // SAFETY: the closure runs in a process with one thread, makes only system calls, and does not allocate.
     // The signal sets are initialised by sigfillset and sigprocmask.
     unsafe {

@@ -29,11 +29,14 @@ pub(in crate::child) struct Relay(Option<Pid>);
 impl Relay {
     /// Starts a relay in the process group `command`.
     pub(in crate::child) fn start(command: Pid, guardian: Pid) -> io::Result<Self> {
-        let (dsctl, command_line) = (getpid(), *COMMAND_LINE);
+        let dsctl = getpid();
+        let command_line = *COMMAND_LINE;
         // SAFETY: the signal sets are initialised by sigfillset and pthread_sigmask. The child makes
         // only system calls, does not allocate, and never returns.
         let forked = unsafe {
-            let (mut all, mut before, callers) = (mem::zeroed(), mem::zeroed(), libc::getpgrp());
+            let mut all = mem::zeroed();
+            let mut before = mem::zeroed();
+            let callers = libc::getpgrp();
             libc::sigfillset(&raw mut all);
             libc::pthread_sigmask(libc::SIG_BLOCK, &raw const all, &raw mut before);
             let forked = check_syscall(libc::fork());

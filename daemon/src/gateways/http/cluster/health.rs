@@ -27,13 +27,15 @@ use crate::task::join_few;
 
 /// Collects the observations, and applies the rules of the doctor.
 pub(super) async fn health(context: Context) -> Result<Reply> {
-    let (Health { quick, skip }, backend) = (context.parameters()?, &context.backend);
+    let Health { quick, skip } = context.parameters()?;
+    let backend = &context.backend;
     let skip = skip.iter().flat_map(|list| list.split(',')).map(|id| {
         parse_check_or_family(id)
             .map_err(|hint| Error::usage(format!("skip: unknown check {id:?}")).hint(hint))
     });
     let skip = skip.collect::<Result<Vec<_>>>()?;
-    let (known, by) = (backend.nodes().await?, backend.served_by());
+    let known = backend.nodes().await?;
+    let by = backend.served_by();
     let mut served = node_infos(backend, known).await;
     let unmet = unmet(&served);
     served.extend(node_infos(backend, unmet).await);

@@ -97,7 +97,8 @@ async fn serve(
         request.waiting = request.ttl.min(UNHURRIED);
     }
     let _permit = context.wait(request.wait.min(poll))?;
-    let (backend, waiter) = (&context.backend, NodeWaiter::new(&context.backend));
+    let backend = &context.backend;
+    let waiter = NodeWaiter::new(&context.backend);
     let limits = if is_final {
         waiter.blocking_wait_limits(request.wait)
     } else {
@@ -121,7 +122,8 @@ async fn acquire(
     single: bool,
     wait: &mut Wait,
 ) -> Result<Reply> {
-    let (backend, what) = (&context.backend, request.what());
+    let backend = &context.backend;
+    let what = request.what();
     let locks = &Locks(backend);
     let pending = request.start(locks, waiter, backend.id, backend.has_key, wait).await?;
     let id = pending.session;
@@ -161,7 +163,8 @@ pub(super) fn reply(
     let served_by = context.backend.served_by();
     match end {
         End::Held { grants, lease } => {
-            let (ttl, left) = (lease.ttl, waiter.remaining_ttl(lease));
+            let ttl = lease.ttl;
+            let left = waiter.remaining_ttl(lease);
             let document = |grant| {
                 LockGrant::of(grant, owner, *id, ttl, left, &served_by).with_preempted(preempted)
             };
@@ -171,7 +174,8 @@ pub(super) fn reply(
             })
         }
         End::Parked { position, lease } => {
-            let (session, owner) = (Long(id.0), owner.to_string());
+            let session = Long(id.0);
+            let owner = owner.to_string();
             let poll_within_ms = millis(waiter.remaining_ttl(lease));
             let preempted = preempted.clone();
             let ticket =

@@ -193,7 +193,8 @@ fn format_events(items: &[EventDetails], after: Cursor, prefix: &str) -> Vec<Str
             continue;
         }
         let document = LockEvent::of(details);
-        let (name, document) = (document.event, document.document().whole());
+        let name = document.event;
+        let document = document.document().whole();
         let mut text = String::new();
         write!(text, "id: {index}.{number}\nevent: {name}\ndata: {document}\n\n")
             .unwrap_or_default();
@@ -225,7 +226,8 @@ mod tests {
 
     fn released(index: u64, lock: &str) -> EventDetails {
         let name = |text| Name::parse("name", text).unwrap();
-        let (lock, owner) = (name(lock), name("a@x"));
+        let lock = name(lock);
+        let owner = name("a@x");
         let why = "released".to_owned();
         let kind = EventKind::Released { lock, token: Token(1), owner, why };
         dsync_core::lock::Event { index, at_ms: 5, kind }.into()

@@ -50,13 +50,15 @@ async fn wait_on(mut context: Context) -> Result<Reply> {
     let Ticket { session: id, wait: time, confirm } = context.parameters()?;
     let time = time.min(WAIT_MAX);
     let _permit = context.wait(time)?;
-    let (backend, what) = (&context.backend, format!("ticket {}", id.0));
+    let backend = &context.backend;
+    let what = format!("ticket {}", id.0);
     let waiter = NodeWaiter::new(backend);
     let asked = waiter.now();
     let Some(view) = own(backend, id, &what).await? else {
         return Err(end_of(backend, id, &what).await?);
     };
-    let (key, lease) = (only_request(id), session_lease(&view, asked));
+    let key = only_request(id);
+    let lease = session_lease(&view, asked);
     let status = if view.tickets == 0 { Status::Decided } else { Status::Queued };
     // The short lease is begun too: requests by token pass over a level whose caller knows of no grant.
     let ttl = confirm.then_some(lease.ttl);
@@ -79,7 +81,8 @@ impl OwnEndpoint for Cancel {
 
 async fn cancel(context: Context) -> Result<Reply> {
     let Cancel { session: id } = context.parameters()?;
-    let (backend, what) = (&context.backend, format!("ticket {}", id.0));
+    let backend = &context.backend;
+    let what = format!("ticket {}", id.0);
     // One that has ended may have been cancelled by an earlier attempt, which gets its answer again.
     if own(backend, id, &what).await?.is_none() && backend.is_limited() {
         return Err(refusal::expired(&what));

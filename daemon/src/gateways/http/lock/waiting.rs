@@ -109,7 +109,8 @@ impl<'a> WaitGuard<'a> {
     /// This applies even with an idempotency key, because a conversion has no short lease that
     /// would end it. A withdrawal never undoes a completed conversion.
     pub(super) fn token_invalidation_guard(&self) -> Rollback {
-        let (backend, key) = (self.backend.clone(), RequestKey::Detached(self.backend.id));
+        let backend = self.backend.clone();
+        let key = RequestKey::Detached(self.backend.id);
         Rollback::by(async move {
             if backend.node.token_invalidated().now_or_never().is_some() {
                 withdraw_request_best_effort(backend, Withdrawal::Cancel(key)).await;

@@ -218,7 +218,8 @@ pub(super) fn history_endpoint() -> Endpoint {
 }
 
 async fn history(context: Context) -> Result<Reply> {
-    let (Past { queue, span }, node) = (context.parameters()?, &context.backend.node);
+    let Past { queue, span } = context.parameters()?;
+    let node = &context.backend.node;
     context.backend.check_names(queue.iter().map(Name::as_str).collect())?;
     let of = queue.as_ref().map_or(Selection::Within(node.prefixes()), Selection::One);
     let read = |found: &Found, now_ms| found.history.points(of, now_ms, human::millis(span));

@@ -85,7 +85,8 @@ impl Sampler {
         caller: &ScopedClient,
         read: impl FnOnce(&Found, u64) -> T,
     ) -> T {
-        let (was_open, mut found) = (self.is_page_open(), self.found.subscribe());
+        let was_open = self.is_page_open();
+        let mut found = self.found.subscribe();
         *self.asked.lock() = Some(Instant::now());
         if !was_open {
             self.start(Arc::clone(&caller.authenticator), caller.stop.clone());

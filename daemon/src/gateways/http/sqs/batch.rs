@@ -58,7 +58,8 @@ pub(super) fn read<T: DeserializeOwned>(
     is_message_id: fn(&T, &str) -> bool,
 ) -> Result<(Name, Vec<String>, Vec<T>)> {
     let Batch { queue_url, entries } = call.parameters()?;
-    let (queue, entries) = (queue_url.queue()?, entries.unwrap_or_default());
+    let queue = queue_url.queue()?;
+    let entries = entries.unwrap_or_default();
     let count = u32::try_from(entries.len()).unwrap_or(u32::MAX);
     if count == 0 {
         return Err(Kind::EmptyBatch.because("a batch needs at least one entry"));

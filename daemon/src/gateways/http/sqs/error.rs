@@ -138,7 +138,8 @@ impl Error {
 
     /// The element of `Failed` for the entry of a batch.
     pub(super) fn of_entry(&self, id: &str) -> Value {
-        let (code, is_of_sender) = (self.kind.names().1, self.kind.is_of_sender());
+        let code = self.kind.names().1;
+        let is_of_sender = self.kind.is_of_sender();
         json!({ "Id": id, "Code": code, "Message": self.message, "SenderFault": is_of_sender })
     }
 }

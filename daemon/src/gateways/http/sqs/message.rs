@@ -43,7 +43,8 @@ pub(super) struct Attribute {
 
 impl Attribute {
     fn new(data_type: &str, value: &str) -> Self {
-        let (is_binary, value) = (data_type.starts_with("Binary"), || value.to_owned());
+        let is_binary = data_type.starts_with("Binary");
+        let value = || value.to_owned();
         Self {
             data_type: data_type.to_owned(),
             string_value: (!is_binary).then(value),
@@ -129,7 +130,8 @@ pub(super) fn headers(attributes: &MessageAttributes) -> Result<Vec<(String, Str
             format!("the message has {count} attributes: at most {ATTRIBUTES_MAX} are allowed");
         return Err(Kind::InvalidParameter.because(text));
     }
-    let (mut headers, mut types) = (Vec::new(), serde_json::Map::new());
+    let mut headers = Vec::new();
+    let mut types = serde_json::Map::new();
     for (name, attribute) in attributes {
         attribute.check(name)?;
         headers.push((name.clone(), attribute.text().to_owned()));

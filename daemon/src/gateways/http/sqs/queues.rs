@@ -78,7 +78,8 @@ pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
         current = settings_of(call, &queue).await?;
     }
     if let Some((current, wanted)) = current.zip(change.settings(current)) {
-        let (has, wants) = (attributes::of_settings(&current), attributes::of_settings(&wanted));
+        let has = attributes::of_settings(&current);
+        let wants = attributes::of_settings(&wanted);
         if let Some(name) = has.keys().chain(wants.keys()).find(|at| has.get(*at) != wants.get(*at))
         {
             let text = format!("the queue {queue} already exists with a different {name}");
@@ -98,8 +99,10 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Value> {
     let List { queue_name_prefix, next_token, max_results } = call.parameters()?;
     let most = max_results.map_or(Ok(PAGE), |most| within("MaxResults", most, 1..=PAGE))?;
     let mut after = next_token.map(|name| Name::parse("NextToken", &name)).transpose()?;
-    let (prefix, mut urls, mut limit, mut more) =
-        (queue_name_prefix.unwrap_or_default(), Vec::new(), most, true);
+    let prefix = queue_name_prefix.unwrap_or_default();
+    let mut urls = Vec::new();
+    let mut limit = most;
+    let mut more = true;
     while more && limit > 0 {
         let page = Query::Queues { prefix: prefix.clone(), after: after.clone(), limit };
         let read = |result| {

@@ -109,7 +109,8 @@ impl Poll {
 /// While the queue cannot be reached, a poll is answered as an empty one: an error ends the workers of some libraries.
 pub(super) async fn receive(call: &Call<'_>) -> Result<Reply> {
     let poll: Poll = call.parameters()?;
-    let (queue, begun) = (poll.queue_url.queue()?, Instant::now());
+    let queue = poll.queue_url.queue()?;
+    let begun = Instant::now();
     let stop = &call.backend.node.stop;
     let (jobs, rollback) = match stop.run_until_cancelled(pop(call, &queue, &poll)).await {
         Some(Ok(popped)) => popped,
@@ -123,7 +124,8 @@ pub(super) async fn receive(call: &Call<'_>) -> Result<Reply> {
     // Errors can be ignored here, because the leases of the affected jobs expire shortly anyway.
     drop(make_visible(call, &queue, &jobs).await);
     let now_ms = human::millis(human::since_1970());
-    let (mut body, is_empty) = (JsonBody::default(), jobs.is_empty());
+    let mut body = JsonBody::default();
+    let is_empty = jobs.is_empty();
     for (at, job) in jobs.into_iter().enumerate() {
         body.add_raw(if at == 0 { r#"{"Messages":["# } else { "," });
         run_cooperatively(pin!(async { body.add(json!(poll.received(job, now_ms))) })).await;

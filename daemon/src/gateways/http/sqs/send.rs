@@ -53,7 +53,8 @@ impl Message {
         if self.body.is_empty() {
             return Err(Kind::MissingParameter.because("MessageBody must not be empty"));
         }
-        let (bytes, most) = (self.size(), size_max(settings.message_bytes));
+        let bytes = self.size();
+        let most = size_max(settings.message_bytes);
         if bytes > most {
             let text = format!("Message must be shorter than {most} bytes. It has {bytes}.");
             return Err(Kind::InvalidParameter.because(text));
@@ -116,8 +117,10 @@ impl Message {
 /// from a UUID that a producer has chosen.
 fn uuid(bits: u128) -> String {
     let part = |shift: u32, width: u32| bits >> shift & ((1 << width) - 1);
-    let (second, last) = (part(80, 16), part(0, 48));
-    let (third, fourth) = (0x4000 | part(64, 12), 0x8000 | part(48, 14));
+    let second = part(80, 16);
+    let last = part(0, 48);
+    let third = 0x4000 | part(64, 12);
+    let fourth = 0x8000 | part(48, 14);
     let rest = format!("{second:04x}-{third:04x}-{fourth:04x}-{last:012x}");
     format!("{:08x}-{rest}", crc32c::crc32c(rest.as_bytes()))
 }

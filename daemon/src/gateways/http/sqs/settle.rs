@@ -98,8 +98,8 @@ async fn set_visibility(call: &Call<'_>, queue: &Name, handle: &Handle) -> Resul
     let receipt = handle.receipt()?;
     let missing = || Kind::MissingParameter.because("VisibilityTimeout is missing");
     let seconds = handle.visibility_timeout.ok_or_else(missing)?;
-    let (seconds, receipts) =
-        (within("VisibilityTimeout", seconds, VISIBILITY)?, vec![receipt.clone()]);
+    let seconds = within("VisibilityTimeout", seconds, VISIBILITY)?;
+    let receipts = vec![receipt.clone()];
     let command = match seconds {
         0 => visible_again(receipts),
         seconds => Command::Extend { receipts, lease_ms: lease_ms(seconds) },

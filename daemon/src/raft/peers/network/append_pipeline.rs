@@ -93,7 +93,8 @@ impl AppendPipeline {
         let sending = async { Ok(self.connection.raft(self.to, call, within).await) };
         let sent = run_unless_purge_requested(&self.log, first_entry_index(&rpc), sending).await?;
         self.bytes_in_flight.fetch_sub(bytes, Ordering::Relaxed);
-        let (transport, peer) = (&self.transport, self.to.to);
+        let transport = &self.transport;
+        let peer = self.to.to;
         let reply = sent.map_err(|error| error.to_string()).and_then(|reply| {
             reply.map_err(|fault| transport.refused(peer, self.connection.address(), &fault))
         });

@@ -50,10 +50,13 @@ impl PeerNetwork {
         self.transport.elections().began(term, pre, || self.transport.why_elect());
         // Also try the persistent connection after a short delay. If packets of new connections are
         // dropped, the election cannot wait for the connect timeout.
-        let (transport, target, again) = (Arc::clone(&self.transport), self.target, call.clone());
+        let transport = Arc::clone(&self.transport);
+        let target = self.target;
+        let again = call.clone();
         let by_link = async move {
             sleep(connect_timeout / 3).await;
-            let (link, to) = (transport.links().get(target)?, transport.destination(target).ok()?);
+            let link = transport.links().get(target)?;
+            let to = transport.destination(target).ok()?;
             link.raft(to, again, within).await.ok()?.ok()
         };
         let answer = tokio::select! {

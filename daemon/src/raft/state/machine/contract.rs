@@ -177,7 +177,8 @@ impl<M: Machine> AnyMachine for M {
     }
 
     fn backup_reader(&self, at: LogPosition, floor: u64) -> Read<(AnyState, u64)> {
-        let (read, count) = (self.read_backup(at, floor), self.count_restored());
+        let read = self.read_backup(at, floor);
+        let count = self.count_restored();
         Box::new(|from| {
             let state = read(from)?;
             let count = count(&state);

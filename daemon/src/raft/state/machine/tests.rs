@@ -222,7 +222,8 @@ async fn a_snapshot_without_room_is_put_off_and_told() {
 
 #[test]
 fn no_earlier_state_is_kept_while_a_start_applies_the_log() {
-    let (hashes, machine) = (Hashes::default(), Nothing::default());
+    let hashes = Hashes::default();
+    let machine = Nothing::default();
     let in_another_period = |index| {
         hashes.applied(index, u64::MAX, &machine);
         hashes.hash(true);

@@ -205,7 +205,8 @@ fn the_first_origin_counts_and_comes_back_with_a_snapshot() {
 /// Nodes of earlier formats take its upper half for the seconds.
 #[test]
 fn the_id_of_a_restore_has_the_clock() {
-    let (wall_ms, id) = (1_800_000_000_999, restore_id(1_800_000_000_999, u64::MAX));
+    let wall_ms = 1_800_000_000_999;
+    let id = restore_id(1_800_000_000_999, u64::MAX);
     assert_eq!(
         (id >> 32, id >> RANDOM_BITS),
         (wall_ms / 1_000, dsync_core::protocol::unique_numbers::of_clock(wall_ms))

@@ -146,9 +146,13 @@ fn what_the_system_refuses_is_named_with_the_fix() {
 
 #[test]
 fn the_file_is_text_of_a_fixed_form() {
-    let (cluster, raft_id) = (Some(ClusterId(11)), 0x0123_4567_0000_0001);
-    let (node, role, incarnation) = ("node-lock-1".to_owned(), Role::Lock, 1_700_000_000_000);
-    let (log, seen) = (None, VecMap::new());
+    let cluster = Some(ClusterId(11));
+    let raft_id = 0x0123_4567_0000_0001;
+    let node = "node-lock-1".to_owned();
+    let role = Role::Lock;
+    let incarnation = 1_700_000_000_000;
+    let log = None;
+    let seen = VecMap::new();
     let stored = Stored {
         node,
         role,
@@ -269,7 +273,8 @@ fn a_directory_with_only_files_unrelated_to_raft_is_a_new_one() {
 /// The folders above a new data directory may have been made a moment before.
 #[test]
 fn a_power_cut_after_a_first_start_leaves_the_folders_above() {
-    let (fs, dir) = (SimFs::new(), Path::new("/disk/of/a/node"));
+    let fs = SimFs::new();
+    let dir = Path::new("/disk/of/a/node");
     let start = || Identity::open(Arc::new(fs.clone()), dir, "a", Role::Lock, 7, 0).unwrap();
     let mut first = start();
     first.join(ClusterId(5)).unwrap();

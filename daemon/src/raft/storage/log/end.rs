@@ -57,7 +57,8 @@ impl EndWriter {
         let Some(file) = self.file.as_ref().filter(|_| is_idle) else { return };
         (self.stored, self.stored_at) = (Some(end), Instant::now());
         if !self.is_simulated {
-            let (file, thread) = (Arc::clone(file), std::thread::Builder::new());
+            let file = Arc::clone(file);
+            let thread = std::thread::Builder::new();
             self.running =
                 thread.name("raft-log-end".to_owned()).spawn(move || file.keep(end)).ok();
         }

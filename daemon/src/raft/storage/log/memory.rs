@@ -69,7 +69,8 @@ impl Memory {
         let Some(first) = entries.first() else { return Ok(()) };
         self.check_next(first.log_id.index())?;
         for (before, after) in entries.iter().zip(entries.iter().skip(1)) {
-            let (last, index) = (before.log_id.index(), after.log_id.index());
+            let last = before.log_id.index();
+            let index = after.log_id.index();
             if last.checked_add(1) != Some(index) {
                 return Err(LogError::Hole { index, last });
             }
@@ -145,12 +146,14 @@ impl Memory {
 
     /// The entries of a range that are in memory.
     pub(super) fn range(&self, range: &impl RangeBounds<u64>) -> impl Iterator<Item = &Entry> {
-        let (first, Range { start, end }) = (self.first().unwrap_or(0), to_index_range(range));
+        let first = self.first().unwrap_or(0);
+        let Range { start, end } = to_index_range(range);
         let position = |index: u64| {
             let offset = usize::try_from(index.saturating_sub(first)).unwrap_or(usize::MAX);
             offset.min(self.entries.len())
         };
-        let (start, end) = (position(start), position(end));
+        let start = position(start);
+        let end = position(end);
         self.entries.range(start..end.max(start))
     }
 

@@ -61,7 +61,8 @@ impl LogReader {
         let read = move || {
             let mut entries = Vec::new();
             for span in spans {
-                let (index, sequence) = (span.indexes.end - 1, span.place.sequence);
+                let index = span.indexes.end - 1;
+                let sequence = span.place.sequence;
                 let unreadable = |error| Unreadable { index, sequence, error: Arc::new(error) };
                 let found = span.read(shared.fs.as_ref(), &shared.dir).map_err(unreadable)?;
                 entries.extend(found.into_iter().filter(|it| range.contains(&it.log_id.index())));

@@ -47,7 +47,8 @@ pub(super) fn recover(
     else {
         let active =
             Segment::create(fs, dir, &SegmentHeader { sequence: 1, ..SegmentHeader::default() })?;
-        let (memory, complete) = (Memory::default(), VecDeque::new());
+        let memory = Memory::default();
+        let complete = VecDeque::new();
         return Ok(Recovered { memory, complete, active, highest: None });
     };
     let oldest = complete.front().map_or(newest.sequence, |segment| segment.sequence);
@@ -219,7 +220,8 @@ impl SegmentBytes {
         match bad {
             None => self.at(offset, "zeros in place of records"),
             Some(RecordError::Format(format)) => {
-                let (path, known) = (self.path.clone(), FORMAT);
+                let path = self.path.clone();
+                let known = FORMAT;
                 let offset = u64::try_from(offset).unwrap_or(u64::MAX);
                 LogError::Format { path, offset, format, known }
             }

@@ -123,8 +123,11 @@ impl Segment {
         }
         filled?;
         fs.sync_dir(dir).map_err(|e| LogError::io("sync", dir, e))?;
-        let (end, crc) = (bytes.len(), crc32c::crc32c(bytes));
-        let (synced, allocated, crc) = (end, end, (crc, crc));
+        let end = bytes.len();
+        let crc = crc32c::crc32c(bytes);
+        let synced = end;
+        let allocated = end;
+        let crc = (crc, crc);
         Ok(Self { sequence, path, file, end, synced, body, allocated, crc })
     }
 

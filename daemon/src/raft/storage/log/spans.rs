@@ -48,11 +48,13 @@ impl Span {
     /// Reads the span's entries from disk and verifies them. Blocks.
     pub(super) fn read(&self, fs: &dyn Fs, dir: &Path) -> Result<Vec<Entry>, LogError> {
         let Place { sequence, start, end } = self.place;
-        let (path, mut bytes) = (dir.join(segment::name(sequence)), vec![0; end - start]);
+        let path = dir.join(segment::name(sequence));
+        let mut bytes = vec![0; end - start];
         let offset = u64::try_from(start).unwrap_or(u64::MAX);
         let read = fs.open(&path).and_then(|file| file.read_at(&mut bytes, offset));
         bytes.truncate(read.map_err(|error| LogError::io("read", &path, error))?);
-        let (mut found, mut at) = (Vec::<Entry>::new(), start);
+        let mut found = Vec::<Entry>::new();
+        let mut at = start;
         while at < end {
             let damaged = |detail: String| LogError::damaged(&path, at, detail);
             let rest = bytes.get(at - start..).unwrap_or_default();

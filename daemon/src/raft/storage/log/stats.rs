@@ -81,7 +81,8 @@ mod tests {
 
     #[test]
     fn percentiles_are_over_the_last_thousand() {
-        let (mut latencies, now) = (Latencies::default(), Instant::now());
+        let mut latencies = Latencies::default();
+        let now = Instant::now();
         assert_eq!(latencies.summary(now), SyncLatency::default());
         (0..500).for_each(|_| latencies.record(now, Duration::from_secs(9)));
         (1..=1_000).for_each(|ms| latencies.record(now, Duration::from_millis(ms)));
@@ -94,7 +95,8 @@ mod tests {
     /// A node that starts on a busy machine flushes slowly once, and then hardly at all.
     #[test]
     fn one_slow_sync_does_not_make_a_slow_disk() {
-        let (mut latencies, now) = (Latencies::default(), Instant::now());
+        let mut latencies = Latencies::default();
+        let now = Instant::now();
         latencies.record(now, SLOW);
         (0..98).for_each(|_| latencies.record(now, FAST));
         assert_eq!(latencies.summary(now).p99, FAST);
@@ -105,7 +107,8 @@ mod tests {
 
     #[test]
     fn a_disk_recovers_after_a_minute_of_fast_syncs() {
-        let (mut latencies, now) = (Latencies::default(), Instant::now());
+        let mut latencies = Latencies::default();
+        let now = Instant::now();
         (0..200).for_each(|_| latencies.record(now, SLOW));
         latencies.record(now + RECOVERY, FAST);
         assert_eq!(latencies.summary(now + RECOVERY).p99, SLOW);
@@ -117,7 +120,8 @@ mod tests {
 
     #[test]
     fn slow_syncs_are_forgotten_after_ten_minutes() {
-        let (mut latencies, now) = (Latencies::default(), Instant::now());
+        let mut latencies = Latencies::default();
+        let now = Instant::now();
         (0..200).for_each(|_| latencies.record(now, SLOW));
         assert_eq!(latencies.summary(now + RECENT).p99, SLOW);
         let later = now + RECENT + FAST;

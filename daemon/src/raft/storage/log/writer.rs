@@ -278,9 +278,11 @@ impl Writer {
         if used && (is_damaged || self.active.end + size > self.segment_bytes) {
             self.rotate()?;
         }
-        let (mut bytes, mut places) = (Vec::with_capacity(size), Vec::new());
+        let mut bytes = Vec::with_capacity(size);
+        let mut places = Vec::new();
         for (kind, payload) in payloads {
-            let (sequence, start) = (self.active.sequence, self.active.end + bytes.len());
+            let sequence = self.active.sequence;
+            let start = self.active.end + bytes.len();
             record::frame(&mut bytes, (sequence, start), self.active.synced, *kind, payload)?;
             if *kind == Kind::Entries {
                 places.push(Place { sequence, start, end: self.active.end + bytes.len() });

@@ -28,7 +28,8 @@ impl Stored {
     pub(super) fn open(fs: &dyn Fs, path: PathBuf, name: &str) -> Result<Self, SnapshotError> {
         let file = fs.open(&path).map_err(io_error("read", &path))?;
         let end = file.size().map_err(io_error("read", &path))?;
-        let (meta, hash) = (SnapshotMeta::default(), Box::default());
+        let meta = SnapshotMeta::default();
+        let hash = Box::default();
         let mut stored = Self { meta, path, file, at: 0, end, hash, checksum: 0 };
         stored.verify()?;
         let header = stored.read_header()?;

@@ -132,7 +132,9 @@ impl Cache {
                 });
                 return Ok(expired.map(|(item, age)| {
                     count(&self.shared.counters.stale);
-                    let (value, version, from) = (item.value, item.version, Source::Stale(age));
+                    let value = item.value;
+                    let version = item.version;
+                    let from = Source::Stale(age);
                     LoadTurn::Value(GetResult { value, version, from, ttl_ms: None })
                 }));
             }

@@ -85,7 +85,8 @@ impl Cache {
         until: Instant,
     ) -> Result<Option<(Vec<Held>, Source)>, CausedFault> {
         let Some(replica) = self.ordered() else { return Ok(None) };
-        let (counters, late) = (&self.shared.counters, |_| self.not_answered(replica));
+        let counters = &self.shared.counters;
+        let late = |_| self.not_answered(replica);
         let (items, source, counter) =
             if let Some(items) = replica.read_locally(keys, until).await.map_err(late)? {
                 (items, Source::Shared, &counters.local)
@@ -191,7 +192,8 @@ impl Cache {
         let keys: Vec<Key> = transactions.iter().flat_map(Transaction::keys).cloned().collect();
         let Some((held, _)) = self.read_current(&keys, until).await? else { return Ok(Vec::new()) };
         let now_ms = i64::try_from(crate::telemetry::wall_ms()).unwrap_or(i64::MAX);
-        let (mut rest, mut results) = (held.as_slice(), Vec::with_capacity(transactions.len()));
+        let mut rest = held.as_slice();
+        let mut results = Vec::with_capacity(transactions.len());
         for transaction in transactions {
             let Some((own, later)) = rest.split_at_checked(transaction.keys().count()) else {
                 results.push(WriteResult::TooLarge);
@@ -213,7 +215,8 @@ impl Cache {
         until: Instant,
     ) -> Result<Option<u64>, CausedFault> {
         let Some(replica) = self.ordered() else { return Ok(None) };
-        let (id, by) = (hash_of(0, &(request, scope)), self.shared.me.node.clone());
+        let id = hash_of(0, &(request, scope));
+        let by = self.shared.me.node.clone();
         let removal = vec![Write::Remove { id, by, scope: scope.clone(), is_counted: !is_async }];
         match self.write_at_leader(replica, removal, until).await?.pop() {
             None => Ok(None),
@@ -224,7 +227,8 @@ impl Cache {
     }
 
     async fn wait_for_removal(&self, id: u64, until: Instant) -> Result<u64, CausedFault> {
-        let (mut deleted, mut pause) = (0, PAUSE);
+        let mut deleted = 0;
+        let mut pause = PAUSE;
         while Instant::now() < until && !self.shared.stop.is_cancelled() {
             let by = until.min(Instant::now() + PROGRESS_TIMEOUT);
             match self.look(Query::Removal(id), by).await {

@@ -190,7 +190,8 @@ impl CacheRole {
             .filter(|(_, _, count)| *count > 0)
             .collect();
         let (epoch, serving) = {
-            let (active, now) = (shared.active.read(), self.cache.now());
+            let active = shared.active.read();
+            let now = self.cache.now();
             let serving = if self.cache.ordered().is_some() {
                 active.unavailable_reason(now).is_none()
             } else {

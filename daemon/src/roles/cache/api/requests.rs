@@ -55,7 +55,8 @@ impl CacheRole {
         match request {
             CacheRequest::Key(request) => self.about_keys(head.request_id, request, until).await,
             CacheRequest::Invalidate { of } => {
-                let (id, scope) = (head.request_id, Scope::new(vec![of.clone()], None));
+                let id = head.request_id;
+                let scope = Scope::new(vec![of.clone()], None);
                 let deleted =
                     match Box::pin(self.cache.remove_ordered(id, &scope, false, until)).await? {
                         Some(deleted) => deleted,
@@ -238,7 +239,8 @@ impl CacheRole {
         most: u32,
         until: Instant,
     ) -> Result<(Vec<KeyView>, bool), CausedFault> {
-        let (news, mut limit) = (self.cache.last_store_state(), most);
+        let news = self.cache.last_store_state();
+        let mut limit = most;
         loop {
             let (mut page, more) =
                 self.cache.page(Query::Keys { of: of.clone(), after, limit }, until).await?;

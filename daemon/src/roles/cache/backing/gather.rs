@@ -85,7 +85,8 @@ impl Writes {
 
     async fn send_all(self, backing: RedisBacking) {
         while let Some((run, gathered, waiters)) = self.take() {
-            let (count, begun) = (waiters.len(), Instant::now());
+            let count = waiters.len();
+            let begun = Instant::now();
             let replies = match backing.call(Some(&run), gathered.into_call()).await {
                 Ok((reply, run)) => gathered_replies(reply, count)
                     .into_iter()
@@ -117,7 +118,8 @@ impl Writes {
             }
             return None;
         };
-        let (mut gathered, mut waiters) = (Gathered::default(), Vec::new());
+        let mut gathered = Gathered::default();
+        let mut waiters = Vec::new();
         while gathered.has_room() && waiting.next().is_some_and(|next| next.run == run) {
             let Some(Write { call, told, .. }) = waiting.writes.pop(Priority::Work) else { break };
             gathered.push(call);

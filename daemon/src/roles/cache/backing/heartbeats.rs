@@ -65,7 +65,8 @@ mod tests {
 
     #[test]
     fn who_is_silent_is_forgotten_unless_it_takes_part() {
-        let (mut beats, begin) = (Heartbeats::default(), Instant::now());
+        let mut beats = Heartbeats::default();
+        let begin = Instant::now();
         let view = View { epoch: 1, members: vec![sign("a", 1, false).member], ..View::default() };
         let names = |beats: Vec<MemberHeartbeat>| -> Vec<String> {
             beats.into_iter().map(|beat| beat.member.node.to_string()).collect()

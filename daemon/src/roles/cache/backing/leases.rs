@@ -35,7 +35,8 @@ impl Leases {
 impl RaftBacking {
     /// Advances the stable index as entries are applied and leases end, until the engine stops.
     pub(super) async fn track_stable_index(self) {
-        let (mut applied, mut leadership) = (self.engine().applied(), self.to_leader.leadership());
+        let mut applied = self.engine().applied();
+        let mut leadership = self.to_leader.leadership();
         let mut peers = self.engine().transport().applied_by_peers().watch();
         loop {
             let until_expiry = self.with_grantor(|grantor, now| {
@@ -86,7 +87,8 @@ impl RaftBacking {
     fn begin_term(&self, leases: &Leases, term: u64, now: u64) -> Option<Grantor> {
         let engine = self.engine();
         engine.leader_time().filter(|(led, _)| *led == term)?;
-        let (members, members_changed_at) = (&leases.members, leases.members_changed_at());
+        let members = &leases.members;
+        let members_changed_at = leases.members_changed_at();
         let begin = |state: &mut BackingState| {
             let lengths = state.machine.lease_lengths();
             let inherited =

@@ -192,7 +192,8 @@ impl RaftBacking {
         let sets_absolute_expiry = requests.iter().any(
             |request| matches!(request, StoreRequest::Do(command) if command.uses_wall_clock()),
         );
-        let ((_, now), wall_ms) = (leader_time()?, self.to_leader.forwarder().wall_ms());
+        let (_, now) = leader_time()?;
+        let wall_ms = self.to_leader.forwarder().wall_ms();
         let correction =
             engine.peek(|state| state.machine.clock_correction(now, wall_ms, sets_absolute_expiry));
         let Some(command) = correction else { return Ok(()) };

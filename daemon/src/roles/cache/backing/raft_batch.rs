@@ -67,7 +67,8 @@ impl RaftBacking {
     }
 
     async fn write_all(&self, requests: &[StoreRequest], until: Instant) -> Vec<BatchReply> {
-        let (full, mut proposed) = (self.refusal_if_full(), Vec::new());
+        let full = self.refusal_if_full();
+        let mut proposed = Vec::new();
         let mut replies = vec![Err(Effect::None); requests.len()];
         for (request, reply) in requests.iter().zip(&mut replies) {
             let StoreRequest::Do(command) = request else { continue };

@@ -198,7 +198,8 @@ impl RedisBacking {
         requests: &[StoreRequest],
         results: &mut Vec<BatchedResult>,
     ) {
-        let (mut writes, mut reads) = (Vec::new(), Gathered::default());
+        let mut writes = Vec::new();
+        let mut reads = Gathered::default();
         for request in requests {
             let call = encode(self.fenced(request).as_ref().unwrap_or(request), self.limit);
             if let StoreRequest::Do(write) = request {

@@ -157,7 +157,8 @@ impl Cache {
     /// Starts a read of the store's current version. Concurrent changes share one read.
     fn read_store_version(&self) -> PendingVersion {
         let begin = || {
-            let (cache, (sender, bound)) = (self.clone(), watch::channel(None));
+            let cache = self.clone();
+            let (sender, bound) = watch::channel(None);
             spawn(async move {
                 tokio::task::yield_now().await;
                 *cache.shared.abandoned.next_bound.lock() = None;
@@ -203,8 +204,8 @@ impl Cache {
         unfinished: Unfinished,
     ) -> Option<()> {
         let Unfinished { number, earlier_write, known, bound, attempts } = unfinished;
-        let (state, mut bound) =
-            (&self.shared.abandoned, bound.unwrap_or_else(|| self.read_store_version()));
+        let state = &self.shared.abandoned;
+        let mut bound = bound.unwrap_or_else(|| self.read_store_version());
         // While the caller was waiting, the delete may have found a value newer than `bound`. That
         // value must be deleted too.
         let seen = if attempts.is_some() { state.last_version.load(Ordering::Relaxed) } else { 0 };
@@ -328,7 +329,8 @@ impl Cache {
 impl AcceptedChange<'_> {
     /// Executes the change: see [`Cache::change`].
     pub(crate) async fn run(mut self, until: Instant) -> Result<Changed, CausedFault> {
-        let (cache, op) = (self.cache, self.op.clone());
+        let cache = self.cache;
+        let op = self.op.clone();
         let is_write = op.action.value().is_some();
         let timed_out =
             (Instant::now() >= until).then(|| cache.unavailable("the request timed out"));
@@ -344,7 +346,8 @@ impl AcceptedChange<'_> {
         let result = if is_write {
             cache.read_store_version_if_slow(bound, pin!(cache.change(&self.key, op, until))).await
         } else {
-            let (caller, key) = (Arc::new(()), self.key.clone());
+            let caller = Arc::new(());
+            let key = self.key.clone();
             let deleting = cache.clone().delete_while_caller_waits(
                 Arc::downgrade(&caller),
                 key,
@@ -398,7 +401,9 @@ impl Drop for AcceptedChange<'_> {
         else {
             return;
         };
-        let (cache, key, op) = (self.cache.clone(), self.key.clone(), self.op.clone());
+        let cache = self.cache.clone();
+        let key = self.key.clone();
+        let op = self.op.clone();
         let has_capacity =
             cache.shared.abandoned.unfinished.fetch_add(1, Ordering::Relaxed) < UNFINISHED_MAX;
         let write = (has_capacity && is_unfenced_write(&op)).then_some(rest.number);

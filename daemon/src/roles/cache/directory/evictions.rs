@@ -79,7 +79,8 @@ impl Cache {
     async fn remove(&self, revoked: Vec<Revoked>) {
         let home = &self.shared.home;
         let Some(epoch) = revoked.first().map(|one| one.epoch) else { return };
-        let (node, session) = (home.executor(), home.executing(epoch));
+        let node = home.executor();
+        let session = home.executing(epoch);
         let keys = revoked.iter().map(|one| (one.key.clone(), one.version)).collect();
         let command = Command::Evict { by: Writer::Holder(node.clone(), session), keys };
         let (_, _, repeated) = self.command(command, || self.is_home_in(epoch)).await;

@@ -69,7 +69,8 @@ impl Cache {
         until: Instant,
     ) -> oneshot::Receiver<HomeResult> {
         let (reply, answer) = oneshot::channel();
-        let (call, requester) = (HomeCall::Execute(key, change), Requester::Change(reply, until));
+        let call = HomeCall::Execute(key, change);
+        let requester = Requester::Change(reply, until);
         self.enqueue_home_call(QueuedHomeCall { epoch, call, requester });
         answer
     }
@@ -82,7 +83,8 @@ impl Cache {
     }
 
     fn send_home_calls(&self, queued_calls: Vec<QueuedHomeCall>) {
-        let (mut late, active) = (Vec::new(), self.shared.active.read());
+        let mut late = Vec::new();
+        let active = self.shared.active.read();
         let epoch = active.view.epoch;
         let addressed = queued_calls.into_iter().filter_map(|queued| {
             let (key, is_change, value) = match &queued.call {
@@ -111,7 +113,9 @@ impl Cache {
     }
 
     async fn send_batch(self, home: Member, epoch: u64, queued_calls: Vec<QueuedHomeCall>) {
-        let (mut calls, mut requesters, mut deadline) = (Vec::new(), Vec::new(), None);
+        let mut calls = Vec::new();
+        let mut requesters = Vec::new();
+        let mut deadline = None;
         for QueuedHomeCall { call, requester, .. } in queued_calls {
             if let Requester::Change(reply, until) = &requester {
                 if reply.is_closed() {
@@ -166,7 +170,8 @@ impl Cache {
             }
             return None;
         }
-        let (mut call, mut is_sent) = (self.build_peer_call(epoch, calls), false);
+        let mut call = self.build_peer_call(epoch, calls);
+        let mut is_sent = false;
         loop {
             let reply = tokio::select! {
                 biased;

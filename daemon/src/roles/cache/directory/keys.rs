@@ -111,7 +111,8 @@ impl Cache {
         max_stale_ms: Option<u64>,
         until: Instant,
     ) -> Result<GetResult, CausedFault> {
-        let (mut pause, mut first) = (PAUSE, true);
+        let mut pause = PAUSE;
+        let mut first = true;
         loop {
             if let Some(got) = self.read_if_ordered(key, max_stale_ms, until).await? {
                 return Ok(got);
@@ -287,7 +288,8 @@ impl Cache {
         check_ticket(&op)?;
         count(&self.shared.counters.writes);
         self.will_write(key, op.action.value().map_or(0, |value| value.bytes.as_slice().len()));
-        let (mut pause, mut is_contended) = (PAUSE, false);
+        let mut pause = PAUSE;
+        let mut is_contended = false;
         loop {
             if !is_wanted() {
                 return Err(self.unavailable("the change was cancelled"));

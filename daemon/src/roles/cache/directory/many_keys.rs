@@ -26,10 +26,12 @@ impl CacheRole {
         max_stale_ms: Option<u64>,
         until: Instant,
     ) -> Result<CacheReply, CausedFault> {
-        let (mut all, mut room) = (Vec::with_capacity(keys.len()), REPLY_BYTES);
+        let mut all = Vec::with_capacity(keys.len());
+        let mut room = REPLY_BYTES;
         // Values beyond the reply's size limit are fetched for nothing: start with few, and add
         // more while they fit.
-        let (mut rest, mut some) = (keys, TOGETHER_FIRST);
+        let mut rest = keys;
+        let mut some = TOGETHER_FIRST;
         while !rest.is_empty() {
             let (now, later) = rest.split_at(some.min(rest.len()));
             let read = self.read_some(now, room, max_stale_ms, until).await?;
@@ -58,7 +60,8 @@ impl CacheRole {
             keys.iter().map(|key| self.cache.hit(key.as_str())).collect();
         let missing = keys.iter().zip(&read).enumerate().filter(|(_, (_, got))| got.is_none());
         let fetches = missing.map(|(place, (key, _))| {
-            let (cache, key) = (self.cache.clone(), key.clone());
+            let cache = self.cache.clone();
+            let key = key.clone();
             async move { (place, cache.get(&key, max_stale_ms, until).await) }
         });
         let mut fetches: FuturesUnordered<_> = fetches.collect();

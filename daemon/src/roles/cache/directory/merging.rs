@@ -69,7 +69,8 @@ impl WriteQueues {
     fn take_next_write(&self, key: &Key) -> Option<SharedWrite> {
         let mut keys = self.0.lock();
         let waiting = keys.get_mut(key)?;
-        let (mut next, mut creators) = (None::<SharedWrite>, VecDeque::new());
+        let mut next = None::<SharedWrite>;
+        let mut creators = VecDeque::new();
         let begin = |queued: &QueuedChange, caller| {
             queued.is_sent.store(true, Ordering::Relaxed);
             let group = Group::new(queued.op.clone());

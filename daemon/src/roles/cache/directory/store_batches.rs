@@ -60,7 +60,8 @@ impl Cache {
     }
 
     fn build_store_request(&self, key: &Key, store_op: &StoreOp) -> StoreRequest {
-        let (shared, key) = (&*self.shared, key.clone());
+        let shared = &*self.shared;
+        let key = key.clone();
         let (by, change) = match store_op {
             StoreOp::Read { .. } => return StoreRequest::Look(Query::Get(key)),
             StoreOp::Execute { epoch, change, .. } => {
@@ -70,12 +71,14 @@ impl Cache {
                 (Writer::Holder(shared.me.node.clone(), *session), change)
             }
         };
-        let (id, write) = (change.op.request, change.clone().into());
+        let id = change.op.request;
+        let write = change.clone().into();
         StoreRequest::Do(Command::Write { key, by, id, write })
     }
 
     async fn run_store_batch(self, requests: Vec<StoreRequest>, store_ops: Vec<(Key, StoreOp)>) {
-        let (sent, begun) = (self.now(), Instant::now());
+        let sent = self.now();
+        let begun = Instant::now();
         let until = begun + ANSWER + self.shared.backing.extra_commit_timeout();
         let replies = self.shared.backing.send_request_batch(&requests, until).await;
         drop(requests);

@@ -59,7 +59,8 @@ impl Cache {
                     self.send_to_store(key, StoreOp::Overwrite { id, change, session });
                 }
                 Work::Write { key, id, change, session } => {
-                    let (cache, history) = (self.clone(), AttemptHistory::first_attempt());
+                    let cache = self.clone();
+                    let history = AttemptHistory::first_attempt();
                     spawn(async move { cache.write(key, id, session, change, history).await });
                 }
                 Work::Lost { key, version, certain } => self.lose(&key, version, certain),
@@ -230,7 +231,8 @@ impl Cache {
         let node = shared.home.executor();
         let executed = loop {
             let session = shared.home.executing(epoch);
-            let (by, id) = (Writer::Holder(node.clone(), session), change.op.request);
+            let by = Writer::Holder(node.clone(), session);
+            let id = change.op.request;
             let command = Command::Write { key: key.clone(), by, id, write: change.clone().into() };
             let is_home = || self.is_home_in(epoch);
             let (_, done, repeated) = self.retry_command(history, command, is_home).await;

@@ -205,7 +205,8 @@ mod tests {
         let mut active = ActiveView::default();
         active.adopt(View { epoch: 3, members: vec![member], ..View::default() }, 0);
         active.until = 10_000;
-        let (key, session) = (Key::parse("key", "k").unwrap(), Session { epoch: 3, generation: 1 });
+        let key = Key::parse("key", "k").unwrap();
+        let session = Session { epoch: 3, generation: 1 };
         active.opened(0, session, 100, 110);
         assert_eq!(active.session(&key, 1_000), Some(session));
         active.renewed(0, session, 200);

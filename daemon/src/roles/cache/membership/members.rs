@@ -115,7 +115,9 @@ impl Members {
     }
 
     async fn run(self, mut rung: ViewEvents) {
-        let (mut count, mut next, mut last) = (0, Instant::now(), Instant::now());
+        let mut count = 0;
+        let mut next = Instant::now();
+        let mut last = Instant::now();
         loop {
             let now = self.cache.now();
             let tick = self.standing.lock().next_tick().map(|at| at.saturating_sub(now).max(1));
@@ -182,7 +184,8 @@ impl Members {
             return Vec::new();
         }
         let heartbeat = HeartbeatRequest { member: shared.me.clone(), count, leaves: false };
-        let (sent, begun) = (self.cache.now(), Instant::now());
+        let sent = self.cache.now();
+        let begun = Instant::now();
         let patience = Duration::from_millis(shared.config.lease_ms / 2);
         let request = StoreRequest::Live(heartbeat);
         let reply = self.cache.ask_memory(&request, Instant::now() + patience).await;
@@ -223,7 +226,8 @@ impl Members {
     /// Makes requests use the current state.
     fn install(&self) {
         let standing = self.standing.lock();
-        let (until, now) = (standing.until(), self.cache.now());
+        let until = standing.until();
+        let now = self.cache.now();
         let serving = standing.serves(now).is_some();
         let mut active = self.cache.shared.active.write();
         if active.view.epoch == standing.view().epoch {
@@ -293,7 +297,8 @@ impl Members {
     fn prepare(&self, others: Vec<Member>) {
         let view = self.standing.lock().view().clone();
         for member in others {
-            let (cache, view) = (self.cache.clone(), view.clone());
+            let cache = self.cache.clone();
+            let view = view.clone();
             let asking = async move {
                 let shared = &*cache.shared;
                 let mut pause = Duration::from_millis(10);
@@ -416,7 +421,8 @@ impl Members {
         let now = self.cache.now();
         let evicted = shared.table.take_evicted();
         let active = shared.active.read();
-        let (mut of_home, members) = (Vec::new(), active.view.members.clone());
+        let mut of_home = Vec::new();
+        let members = active.view.members.clone();
         of_home.resize_with(members.len(), Vec::new);
         for (key, gid) in evicted {
             if let Some(home) = active.homes.get(partition_of(&key))

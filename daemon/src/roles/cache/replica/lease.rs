@@ -38,7 +38,8 @@ pub(super) struct Lease {
 
 impl Lease {
     pub(super) fn new(sender: SenderId, lease_ms: u64, stop: &CancellationToken) -> Self {
-        let (reader, activated) = (Mutex::new(Reader::new(sender)), Notify::new());
+        let reader = Mutex::new(Reader::new(sender));
+        let activated = Notify::new();
         Self {
             reader,
             holder: sender,
@@ -57,7 +58,8 @@ impl Replica {
 
     /// Gives up the lease for good, so that writes do not wait for this node after it has stopped.
     pub(crate) async fn give_up_lease(&self) {
-        let (lease, until) = (&self.0.lease, Instant::now() + RELEASE_TIMEOUT);
+        let lease = &self.0.lease;
+        let until = Instant::now() + RELEASE_TIMEOUT;
         lease.renewals.cancel();
         if !self.is_active() {
             return;
@@ -103,7 +105,8 @@ impl Replica {
 
     /// Asks for a lease, and waits until it is usable or `next`. Returns whether it was granted.
     async fn request_lease(&self, next: Instant) -> Result<bool, CausedFault> {
-        let (lease, backing) = (&self.0.lease, &self.0.backing);
+        let lease = &self.0.lease;
+        let backing = &self.0.backing;
         let until = Instant::now() + CALL_TIMEOUT;
         let request = |reader: &mut Reader, applied| {
             let (report, sent) = reader.request(applied, lease.length_ms, backing.now_ms());
@@ -136,7 +139,8 @@ impl Replica {
 
     /// Asks the leader for the stable index whenever a caller waits for it.
     pub(super) async fn send_reports(self) {
-        let (backing, stable) = (&self.0.backing, &self.0.backing.stable);
+        let backing = &self.0.backing;
+        let stable = &self.0.backing.stable;
         let mut leadership = backing.leader_client().leadership();
         let is_awaited = || stable.awaited() > stable.known();
         let report = |reader: &mut Reader, applied| {
@@ -199,7 +203,8 @@ impl<B: Build> ReportCall<'_, B> {
         &self,
         deliver: impl FnOnce(StoreRequest) -> F,
     ) -> Result<Option<(Report, ReportReply)>, CausedFault> {
-        let (reader, applied) = (&self.replica.0.lease.reader, self.replica.applied_index());
+        let reader = &self.replica.0.lease.reader;
+        let applied = self.replica.applied_index();
         let Some((report, sent)) = (self.build)(&mut reader.lock(), applied) else {
             return Ok(None);
         };

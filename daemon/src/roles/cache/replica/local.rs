@@ -33,7 +33,9 @@ impl Replica {
         until: Instant,
     ) -> Result<Option<Vec<Held>>, TimedOut> {
         let read = self.with_lease(|state, time| {
-            let (mut items, mut index, mut bytes) = (Vec::with_capacity(keys.len()), 0, 0);
+            let mut items = Vec::with_capacity(keys.len());
+            let mut index = 0;
+            let mut bytes = 0;
             for key in keys {
                 let held = state.machine().read_unexpired(time, key.as_str())?;
                 bytes += held.size();

@@ -65,7 +65,8 @@ impl Replica {
             }
             // Other connections may have commands that are not read yet.
             tokio::task::yield_now().await;
-            let (replica, reads) = (self.clone(), self.take_reads());
+            let replica = self.clone();
+            let reads = self.take_reads();
             spawn(async move {
                 let unanswered = replica.call_leader(reads).await;
                 let mut waiting = replica.0.reads.waiting.lock();
@@ -77,7 +78,9 @@ impl Replica {
     }
 
     fn take_reads(&self) -> Vec<Read> {
-        let (mut waiting, mut reads, mut keys) = (self.0.reads.waiting.lock(), Vec::new(), 0);
+        let mut waiting = self.0.reads.waiting.lock();
+        let mut reads = Vec::new();
+        let mut keys = 0;
         while keys < KEYS_PER_CALL
             && let Some(read) = waiting.pop_front()
         {
@@ -95,7 +98,8 @@ impl Replica {
             return reads;
         }
         let keys = reads.iter().flat_map(|read| &read.keys).cloned().collect();
-        let (backing, request) = (&self.0.backing, StoreRequest::Look(Query::Items(keys)));
+        let backing = &self.0.backing;
+        let request = StoreRequest::Look(Query::Items(keys));
         let until = Instant::now() + CALL_TIMEOUT + backing.engine().extra_commit_timeout();
         match backing.ask(&request, until).await {
             Ok(StoreReply::Found(QueryResult::Items(Some(items)))) => {
@@ -119,7 +123,8 @@ impl Replica {
 /// Gives each read its items, and returns the reads that did not fit into the reply. Only the first
 /// read can get a part of its keys, because another call would not return more of them.
 fn distribute(reads: Vec<Read>, items: Vec<Held>) -> Vec<Read> {
-    let (mut reads, mut items) = (reads.into_iter().enumerate().peekable(), items.into_iter());
+    let mut reads = reads.into_iter().enumerate().peekable();
+    let mut items = items.into_iter();
     while let Some((_, read)) = reads.next_if(|(at, it)| *at == 0 || it.keys.len() <= items.len()) {
         drop(read.caller.send(Some(items.by_ref().take(read.keys.len()).collect())));
     }

@@ -154,7 +154,8 @@ impl Replica {
     }
 
     fn submit(&self, writes: Vec<Write>, caller: oneshot::Sender<Finished>) -> Ticket {
-        let (known, mut state) = (self.known_version(), self.0.writes.state.lock());
+        let known = self.known_version();
+        let mut state = self.0.writes.state.lock();
         let ticket = state.outbox.submit(writes, known, self.0.backing.now_ms());
         state.callers.insert(ticket, caller);
         drop(state);
@@ -163,7 +164,8 @@ impl Replica {
     }
 
     pub(super) async fn send_writes(self) {
-        let (backing, mut timeout) = (&self.0.backing, FIRST_TIMEOUT);
+        let backing = &self.0.backing;
+        let mut timeout = FIRST_TIMEOUT;
         loop {
             while self.0.writes.state.lock().outbox.is_empty() {
                 self.0.writes.submitted.notified().await;
@@ -208,7 +210,8 @@ impl Replica {
     /// after their reply, and would otherwise just miss the next batch, which halves its size. A log
     /// entry costs as much as dozens of writes, so the wait may be as long as the last batch took.
     async fn gather(&self, callers: usize, within: Duration) {
-        let (writes, until) = (&self.0.writes, Instant::now() + within);
+        let writes = &self.0.writes;
+        let until = Instant::now() + within;
         let is_partial = || writes.state.lock().callers.len() < callers;
         while is_partial() && timeout_at(until, writes.submitted.notified()).await.is_ok() {}
     }
@@ -271,7 +274,8 @@ impl CurrentBatch<'_> {
         &self,
         deliver: impl FnOnce(StoreRequest) -> F,
     ) -> Result<Option<BatchResult>, CausedFault> {
-        let (backing, state) = (&self.0.0.backing, &self.0.0.writes.state);
+        let backing = &self.0.0.backing;
+        let state = &self.0.0.writes.state;
         let Some(batch) = state.lock().outbox.send(backing.now_ms()) else { return Ok(None) };
         match deliver(StoreRequest::Do(Command::Batch(batch))).await {
             Ok(StoreReply::Executed(result, stable)) => {

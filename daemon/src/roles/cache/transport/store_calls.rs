@@ -82,7 +82,8 @@ impl Cache {
             self.shared.config.write == WritePolicy::Through
                 && matches!(&req, StoreRequest::Do(it) if !may_resend(it, millis(begun.elapsed())))
         };
-        let (mut pause, mut attempts) = (PAUSE, Attempts { is_uncertain, ..Attempts::default() });
+        let mut pause = PAUSE;
+        let mut attempts = Attempts { is_uncertain, ..Attempts::default() };
         loop {
             let sent = self.now();
             if attempts.is_uncertain && is_too_late() {

@@ -50,8 +50,10 @@ impl RaftQueues {
         is_follow_up: bool,
     ) -> Result<PendingPush<'_>, CausedFault> {
         self.engine().check_disks()?;
-        let (total, bytes) = (&self.memory.pending_bytes, u64::try_from(size).unwrap_or(0));
-        let (budget, pending) = (self.memory_budget(), total.fetch_add(bytes, Ordering::Relaxed));
+        let total = &self.memory.pending_bytes;
+        let bytes = u64::try_from(size).unwrap_or(0);
+        let budget = self.memory_budget();
+        let pending = total.fetch_add(bytes, Ordering::Relaxed);
         let push = PendingPush { total, bytes };
         let is_admitted = self.engine().peek(|state| {
             let is_admitted = budget.admits(&state.machine, queue, is_follow_up, pending);
@@ -100,7 +102,8 @@ impl RaftQueues {
     }
 
     async fn trim(&self, until: Instant) -> Result<(), CausedFault> {
-        let (_turn, budget) = (self.memory.trimming.lock().await, self.memory_budget());
+        let _turn = self.memory.trimming.lock().await;
+        let budget = self.memory_budget();
         let needs_deletions = self.memory.needs_deletions.swap(false, Ordering::Relaxed);
         let plan = self.engine().peek(|state| budget.plan(&state.machine, needs_deletions));
         self.service.trim(plan, until).await.map(drop)
@@ -155,8 +158,8 @@ impl RaftQueues {
         let mut before = u64::MAX;
         while self.is_memory_low() && used() < before {
             before = used();
-            let (nothing, until) =
-                (Command::GiveBack { request: rand::random() }, Instant::now() + BUDGET);
+            let nothing = Command::GiveBack { request: rand::random() };
+            let until = Instant::now() + BUDGET;
             self.service.execute_command(queue, &nothing, None, Duration::ZERO, until).await?;
         }
         Ok(())

@@ -51,7 +51,8 @@ impl RaftQueues {
         if logged_ms.abs_diff(offset_ms) <= OFFSET_ERROR_MAX_MS {
             return Ok(());
         }
-        let (any, command) = (Name::parse("queue", "clock")?, Command::SetClock { offset_ms });
+        let any = Name::parse("queue", "clock")?;
+        let command = Command::SetClock { offset_ms };
         let set = self.service.execute_command(&any, &command, None, Duration::ZERO, until);
         set.await.map(drop).map_err(crate::roles::queue::without_effect)
     }

@@ -64,7 +64,9 @@ impl Backlog {
     /// of one delivered job.
     pub(super) fn take_batch(&mut self, least: Priority, job_size: usize) -> Vec<Job> {
         let durability = self.0.front(least).and_then(|job| job.durability);
-        let (mut jobs, mut bytes, mut items) = (Vec::new(), 0, 0);
+        let mut jobs = Vec::new();
+        let mut bytes = 0;
+        let mut items = 0;
         while jobs.len() < CALL_COMMANDS
             && bytes < CALL_BYTES
             && items < BATCH_MAX
@@ -160,9 +162,11 @@ mod tests {
 
     #[test]
     fn a_command_is_not_sent_when_redis_may_have_forgotten_its_repetition() {
-        let (queue, submitted) = (Name::parse("queue", "q").unwrap(), Instant::now());
+        let queue = Name::parse("queue", "q").unwrap();
+        let submitted = Instant::now();
         let refusal = |command: Command, waited: Duration| {
-            let (command, (reply, mut answer)) = (command.once(&queue, 1), oneshot::channel());
+            let command = command.once(&queue, 1);
+            let (reply, mut answer) = oneshot::channel();
             let job = Job { command, size: 0, durability: None, submitted, deadline: None, reply };
             let is_refused = job.reject_if_overdue(submitted + waited).is_none();
             is_refused.then(|| answer.try_recv().unwrap().unwrap_err())

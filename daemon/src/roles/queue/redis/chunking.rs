@@ -61,7 +61,8 @@ async fn settle(
     let count = command.items();
     let mut pieces = Vec::new();
     for first in (0..count).step_by(SETTLED_TOGETHER).rev() {
-        let (last, mut piece) = (count.min(first + SETTLED_TOGETHER), Vec::new());
+        let last = count.min(first + SETTLED_TOGETHER);
+        let mut piece = Vec::new();
         while let Some(rest) = command.part(first + piece.len()..last) {
             match dispatch.submit_durably(queue, rest, None).await {
                 Ok((Outcome::Settled(some), _)) => piece.extend(some),

@@ -120,7 +120,8 @@ impl Dispatch {
         deadline: Option<Instant>,
     ) -> CommandResult {
         let (reply, answer) = oneshot::channel();
-        let (size, submitted) = (command.size(), Instant::now());
+        let size = command.size();
+        let submitted = Instant::now();
         let job = Job { command, size, durability, submitted, deadline, reply };
         self.ask(queue, DispatchRequest::Do(job))?;
         answer.await.unwrap_or_else(|_| {
@@ -304,7 +305,8 @@ impl Task {
     ) -> (Vec<Admitted>, Option<BoxFuture<'static, Admitted>>) {
         let jobs = self.plain.take_batch(least, self.each);
         let (long, short): (Vec<Job>, Vec<Job>) = jobs.into_iter().partition(Job::is_long);
-        let (mut ready, mut waits) = (Vec::new(), None);
+        let mut ready = Vec::new();
+        let mut waits = None;
         if let Some(permit) = self.inner.window.try_admit(&short) {
             ready.push((short, Some(permit)));
         } else {

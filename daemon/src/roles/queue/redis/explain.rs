@@ -33,7 +33,8 @@ impl RedisQueues {
         address: String,
         queues: &[Name],
     ) -> Option<ActivityReport> {
-        let (head, until) = (RequestHeader::default(), Instant::now() + PEER_TIMEOUT);
+        let head = RequestHeader::default();
+        let until = Instant::now() + PEER_TIMEOUT;
         let request = QueueRequest::Explain(Explain::Activity(queues.to_vec()));
         let asking = self.forwarder.forward_request(&address, &head, request, until);
         let reply = timeout_at(until, asking).await.ok()?.ok()?.result.ok()?;

@@ -148,7 +148,8 @@ impl Members {
         let changed = self.view.borrow().live != live;
         if changed {
             let names: Vec<&str> = live.iter().map(Name::as_str).collect();
-            let (event, live) = (NodeEvent::RingChanged, names.join(", "));
+            let event = NodeEvent::RingChanged;
+            let live = names.join(", ");
             tracing::info!(%event, live, "the ring of queue nodes changed");
         }
         self.view.send_if_modified(|view| {

@@ -161,7 +161,8 @@ impl RedisQueues {
     }
 
     async fn check_deadlines(&self) -> Result<(), CausedFault> {
-        let (prefix, mut after) = (String::new(), None);
+        let prefix = String::new();
+        let mut after = None;
         loop {
             let page = Query::Queues { prefix: prefix.clone(), after, limit: u32::MAX };
             let QueryResult::Queues { items, more } = self.read(&page).await? else {
@@ -232,7 +233,8 @@ impl RedisQueues {
         if self.store_mismatch.load(Ordering::Relaxed)
             && !matches!(request, QueueRequest::Clock | QueueRequest::Ring { .. })
         {
-            let (node, store) = (self.forwarder.node(), self.link.name());
+            let node = self.forwarder.node();
+            let store = self.link.name();
             let text = format!(
                 "{node} serves no jobs until most other queue nodes confirm that they use its store, {store}"
             );
@@ -253,8 +255,8 @@ impl RedisQueues {
             QueueRequest::Read(query) => {
                 let seen = self.query(&query, until).await;
                 let owner = query.queue().and_then(|queue| self.members.owner(partition_of(queue)));
-                let (owner, store) =
-                    (owner.map(String::from), StoreKind::Redis.as_str().to_owned());
+                let owner = owner.map(String::from);
+                let store = StoreKind::Redis.as_str().to_owned();
                 self.forwarder.answer(seen.map(|seen| QueueReply::Seen { seen, owner, store }))
             }
             QueueRequest::Ring { queue } => {
@@ -287,12 +289,14 @@ impl RedisQueues {
         // A request from another node is served here. Otherwise two nodes that disagree would
         // forward it to each other.
         let mut elsewhere = head.hops == 0;
-        let (begun, mut memory_refusal) = (Instant::now(), None);
+        let begun = Instant::now();
+        let mut memory_refusal = None;
         let mut unknown =
             UnknownOutcome::new(super::known_for(&pending.command, self.knows_once()));
         let mut replacement = self.without_error_text(pending).map(Box::new);
         loop {
-            let (sent, pending) = (begun.elapsed(), replacement.as_deref().unwrap_or(pending));
+            let sent = begun.elapsed();
+            let pending = replacement.as_deref().unwrap_or(pending);
             let owner = self.members.owner_elsewhere(partition).filter(|_| elsewhere);
             let answer = match owner {
                 Some((owner, address)) => {

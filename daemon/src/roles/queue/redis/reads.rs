@@ -41,7 +41,8 @@ impl RedisQueues {
 
     /// Executes one call and its follow-up calls.
     async fn read_all(&self, reads: &Script, call: &Call) -> Result<Vec<Reply>, CausedFault> {
-        let (mut replies, mut next) = (Vec::new(), Some(call.clone()));
+        let mut replies = Vec::new();
+        let mut next = Some(call.clone());
         while let Some(call) = next {
             let reply = self.link.run(reads, &call).await?;
             next = go_on(&call, &reply);

@@ -191,7 +191,8 @@ fn matches_any_date(cron: &Cron) -> bool {
         let number = |part: i8| u32::from(part.unsigned_abs());
         let weekday =
             Weekday::from_days_from_sunday(number(date.weekday().to_sunday_zero_offset()));
-        let (month, day) = (number(date.month()), number(date.day()));
+        let month = number(date.month());
+        let day = number(date.day());
         cron.pattern.month_match(month).unwrap_or(true)
             && cron.pattern.day_match(date.year().into(), month, day, weekday).unwrap_or(true)
     };

@@ -81,7 +81,8 @@ pub(super) async fn diagnose_schedules(
     const TIME_LIMIT: std::time::Duration = std::time::Duration::from_millis(500);
     let begun = Instant::now();
     let now_ms = host.time_of_day().now_ms(host).await?;
-    let (mut found, mut after) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut after = None;
     loop {
         let (mut page, more) = records(host, queue, ScheduleFilter::After(after), until).await?;
         for some in page.chunks(DIAGNOSED_PER_STEP) {
@@ -112,7 +113,8 @@ async fn swap(
     redrive_ttl_ms: u64,
     until: Instant,
 ) -> Result<bool, CausedFault> {
-    let (swap, wait) = (Box::new(swap), std::time::Duration::ZERO);
+    let swap = Box::new(swap);
+    let wait = std::time::Duration::ZERO;
     let command = if redrive_ttl_ms > 0 && host.format().has(Rule::ScheduleRedriveTtl) {
         Command::Fire(Fire { swap, redrive_ttl_ms })
     } else {

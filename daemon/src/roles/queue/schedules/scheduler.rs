@@ -36,7 +36,8 @@ const AGAIN: Duration = Duration::from_millis(500);
 
 /// Attends to the schedules until the future is dropped.
 pub(in crate::roles::queue) async fn run(host: impl ScheduleHost) {
-    let (mut busy, mut tasks) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut busy = BTreeSet::new();
+    let mut tasks = FuturesUnordered::new();
     let budget = Budget::default();
     loop {
         let mut pause = POLL_INTERVAL;
@@ -120,8 +121,10 @@ impl<H: ScheduleHost> Round<'_, H> {
             Ok(record) => record,
             Err(fault) => {
                 // Or it would stay the first one that is due.
-                let (stamp, next_ms) = (rand::random(), Some(self.now_ms + GRACE_MS));
-                let (expected, later) = (stored.stamp, StoredSchedule { stamp, next_ms, ..stored });
+                let stamp = rand::random();
+                let next_ms = Some(self.now_ms + GRACE_MS);
+                let expected = stored.stamp;
+                let later = StoredSchedule { stamp, next_ms, ..stored };
                 if self.swap(&name, expected, later).await? {
                     self.report_failure(&name, &fault.message);
                 }
@@ -187,7 +190,8 @@ impl<H: ScheduleHost> Round<'_, H> {
         stamp: u64,
         firing: &Firing,
     ) -> Result<Option<u64>, CausedFault> {
-        let (schedule, mut job) = (&firing.record.schedule, None);
+        let schedule = &firing.record.schedule;
+        let mut job = None;
         if let Some(time_ms) = firing.time_ms {
             self.host.check_capacity(self.queue)?;
             let job = job.insert(schedule.job(name, job_id(name, time_ms)?, &text(time_ms)));
@@ -195,14 +199,16 @@ impl<H: ScheduleHost> Round<'_, H> {
         }
         let whole_ttl_ms = job.as_ref().map_or(0, |_| schedule.job.job.ttl_ms);
         let new = encode(&firing.record)?;
-        let (expected, stamp) = (Some(stamp), new.stamp);
+        let expected = Some(stamp);
+        let stamp = new.stamp;
         let wanted = ScheduleSwap { name: name.clone(), expected, new: Some(new), job };
         let until = Instant::now() + ATTEMPT;
         Ok(swap(self.host, self.queue, wanted, whole_ttl_ms, until).await?.then_some(stamp))
     }
 
     fn report_firing(&self, name: &JobId, since_ms: Option<u64>, firing: &Firing, missed: usize) {
-        let (queue, metrics) = (self.queue, &self.host.service().metrics);
+        let queue = self.queue;
+        let metrics = &self.host.service().metrics;
         if missed > 0 {
             let since = since_ms.map(text);
             tracing::warn!(%queue, schedule = %name, missed, since, "a schedule missed some of its runs");
@@ -246,7 +252,8 @@ impl<H: ScheduleHost> Round<'_, H> {
     }
 
     fn report_skipped_run(&self, name: &JobId, time_ms: u64) {
-        let (queue, time) = (self.queue, text(time_ms));
+        let queue = self.queue;
+        let time = text(time_ms);
         tracing::info!(%queue, schedule = %name, time, "skipped a scheduled run: the previous job is unfinished");
         self.host.service().metrics.schedule_times(ScheduleEvent::Skipped, 1);
     }

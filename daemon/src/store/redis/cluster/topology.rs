@@ -66,7 +66,8 @@ impl Topology {
             let [Value::Int(first), Value::Int(last), servers @ ..] = range.as_slice() else {
                 return None;
             };
-            let (first, last) = (u16::try_from(*first).ok()?, u16::try_from(*last).ok()?);
+            let first = u16::try_from(*first).ok()?;
+            let last = u16::try_from(*last).ok()?;
             topology.ranges.insert(first, (last, server(servers.first()?)?));
             topology.servers.extend(servers.iter().filter_map(server));
         }

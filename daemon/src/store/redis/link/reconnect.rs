@@ -32,9 +32,10 @@ impl RedisLink {
                 *self.shared.known.lock() =
                     LastKnownStore { number: Some(met.store), standing: Some(met.standing) };
                 let full = AtomicBool::new(met.server.is_full(false));
-                let (server, durable) =
-                    (Mutex::new(met.server.clone()), tokio::sync::Mutex::default());
-                let (broken, replaces) = (CancellationToken::new(), self.replaces_another(&met));
+                let server = Mutex::new(met.server.clone());
+                let durable = tokio::sync::Mutex::default();
+                let broken = CancellationToken::new();
+                let replaces = self.replaces_another(&met);
                 let since = tokio::time::Instant::now();
                 let up = Up { met, server, full, durable, broken, failovers, replaces, since };
                 State::Up(Arc::new(up))
@@ -84,7 +85,8 @@ impl RedisLink {
     /// Checks the server periodically, until the connection is no longer usable.
     async fn watch(&self, up: &Up) {
         let checks = async {
-            let (mut count, mut outages) = (0_u16, Vec::new());
+            let mut count = 0_u16;
+            let mut outages = Vec::new();
             self.report_replaced(up).await;
             self.find_losses(up, &up.met.server, count).await;
             loop {

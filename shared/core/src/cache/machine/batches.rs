@@ -102,13 +102,15 @@ pub(super) struct KeyEdit<'a> {
 
 impl BackingMachine {
     pub(super) fn execute_batch(&mut self, term: u64, batch: &WriteBatch) -> BatchResult {
-        let (node, id) = (batch.sender.node, (batch.sender.incarnation, batch.number));
+        let node = batch.sender.node;
+        let id = (batch.sender.incarnation, batch.number);
         match self.streams.senders.get(&node) {
             Some(last) if last.id == id => return last.result.clone(),
             Some(last) if last.id > id => return BatchResult::Outdated,
             Some(_) | None => {}
         }
-        let (now, streams) = (self.now_ms, &mut self.streams);
+        let now = self.now_ms;
+        let streams = &mut self.streams;
         let is_new_term = std::mem::replace(&mut streams.term, term) != term;
         if is_new_term {
             streams.term_start = self.gate.versions();
@@ -158,7 +160,8 @@ impl BackingMachine {
         }
         let evicts = self.policy == Some(Policy::Evict) && self.limit > 0;
         let room = evicts.then(|| self.limit.saturating_sub(self.used()));
-        let (versions, index) = (self.gate.versions(), self.index);
+        let versions = self.gate.versions();
+        let index = self.index;
         BatchResult::Done { results: results.into(), versions, room, index }
     }
 
@@ -169,7 +172,8 @@ impl BackingMachine {
         budget: &mut Budget,
         results: &mut Vec<WriteResult>,
     ) -> Result<(), Interrupted> {
-        let (term_start, request_start) = (self.streams.term_start, self.gate.versions());
+        let term_start = self.streams.term_start;
+        let request_start = self.gate.versions();
         let late = request.late.map(|Late { known, is_in_order }| {
             let in_order_at = is_in_order.then_some(sender);
             Position { known, in_order_at, accepted_ms, term_start, request_start }

@@ -109,7 +109,8 @@ impl BackingMachine {
     /// Does the work of one log entry. The removals take turns, so a large one delays no other.
     /// But if no further removal can start, writes may be waiting for one to finish.
     pub(super) fn continue_removals(&mut self) {
-        let (now, finished) = (self.now_ms, &mut self.streams.sweeps.finished);
+        let now = self.now_ms;
+        let finished = &mut self.streams.sweeps.finished;
         while finished.front().is_some_and(|one| now.saturating_sub(one.at_ms) > COUNT_KEPT_MS) {
             finished.pop_front();
         }
@@ -131,7 +132,8 @@ impl BackingMachine {
     /// Examines up to `most` keys for a removal, and ends the removal if no key is left.
     fn sweep(&mut self, id: u64, most: usize, budget: &mut Budget) {
         let Some(removal) = self.removals.iter().find(|removal| removal.id == id) else { return };
-        let (Scope { any, outside }, mut left) = (removal.scope.clone(), most);
+        let Scope { any, outside } = removal.scope.clone();
+        let mut left = most;
         let parts = any.len() + usize::from(outside.is_some());
         while left > 0 {
             let sweep = self.streams.sweeps.pending.get_or_default(id);

@@ -38,7 +38,8 @@ struct Keys<'a> {
 
 impl<'a> Keys<'a> {
     fn of(transaction: &'a Transaction) -> Self {
-        let (mut groups, mut index) = (Vec::new(), BTreeMap::new());
+        let mut groups = Vec::new();
+        let mut index = BTreeMap::new();
         for (position, (key, step)) in transaction.steps.iter().enumerate() {
             let at = *index.entry(key).or_insert(groups.len());
             if let Some(KeySteps { steps, positions, .. }) = groups.get_mut(at) {
@@ -103,7 +104,8 @@ impl BackingMachine {
 
     /// Evaluates the steps without changing a key. Returns `None` if that is too much work.
     fn evaluate(&self, keys: &Keys<'_>, context: &mut Context<'_>) -> Option<Vec<Evaluation>> {
-        let (mut all, mut computed) = (Vec::with_capacity(keys.groups.len()), 0);
+        let mut all = Vec::with_capacity(keys.groups.len());
+        let mut computed = 0;
         for KeySteps { key, steps, .. } in &keys.groups {
             let evaluation = plan::in_store(steps, self.held(self.now_ms, key), self.wall_ms());
             let bytes = evaluation.as_ref().map_or(usize::MAX, |it| it.computed);
@@ -243,7 +245,8 @@ fn take_results(
     context: &mut Context<'_>,
 ) -> Option<Vec<StepResult>> {
     let count = keys.groups.iter().map(|group| group.steps.len()).sum();
-    let (mut results, mut left) = (vec![StepResult::Ok; count], context.reply_bytes);
+    let mut results = vec![StepResult::Ok; count];
+    let mut left = context.reply_bytes;
     for (group, evaluation) in keys.groups.iter().zip(evaluations) {
         for (position, reply) in group.positions.iter().zip(evaluation.replies.drain(..)) {
             let result = StepResult::from(reply);

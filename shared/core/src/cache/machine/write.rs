@@ -287,7 +287,8 @@ impl BackingMachine {
                 before += self.records.by_key.get(key).map_or(0, size);
                 after += size(record);
             }
-            let (used, limit) = (self.used(), self.limit);
+            let used = self.used();
+            let limit = self.limit;
             if after <= before || limit == 0 || used.saturating_add(after - before) <= limit {
                 return Ok(());
             }

@@ -99,7 +99,8 @@ fn a_second_process_of_a_name_changes_nothing() {
 /// It was paused between the question and the answer, for so long that it knows nothing of anybody.
 #[test]
 fn a_late_answer_counts_nobody_out() {
-    let (a, b) = (member("a", 1), member("b", 1));
+    let a = member("a", 1);
+    let b = member("b", 1);
     let both = view(3, &[&a, &b]);
     let mut node = Membership::new(member("a", 1));
     node.on_store_read(0, 10, &seen(&both, &[(&b, 1)]));
@@ -113,7 +114,9 @@ fn a_late_answer_counts_nobody_out() {
 /// A node starts anew just when the backing store has another leader, which has heard nobody yet.
 #[test]
 fn who_starts_counts_nobody_out_of_whom_it_has_heard_nothing_yet() {
-    let (a, b, c) = (member("a", 2), member("b", 1), member("c", 1));
+    let a = member("a", 2);
+    let b = member("b", 1);
+    let c = member("c", 1);
     let others = view(4, &[&b, &c]);
     let mut node = Membership::new(a.clone());
     let next = |actions: Vec<MembershipAction>| {
@@ -148,7 +151,8 @@ fn nobody_takes_over_by_hearsay() {
 /// Nor is it known by hearsay since when no lease of an earlier epoch is renewed.
 #[test]
 fn leases_are_waited_for_since_the_memory_showed_the_view() {
-    let (a, b) = (member("a", 1), member("b", 1));
+    let a = member("a", 1);
+    let b = member("b", 1);
     let mut node = Membership::new(a.clone());
     let view = View { silent: vec![b], ..view(7, &[&a]) };
     node.on_peer_view(10, &view);
@@ -175,7 +179,8 @@ fn a_view_of_another_run_gives_no_lease() {
 /// one still says that versions may have been given out before.
 #[test]
 fn what_may_have_been_is_unknown_until_somebody_serves() {
-    let (old, new) = (member("a", 1), member("b", 1));
+    let old = member("a", 1);
+    let new = member("b", 1);
     let mut standing = Membership::new(old);
     let mut replaced = |now: u64, view: &View, serving: u64, beats: &[(&Member, u64)]| {
         let reply = HeartbeatReply { serving, ..seen(view, beats) };

@@ -93,7 +93,8 @@ fn run(plan: &Plan) -> Result<u64, String> {
 #[test]
 fn rights_of_two_views_never_overlap() {
     let given = Config::default();
-    let (cases, max_shrink_iters) = (12 * given.cases, given.max_shrink_iters.min(2_000));
+    let cases = 12 * given.cases;
+    let max_shrink_iters = given.max_shrink_iters.min(2_000);
     let mut runner = TestRunner::new_with_rng(
         Config { cases, failure_persistence: None, max_shrink_iters, ..given },
         TestRng::deterministic_rng(RngAlgorithm::ChaCha),

@@ -163,7 +163,8 @@ impl Sim {
         let address = if elsewhere { format!("n{node}-{incarnation}") } else { format!("n{node}") };
         let me = Member { node: name, incarnation, address, lease_ms: lease, writes_back: back };
         self.say(&format!("start {me:?}"));
-        let (rate, offset) = (96 + self.random(5), self.random(1_000_000));
+        let rate = 96 + self.random(5);
+        let offset = self.random(1_000_000);
         let mut run = Run {
             standing: Membership::new(me),
             rate,
@@ -323,7 +324,8 @@ impl Sim {
         }
         if run.out.is_none() && clock >= run.beat_at && !run.leaves {
             run.count += 1;
-            let (count, sent) = (run.count, clock);
+            let count = run.count;
+            let sent = clock;
             run.out = Some((count, sent));
             run.beat_at = clock + lease / 3;
             self.send(place, None, What::Live { count, sent, leaves: false });
@@ -331,7 +333,8 @@ impl Sim {
         let run = &mut self.runs[place];
         if clock >= run.ask_at && !run.unready.is_empty() {
             run.ask_at = clock + ASK_AGAIN;
-            let (view, members) = (run.standing.view().clone(), run.unready.clone());
+            let view = run.standing.view().clone();
+            let members = run.unready.clone();
             for member in members {
                 self.send(place, Some(member), What::Prepare(view.clone()));
             }
@@ -431,7 +434,8 @@ impl Sim {
                 let beats = others.cloned().chain(before).collect();
                 let stamp = |(node, beat): (&Name, _)| (node.clone(), hash_of(0, &(&run, beat)));
                 let status = self.backing.heartbeat_status(self.beats.iter().map(stamp).collect());
-                let (serving, news) = (self.backing.serving(), Some(status));
+                let serving = self.backing.serving();
+                let news = Some(status);
                 let seen = HeartbeatReply { view, serving, run, beats, news };
                 What::Seen { count, sent, seen }
             }

@@ -35,7 +35,8 @@ impl Model for Setup {
         if world.bad.is_some() {
             return;
         }
-        let (used, most) = (&world.used, &self.most);
+        let used = &world.used;
+        let most = &self.most;
         // Nodes are alike: the first one to change something, or to fail, is called 0. Else each order would be tried
         // again with the names exchanged.
         let begun = used.writes + used.executes + used.expiries + used.crashes > 0;

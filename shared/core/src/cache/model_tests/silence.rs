@@ -87,7 +87,8 @@ impl Model for Setup {
     }
 
     fn next_state(&self, last: &World, act: Act) -> Option<World> {
-        let (mut world, leader) = (last.clone(), usize::from(last.term % 2 == 1));
+        let mut world = last.clone();
+        let leader = usize::from(last.term % 2 == 1);
         match act {
             Act::Tick => world.now += STEP,
             Act::Elect => world.term += 1,

@@ -10,8 +10,11 @@ use crate::cache::item::Right;
 
 impl Setup {
     fn acts_of(&self, world: &World, node: usize, acts: &mut Vec<Act>) {
-        let (used, most, at) = (&world.used, &self.most, &world.nodes[node]);
-        let (epoch, usable) = (at.epoch, at.usable().is_some());
+        let used = &world.used;
+        let most = &self.most;
+        let at = &world.nodes[node];
+        let epoch = at.epoch;
+        let usable = at.usable().is_some();
         let home = world.home(epoch);
         let known = home.sessions.get(&node).copied();
         acts.push(Act::Read(node));
@@ -64,7 +67,8 @@ impl Setup {
     }
 
     fn acts_of_message(&self, world: &World, message: &Message, acts: &mut Vec<Act>) {
-        let (used, most) = (&world.used, &self.most);
+        let used = &world.used;
+        let most = &self.most;
         acts.push(Act::Deliver(message.clone()));
         let writes = matches!(message, Message::Write { .. } | Message::HomeWrites { .. });
         if writes && used.lost < most.lost {
@@ -98,7 +102,8 @@ impl Model for Setup {
         for node in 0..world.nodes.len() {
             self.acts_of(world, node, acts);
         }
-        let (used, most) = (&world.used, &self.most);
+        let used = &world.used;
+        let most = &self.most;
         if used.views < most.views {
             acts.push(Act::Change);
         }
@@ -222,7 +227,8 @@ fn search(setup: &Setup) -> (String, Vec<&'static str>) {
             writeln!(text, "    {act:?}").unwrap();
         }
     }
-    let (states, depth) = (found.unique_state_count(), found.max_depth());
+    let states = found.unique_state_count();
+    let depth = found.max_depth();
     println!("{setup:?}: {states} states, depth {depth}");
     let never = [SHARE, CACHES, OLD, NEW, REFUSED, OVER, APART, UNKNOWN, NOT, RECALLED];
     let never = never.into_iter().filter(|name| !discoveries.contains_key(name)).collect();

@@ -247,7 +247,9 @@ impl Setup {
         let at = &mut world.nodes[node];
         let session = if gives_up { at.session } else { at.usable() };
         let policy = WritePolicy::Through;
-        let (now, ids, noting) = (at.now, &mut at.ids, &mut Noted);
+        let now = at.now;
+        let ids = &mut at.ids;
+        let noting = &mut Noted;
         let effects = step(&mut at.line, &mut Env { now, session, ids, policy, noting });
         for effect in effects {
             match effect {

@@ -211,7 +211,8 @@ impl Setup {
     ) -> Option<()> {
         let base = world.version_at(node);
         let at = &mut world.nodes[node];
-        let (ids, noting) = (&mut at.ids, &mut Noted);
+        let ids = &mut at.ids;
+        let noting = &mut Noted;
         let mut env = Env { now: 0, session, ids, policy: self.policy, noting };
         let effects = step(&mut at.line, &mut env);
         for effect in effects {

@@ -53,7 +53,8 @@ pub struct Changes {
 impl Changes {
     /// Records the entry that `machine` has just applied, and forgets the changes up to `stable`.
     pub fn record_entry(&mut self, machine: &BackingMachine, stable: u64) {
-        let (index, touched) = (machine.index(), machine.touched());
+        let index = machine.index();
+        let touched = machine.touched();
         if touched.is_all {
             *self = Self { floor: index, ..Self::default() };
         } else if machine.is_ordered() {

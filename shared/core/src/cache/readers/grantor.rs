@@ -66,7 +66,8 @@ impl Grantor {
     /// Starts a term. Call this once the leader has applied an entry of the term. `inherited` is
     /// `None` if no lease can ever have been granted.
     pub fn new(term: u64, me: RaftId, inherited: Option<Inheritance<'_>>, now: u64) -> Self {
-        let (mut holders, mut removed_until) = (VecMap::default(), 0);
+        let mut holders = VecMap::default();
+        let mut removed_until = 0;
         if let Some(Inheritance { members, members_changed_at, lengths }) = inherited {
             for node in members.iter().copied().filter(|node| *node != me) {
                 let inherited_until = now + with_margin(lengths.longest_of(node));

@@ -51,7 +51,8 @@ fn value_at_leader(machine: &BackingMachine, name: &str) -> Result<Option<Value>
 
 impl History {
     fn new() -> Self {
-        let (states, outbox) = (vec![BackingMachine::new()], Outbox::new(SENDER));
+        let states = vec![BackingMachine::new()];
+        let outbox = Outbox::new(SENDER);
         let mut history = Self { states, changes: Changes::default(), stable: 0, outbox };
         history.switch_mode();
         history
@@ -63,7 +64,8 @@ impl History {
 
     fn apply(&mut self, commands: Vec<Command>, elapsed_ms: u64) {
         let mut machine = self.machine().clone();
-        let (index, t_ms) = (machine.index() + 1, machine.now_ms() + elapsed_ms);
+        let index = machine.index() + 1;
+        let t_ms = machine.now_ms() + elapsed_ms;
         machine.apply(LogPosition { index, term: 1, t_ms }, &Batch { commands, limit: 0 });
         self.changes.record_entry(&machine, self.stable);
         self.states.push(machine);
@@ -91,7 +93,8 @@ impl History {
     }
 
     fn random_step(&mut self, random: u64) {
-        let (name, index) = (KEYS[usize::try_from(random >> 62).unwrap()], self.machine().index());
+        let name = KEYS[usize::try_from(random >> 62).unwrap()];
+        let index = self.machine().index();
         let other = (random >> 8) % (index + 1);
         match random % 20 {
             0..=2 => self.write(set(name, index, End::Never)),
@@ -105,8 +108,8 @@ impl History {
             10 => {
                 let version =
                     self.machine().read_unexpired(Time::default(), name).map(|it| it.version);
-                let (by, keys) =
-                    (self.machine().serving(), vec![(key(name), version.unwrap_or(0))]);
+                let by = self.machine().serving();
+                let keys = vec![(key(name), version.unwrap_or(0))];
                 self.apply(vec![Command::Evict { by: Writer::Home(by), keys }], 0);
             }
             11 if other.is_multiple_of(3) || !self.machine().is_ordered() => self.switch_mode(),
@@ -135,7 +138,8 @@ fn no_holder_contradicts_a_result_whose_index_is_stable() {
         let mut history = History::new();
         for number in 0..60 {
             history.random_step(hash_of(seed, &number));
-            let (machine, changes) = (history.machine(), &history.changes);
+            let machine = history.machine();
+            let changes = &history.changes;
             for name in KEYS {
                 let expected = value_at_leader(machine, name);
                 let mut dependency = changes.of_query(machine, &Query::Items(vec![key(name)]));
@@ -170,7 +174,8 @@ fn a_key_that_may_have_expired_is_left_to_the_leader() {
 
 #[test]
 fn a_node_that_lags_gets_no_lease_until_it_has_kept_up() {
-    let (mut grantor, mut reader) = (Grantor::new(1, 1, None, 0), Reader::new(SENDER));
+    let mut grantor = Grantor::new(1, 1, None, 0);
+    let mut reader = Reader::new(SENDER);
     let mut ask = |grantor: &mut Grantor, applied, now| {
         grantor.admit(&reader.request(applied, DEFAULT_LEASE_MS, now).0, DEFAULT_LEASE_MS, now)
     };
@@ -188,7 +193,8 @@ fn a_node_that_lags_gets_no_lease_until_it_has_kept_up() {
 
 #[test]
 fn a_long_lease_is_granted_only_while_its_length_is_logged() {
-    let (mut lengths, restarted) = (LeaseLengths::default(), SenderId { incarnation: 2, ..SENDER });
+    let mut lengths = LeaseLengths::default();
+    let restarted = SenderId { incarnation: 2, ..SENDER };
     assert_eq!((lengths.allowed(SENDER, 100), lengths.update(SENDER, 100)), (100, None));
     assert_eq!(lengths.allowed(SENDER, 5_000), DEFAULT_LEASE_MS);
     assert!(lengths.update(SENDER, 5_000).is_some());

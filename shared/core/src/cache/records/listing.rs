@@ -19,7 +19,8 @@ impl Records {
         prefix: &'a str,
         after: Option<&Key>,
     ) -> Box<dyn Iterator<Item = (&'a Key, &'a Record)> + 'a> {
-        let (after, end) = (after.map_or("", Key::as_str), format!("{prefix}{}", char::MAX));
+        let after = after.map_or("", Key::as_str);
+        let end = format!("{prefix}{}", char::MAX);
         let before = self.by_key.range_from::<str>(Bound::Excluded(after));
         let behind = self.by_key.range_from::<str>(Bound::Excluded(after.max(end.as_str())));
         Box::new(before.take_while(move |(key, _)| key.as_str() < prefix).chain(behind))
@@ -84,7 +85,9 @@ fn page<'a>(
     limit: u32,
 ) -> Result<(Vec<KeyView>, bool), Key> {
     let limit = usize::try_from(limit.clamp(1, PAGE_MAX)).unwrap_or(1);
-    let (mut keys, mut bytes, mut over) = (Vec::new(), 0, 0);
+    let mut keys = Vec::new();
+    let mut bytes = 0;
+    let mut over = 0;
     for (key, record) in records {
         if is_gone(key, record) {
             over += 1;

@@ -88,7 +88,8 @@ fn usage(reply: Reply) -> Read<Usage> {
 }
 
 fn sample(reply: Reply) -> Read<Vec<Candidate>> {
-    let (mut parts, mut all) = (reply.list()?.into_iter(), Vec::new());
+    let mut parts = reply.list()?.into_iter();
+    let mut all = Vec::new();
     while let (Some(name), Some(version), Some(traits)) = (parts.next(), parts.next(), parts.next())
     {
         let traits = traits.text()?;
@@ -146,7 +147,8 @@ fn executed(write: Option<&WritePayload>, reply: Reply) -> Read<CommandResult> {
         ("a" | "s" | "h", Some(write)) => write,
         (other, _) => return Err(format!("the cache script returned an unknown reply: {other:?}")),
     };
-    let (version, outcome) = (next().count()?, outcome(&next().text()?)?);
+    let version = next().count()?;
+    let outcome = outcome(&next().text()?)?;
     let ttl_ms = if kind == "a" { None } else { next().count_or_none()? };
     let value = match kind.as_str() {
         "s" => Some(sent(write)),
@@ -171,7 +173,8 @@ fn item(reply: Reply) -> Read<(u64, Option<Timed>)> {
     let (Some(version), Some(bytes), Some(of), Some(ms)) = (next(), next(), next(), next()) else {
         return Ok((number, None));
     };
-    let (version, value) = (version.count()?, Some(value(bytes, of)?));
+    let version = version.count()?;
+    let value = Some(value(bytes, of)?);
     Ok((number, Some((Item { version, value }, ms.count_or_none()?))))
 }
 
@@ -218,7 +221,8 @@ fn decode_store_status(run_id: &str, reply: Reply) -> Read<News> {
         ..News::default()
     };
     for (id, text) in decode_pairs(removals)? {
-        let (id, text) = (id.text()?.parse().ok(), text.text()?);
+        let id = id.text()?.parse().ok();
+        let text = text.text()?;
         let read = id.and_then(|id| parse_removal(id, &text));
         news.removals.push(
             read.ok_or_else(|| format!("the cache script returned an invalid removal: {text:?}"))?,

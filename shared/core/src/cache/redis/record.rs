@@ -75,7 +75,8 @@ pub(super) fn view(bytes: &[u8]) -> Read<View> {
             "the cache view in Redis has format {form}: another version of dsd wrote it"
         ));
     }
-    let (epoch, run) = (bytes.number(8)?, bytes.text(2)?);
+    let epoch = bytes.number(8)?;
+    let run = bytes.text(2)?;
     let mut list = || {
         let count = bytes.number(2)?;
         (0..count).map(|_| read_member(&mut bytes)).collect::<Read<_>>()
@@ -113,7 +114,8 @@ pub(super) fn encode_removal(by: &Name, scope: &Scope) -> Vec<u8> {
 /// Parses a removal in the format in which the script stores it.
 pub(super) fn parse_removal(id: u64, text: &str) -> Option<Removal> {
     let (up_to, lines) = text.split_once(' ')?;
-    let (mut lines, mut scope) = (lines.split('\n'), Scope::new(Vec::new(), None));
+    let mut lines = lines.split('\n');
+    let mut scope = Scope::new(Vec::new(), None);
     let by = Name::parse("NODE_ID", lines.next()?).ok()?;
     for line in lines {
         match line.split_at_checked(1)? {

@@ -39,7 +39,8 @@ impl<K: Hash + Eq, V> Shard<K, V> {
     fn audit_list(&self, segment: Segment) -> Result<u64, String> {
         let list = *self.slab.list(segment);
         let (mut len, mut bytes) = (0, 0);
-        let (mut at, mut before) = (list.head, NONE);
+        let mut at = list.head;
+        let mut before = NONE;
         while at != NONE && len <= list.len {
             let slot = self.slab.get(at).ok_or_else(|| format!("no slot {at}"))?;
             if slot.segment != segment || slot.prev != before || slot.entry.is_none() {

@@ -87,7 +87,8 @@ impl<K, V> Shard<K, V> {
 
     /// Removes all entries and the usage statistics; the counters continue.
     pub fn clear(&mut self) {
-        let (counters, round) = (self.counters, self.round);
+        let counters = self.counters;
+        let round = self.round;
         *self = Self { counters, round, ..Self::new(self.config) };
     }
 

@@ -197,7 +197,10 @@ impl<K, V> Slab<K, V> {
 
     fn unlink(&mut self, number: u32) {
         let Some(slot) = self.get(number) else { return };
-        let (prev, next, weight, segment) = (slot.prev, slot.next, slot.weight, slot.segment);
+        let prev = slot.prev;
+        let next = slot.next;
+        let weight = slot.weight;
+        let segment = slot.segment;
         match self.get_mut(prev) {
             Some(slot) => slot.next = next,
             None => self.list_mut(segment).head = next,

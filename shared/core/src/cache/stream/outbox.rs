@@ -107,7 +107,8 @@ impl Outbox {
 
     fn push(&mut self, writes: Vec<Write>, position: Late, now_ms: u64) -> Ticket {
         self.last_ticket += 1;
-        let (ticket, results) = (self.last_ticket, Vec::with_capacity(writes.len()));
+        let ticket = self.last_ticket;
+        let results = Vec::with_capacity(writes.len());
         let pending =
             Pending { ticket, accepted_ms: now_ms, position, writes, results, late: None };
         self.queue.push_back(pending);
@@ -248,7 +249,8 @@ impl Outbox {
             self.release(&overdue);
         }
         self.batch.clear();
-        let (mut bytes, most) = (0, BATCH_BYTES.get());
+        let mut bytes = 0;
+        let most = BATCH_BYTES.get();
         for pending in &self.queue {
             if bytes >= most {
                 break;

@@ -231,7 +231,8 @@ fn repeated_flushes_do_not_pile_up() {
     let mut cache = Cache::new(Policy::Refuse, 0);
     cache.fill("k", 20_000);
     cache.fill("~1:", 20_000);
-    let (by, scope) = (Name::parse("node", "n").unwrap(), Scope::new(Vec::new(), Some("~".into())));
+    let by = Name::parse("node", "n").unwrap();
+    let scope = Scope::new(Vec::new(), Some("~".into()));
     let flush = |id| Write::Remove { id, by: by.clone(), scope: scope.clone(), is_counted: false };
     let before = cache.machine.index();
     cache.run((0..100).map(flush).collect());

@@ -116,12 +116,15 @@ mod tests {
 
     fn member(node: &str, format: Option<u16>, up: bool) -> Member {
         let format = format.map(Format);
-        let (role, node, address) = (Role::Lock, node.to_owned(), String::new());
+        let role = Role::Lock;
+        let node = node.to_owned();
+        let address = String::new();
         Member { role, node, address, version: None, format, up }
     }
 
     fn upgrade(in_force: Format, members: Vec<Member>) -> Upgrade {
-        let (role, latest) = (Role::Lock, Format(2));
+        let role = Role::Lock;
+        let latest = Format(2);
         Upgrade { role, in_force, latest, by_itself: false, members }
     }
 

@@ -183,7 +183,8 @@ fn parse_fix(text: &str) -> Fix {
         && let Some((_, setting)) = action.split_once("CONFIG SET ")
         && let Some((name, value)) = setting.split_once(' ')
     {
-        let (name, value) = (name.to_owned(), value.to_owned());
+        let name = name.to_owned();
+        let value = value.to_owned();
         return Fix::new(FixKind::RedisSetting { name, value }, action);
     }
     if ["maxmemory", "redis-cli", "--"].iter().any(|word| text.contains(word)) {
@@ -274,7 +275,8 @@ fn trim_summary_to_redis_error(mut what: Explanation) -> Explanation {
 /// Fills in the cause and hint of a probe error from a format 3 node by parsing its message.
 pub fn convert_legacy_probe_fault(fault: crate::Fault) -> CausedFault {
     let advice = || split_cause_and_advice(&fault.message).1.map(str::to_owned);
-    let (cause, hint) = (super::cause_of(&fault).map(Box::new), fault.hint.clone().or_else(advice));
+    let cause = super::cause_of(&fault).map(Box::new);
+    let hint = fault.hint.clone().or_else(advice);
     CausedFault { hint, cause, ..fault.into() }
 }
 
@@ -412,7 +414,8 @@ mod tests {
         assert_eq!(parse_fix("raise MAX_CLIENTS, or stop it").kind, FixKind::Restart);
         assert_eq!(parse_fix("free space on the disk of its DATA_DIR").kind, FixKind::Complete);
         let text = format!("redis-cli CONFIG SET appendonly yes{PERSIST}");
-        let (name, value) = ("appendonly".to_owned(), "yes".to_owned());
+        let name = "appendonly".to_owned();
+        let value = "yes".to_owned();
         assert_eq!(parse_fix(&text).kind, FixKind::RedisSetting { name, value });
         assert_eq!(parse_fix(&text).to_string(), text);
     }

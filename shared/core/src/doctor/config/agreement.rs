@@ -41,7 +41,8 @@ impl Difference {
         let all = |members: &[String]| -> Vec<String> {
             members.iter().map(|member| address(member)).collect()
         };
-        let (lacks, extra) = (all(&self.lacks), all(&self.extra));
+        let lacks = all(&self.lacks);
+        let extra = all(&self.extra);
         let replaced = lacks.len().min(extra.len());
         let pairs = extra.iter().zip(&lacks);
         let mut steps: Vec<String> = pairs

@@ -107,7 +107,8 @@ fn at<'a>(nodes: &'a [Node], address: &str) -> Option<&'a Node> {
 fn of_other_types(nodes: &[Node], node: &Node) -> Vec<Check> {
     let others = node.peers.iter().filter_map(|peer| Some((peer, at(nodes, peer)?)));
     let others = others.filter(|(_, other)| other.config.role != node.config.role);
-    let (id, file) = (&node.config.node_id, &node.file);
+    let id = &node.config.node_id;
+    let file = &node.file;
     others
         .map(|(peer, other)| {
             let text = format!("{id} has a {} node in PEER_ADDRESSES", other.config.role);
@@ -132,7 +133,8 @@ fn unlisted(node: &Node) -> String {
 }
 
 fn differs(group: &[&Node], node: &Node, difference: &Difference) -> Check {
-    let (id, file) = (&node.config.node_id, &node.file);
+    let id = &node.config.node_id;
+    let file = &node.file;
     let named = |member: &String| {
         let it = group.iter().find(|one| one.is_at(member) || unlisted(one) == *member);
         it.map_or_else(|| member.clone(), |one| one.config.node_id.clone())
@@ -167,7 +169,8 @@ fn differs(group: &[&Node], node: &Node, difference: &Difference) -> Check {
 /// map it.
 fn mapped(node: &Node) -> Option<Check> {
     let [address] = node.own.as_slice() else { return None };
-    let (id, port) = (&node.config.node_id, node.config.port);
+    let id = &node.config.node_id;
+    let port = node.config.port;
     (!node.tells && !has_port(address, port)).then(|| {
         let text = format!(
             "the other nodes look for {id} at {address}, but {} has NODE_PORT={port}: this works \

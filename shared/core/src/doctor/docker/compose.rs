@@ -135,7 +135,8 @@ pub fn expanded(text: &str, known: &dyn Fn(&str) -> Option<String>) -> String {
 const DEPTH: u8 = 4;
 
 fn expanded_at(text: &str, known: &dyn Fn(&str) -> Option<String>, depth: u8) -> String {
-    let (mut all, mut rest) = (String::new(), text);
+    let mut all = String::new();
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once('$') {
         all.push_str(before);
         // `$$` is a dollar sign.

@@ -70,7 +70,8 @@ fn instructions(text: &str) -> Result<Vec<Instruction>, usize> {
         }
         whole.push_str(bare);
         let (name, rest) = whole.split_once(char::is_whitespace).unwrap_or((&whole, ""));
-        let (name, rest) = (name.to_uppercase(), rest.trim().to_owned());
+        let name = name.to_uppercase();
+        let rest = rest.trim().to_owned();
         if matches!(name.as_str(), "RUN" | "COPY" | "ADD") {
             for end in rest.split_whitespace().filter_map(end_of_text) {
                 lines.by_ref().map(|(_, line)| line.trim()).find(|line| *line == end);

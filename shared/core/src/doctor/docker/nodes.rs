@@ -116,7 +116,8 @@ fn misspelt(service: &Service) -> Vec<Check> {
 
 /// Checks the files with variables for problems with Compose or the node.
 fn files(service: &Service) -> Option<Check> {
-    let (name, first) = (&service.name, service.file_problems.first()?);
+    let name = &service.name;
+    let first = service.file_problems.first()?;
     let text = format!("an env_file of {name} cannot be used");
     let check =
         Check::fail("DS-DOCK-021", text).at(name).evidence(service.file_problems.iter().cloned());

@@ -113,8 +113,9 @@ fn memory(one: &ContainerObservation) -> Option<Oddity> {
 
 /// The others connect to its service, where no port is translated.
 fn address(one: &ContainerObservation) -> Option<Oddity> {
-    let (service, host, port) =
-        (&one.service, one.variable("NODE_HOST"), one.variable("NODE_PORT"));
+    let service = &one.service;
+    let host = one.variable("NODE_HOST");
+    let port = one.variable("NODE_PORT");
     let wanted = one.variable("NODE_ADVERTISE").strip_prefix(&format!("{service}:"));
     let (said, change) = match wanted.filter(|wanted| *wanted != port && !port.is_empty()) {
         Some(wanted) => (
@@ -133,7 +134,9 @@ fn address(one: &ContainerObservation) -> Option<Oddity> {
 /// At one place, either all nodes have the same volume, or each has its own.
 fn mount(one: &ContainerObservation, others: &[&ContainerObservation], at: &str) -> Option<Oddity> {
     let theirs: Vec<&str> = others.iter().map(|other| other.volume(at)).collect::<Option<_>>()?;
-    let (service, mine, usual) = (&one.service, one.volume(at), *theirs.first()?);
+    let service = &one.service;
+    let mine = one.volume(at);
+    let usual = *theirs.first()?;
     // Of only three nodes, two with one volume may be right or wrong: its name tells whether it is one node's.
     let has_owner = |volume: &str| others.iter().any(|other| other.service.ends_with(volume));
     let is_shared = theirs.iter().all(|volume| *volume == usual) && !has_owner(usual);

@@ -23,7 +23,8 @@ impl<'a> Published<'a> {
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let host = if host.is_empty() { None } else { Some(host.parse().ok()?) };
         let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
-        let (first, last) = (first.parse().ok()?, last.parse().ok()?);
+        let first = first.parse().ok()?;
+        let last = last.parse().ok()?;
         // Of a range for one port of the container, the engine takes one that is free.
         let is_fixed = first == last || port.target.contains('-');
         is_fixed.then_some(Self { service, host, first, last, protocol: &port.protocol })
@@ -79,7 +80,8 @@ pub(super) fn names(compose: &Compose) -> Vec<Check> {
     let nodes: Vec<&Service> = compose.services.iter().filter(|one| one.is_node()).collect();
     let mut found = Vec::new();
     for (at, service) in nodes.iter().enumerate() {
-        let (id, name) = (service.value("NODE_ID"), &service.name);
+        let id = service.value("NODE_ID");
+        let name = &service.name;
         if id.is_empty() || id == "auto" {
             let is_set = service.environment.get("NODE_ID").is_some_and(|id| !id.is_empty());
             if service.replicas > 1 && !is_set {
@@ -116,7 +118,8 @@ mod tests {
         let service = |(at, text): (usize, &&str)| {
             let mut words = text.split_whitespace();
             let (published, target) = words.next().unwrap().rsplit_once(':').unwrap();
-            let (published, target) = (Some(published.to_owned()), target.to_owned());
+            let published = Some(published.to_owned());
+            let target = target.to_owned();
             Service {
                 name: format!("s{at}"),
                 ports: vec![Port { published, target, protocol: "tcp".to_owned() }],

@@ -63,7 +63,8 @@ pub(super) fn none(name: &str, where_: &str, address: &str) -> Check {
 
 /// A node that its peers reach by their lists, but that tells the others an address at which they do not find it.
 pub(super) fn misadvertised(observed: &Observations, node: &NodeObservation) -> Option<Check> {
-    let (name, told) = (&node.node, &node.address);
+    let name = &node.node;
+    let told = &node.address;
     let leads = |dial: &Dial| dial.class == DialClass::Ok && dial.node.as_ref() == Some(name);
     let others = || observed.nodes.iter().filter(|other| other.node != *name);
     let is_listed = |other: &NodeObservation, address: &String| other.peers().contains(address);

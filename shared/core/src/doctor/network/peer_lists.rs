@@ -71,7 +71,8 @@ pub(super) fn elsewhere(
 
 /// The log has the new address of a node already, so the lists with the old one are what is outdated.
 fn left_behind(observed: &Observations, moved: &NodeObservation, old: &str) -> Option<Check> {
-    let (name, new) = (&moved.node, &moved.address);
+    let name = &moved.node;
+    let new = &moved.address;
     moved.raft_now()?.voters.iter().find(|(voter, at)| voter == name && at == new)?;
     let outdated = observed.nodes.iter().filter(|node| node.peers().iter().any(|peer| peer == old));
     let outdated = list(&outdated.map(|node| node.node.clone()).collect::<Vec<_>>());

@@ -16,7 +16,8 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
 }
 
 fn silent(observed: &Observations, one: &DialResult) -> Option<Check> {
-    let (address, silence) = (&one.address, one.silence.as_ref()?);
+    let address = &one.address;
+    let silence = one.silence.as_ref()?;
     // If the handshake failed on the same route, another check reports why.
     let dial: &Dial = match &silence.through {
         None => &one.dial,

@@ -339,7 +339,8 @@ fn a_fix_has_the_words_of_systemd_or_of_kubernetes() {
         let mut observed = healthy();
         without(&mut observed, 3, DialClass::Refused);
         for node in &mut observed.nodes {
-            let (pod, unit) = (node.node.clone(), "dsd@lock".to_owned());
+            let pod = node.node.clone();
+            let unit = "dsd@lock".to_owned();
             node.supervisor = Some(if is_pod { Kubernetes { pod } } else { Systemd { unit } });
         }
         fixed(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"), fix);

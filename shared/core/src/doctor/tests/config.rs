@@ -12,7 +12,8 @@ fn file(name: &str, lines: &[(&str, &str)]) -> NodeFile {
 }
 
 fn lock(number: u16, peers: &str) -> NodeFile {
-    let (id, port) = (format!("lock-{number}"), format!("800{number}"));
+    let id = format!("lock-{number}");
+    let port = format!("800{number}");
     file(
         &format!("envs/lock_node{number}.env"),
         &[("NODE_ID", &id), ("NODE_PORT", &port), ("PEER_ADDRESSES", peers)],

@@ -428,7 +428,8 @@ fn a_failed_init_explains_the_containers_that_wait_for_it() {
         published: vec!["8001".to_owned(); usize::from(service == "node_1")],
         ..ContainerObservation::default()
     };
-    let (node, init) = (container("node_1", "created", 0), container("init", "exited", 64));
+    let node = container("node_1", "created", 0);
+    let init = container("init", "exited", 64);
     let fix = "docker logs --tail 20 docker-init-1";
     // As Compose 2 leaves them, and as Compose 1 does.
     for containers in [vec![node, init.clone()], vec![init]] {
@@ -439,7 +440,8 @@ fn a_failed_init_explains_the_containers_that_wait_for_it() {
 
         let mut docker = healthy();
         (docker.nodes, docker.write, docker.containers) = (Vec::new(), None, containers);
-        let (address, dial) = ("127.0.0.1:8001".to_owned(), not(DialClass::Refused));
+        let address = "127.0.0.1:8001".to_owned();
+        let dial = not(DialClass::Refused);
         docker.reach = vec![DialResult { address, dial, ..reach(1, AddressSource::Default) }];
         let root = root_is(&docker, Verdict::Failed, "DS-NET-001", None).root_cause.unwrap();
         assert!(root.fix.starts_with(fix), "{root:?}");

@@ -199,7 +199,8 @@ fn in_containers() -> Observations {
         let pairs = |all: &[(&str, String)]| {
             all.iter().map(|(a, b)| ((*a).to_owned(), b.clone())).collect()
         };
-        let (service, port) = (format!("node_{number}"), format!("800{number}"));
+        let service = format!("node_{number}");
+        let port = format!("800{number}");
         let advertised = ("NODE_ADVERTISE", format!("{service}:{port}"));
         ContainerObservation {
             variables: pairs(&[("NODE_ID", name(number)), ("NODE_PORT", port), advertised]),

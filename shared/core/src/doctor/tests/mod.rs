@@ -129,7 +129,9 @@ fn without(observed: &mut Observations, number: usize, class: DialClass) {
 }
 
 fn exit(node: &str, address: &str, reason: impl Into<Explanation>) -> ExitReport {
-    let (node, address, reason) = (node.to_owned(), address.to_owned(), reason.into());
+    let node = node.to_owned();
+    let address = address.to_owned();
+    let reason = reason.into();
     ExitReport { node, role: Role::Lock, address, ms_ago: 4_000, reason }
 }
 

@@ -149,7 +149,8 @@ fn cache_is_away(node: Option<&str>) -> Observations {
         one.settings.insert("CLUSTER_ADDRESSES".to_owned(), address.clone());
         one.dials.insert(address.clone(), not(DialClass::Refused));
     }
-    let (node, dial) = (node.map(str::to_owned), not(DialClass::Refused));
+    let node = node.map(str::to_owned);
+    let dial = not(DialClass::Refused);
     observed.reach.push(DialResult { address, node, dial, ..reach(1, AddressSource::Told) });
     observed
 }
@@ -189,7 +190,8 @@ fn two_nodes_of_one_name() {
 #[test]
 fn one_name_in_two_roles() {
     let mut observed = healthy();
-    let (role, at) = (Role::Queue, "h:9002".to_owned());
+    let role = Role::Queue;
+    let at = "h:9002".to_owned();
     let twin = NodeObservation { role, address: at.clone(), reached: at, run: (1, 77), ..node(2) };
     let settings = [("STORE".to_owned(), "redis".to_owned())].into();
     let dials = std::collections::BTreeMap::new();

@@ -226,7 +226,9 @@ fn two_servers() {
 #[test]
 fn a_redis_that_does_not_tell() {
     let observed = with(|redis| {
-        let (address, class, detail) = (redis.address.clone(), redis.class, redis.detail.clone());
+        let address = redis.address.clone();
+        let class = redis.class;
+        let detail = redis.detail.clone();
         *redis = RedisObservation {
             address,
             class,

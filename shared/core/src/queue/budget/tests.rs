@@ -46,7 +46,8 @@ impl Leader {
             self.pushed += 1;
             self.needs_deletions =
                 BUDGET.needs_deletions(&self.machine, &name(queue), is_follow_up);
-            let (id, payload) = (JobId::random(self.pushed), vec![7; TASK_BYTES]);
+            let id = JobId::random(self.pushed);
+            let payload = vec![7; TASK_BYTES];
             self.run(
                 queue,
                 Command::Push { jobs: vec![NewJob { id, payload, ..NewJob::numbered(0) }] },
@@ -62,7 +63,8 @@ impl Leader {
     /// Delivers each ready job, and ends its lease with the commands that `end` returns.
     fn deliver_all(&mut self, queue: &str, end: impl Fn(Receipt) -> Vec<Command>) {
         loop {
-            let (request, consumer) = (self.machine.index().into(), name("worker-1@example.org"));
+            let request = self.machine.index().into();
+            let consumer = name("worker-1@example.org");
             let pop = Command::Pop { request, max: 100, lease_ms: 1_000, ack: false, consumer };
             let Outcome::Popped(popped) = self.run(queue, pop) else { panic!("not a pop") };
             if popped.jobs.is_empty() {
@@ -142,8 +144,8 @@ fn the_progress_of_failed_jobs_is_trimmed() {
 fn follow_ups_and_other_queues_do_not_take_each_others_room() {
     let mut leader = Leader::default();
     leader.fill("first", false);
-    let (mut fanned_out, mut flooded) =
-        (Leader { machine: leader.machine.clone(), ..leader }, leader);
+    let mut fanned_out = Leader { machine: leader.machine.clone(), ..leader };
+    let mut flooded = leader;
     assert!(fanned_out.fill("first", true) > 1_000);
     assert!(fanned_out.fill("other", false) > 400);
     for other in ["b", "c", "d"] {

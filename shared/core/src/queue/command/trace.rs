@@ -177,8 +177,8 @@ mod tests {
 
     #[test]
     fn an_earlier_format_drops_only_the_trace() {
-        let (mut traced, mut plain) =
-            (traced(vec![NewJob::numbered(1)], 1), Command::basic_push(vec![NewJob::numbered(1)]));
+        let mut traced = traced(vec![NewJob::numbered(1)], 1);
+        let mut plain = Command::basic_push(vec![NewJob::numbered(1)]);
         traced.mark_push_from_running_job();
         plain.mark_push_from_running_job();
         assert_eq!(traced.for_format(Format(5)), Some(plain));

@@ -146,9 +146,11 @@ mod tests {
     fn order(jobs: &[(&str, State, u8, Option<u64>)]) -> String {
         let job = |(text, state, priority, position): &(&str, State, u8, Option<u64>)| {
             let (group, number) = text.split_at(1);
-            let (key, number) = (JobKey(text.as_bytes().to_vec()), number.parse().unwrap());
+            let key = JobKey(text.as_bytes().to_vec());
+            let number = number.parse().unwrap();
             let group = Name::parse("group", group).ok().filter(|_| group != "_");
-            let (state, priority) = (*state, *priority);
+            let state = *state;
+            let priority = *priority;
             (Counted { key, number, state, priority, time_ms: 0, group }, *position)
         };
         let keys = sort_for_export(jobs.iter().map(job).collect()).into_iter();

@@ -28,7 +28,8 @@ pub struct Calls<'a> {
 impl<'a> Calls<'a> {
     /// Commands for a queue, while that format is active.
     pub fn new(format: Format, queue: &'a Name, commands: &'a [Command]) -> Self {
-        let (left, outcomes) = (Command::upgrade_legacy_commands(commands), Vec::new());
+        let left = Command::upgrade_legacy_commands(commands);
+        let outcomes = Vec::new();
         Self {
             format,
             queue,
@@ -69,7 +70,8 @@ impl<'a> Calls<'a> {
         self.woken |= done.woken;
         self.full |= done.full;
         let mut begun = self.begun.take().unwrap_or_default();
-        let (mut finished, answered) = (0, done.outcomes.len());
+        let mut finished = 0;
+        let answered = done.outcomes.len();
         for (command, outcome) in self.left.iter().zip(std::mem::take(&mut done.outcomes)) {
             match (is_partial(command, &outcome), outcome) {
                 (true, Outcome::Pushed(some)) => {

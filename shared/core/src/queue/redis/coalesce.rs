@@ -37,7 +37,8 @@ pub(super) fn runs(commands: &[Command]) -> Vec<Run> {
         if check(command).is_err() {
             continue;
         }
-        let (kind, items) = (Kind::of(command), command.items().max(1));
+        let kind = Kind::of(command);
+        let items = command.items().max(1);
         let once = matches!(command, Command::Once { .. });
         let is_follow_up = command.is_push_from_running_job();
         let joins = |run: &Run| {

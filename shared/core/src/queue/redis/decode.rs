@@ -62,7 +62,8 @@ pub(super) fn decode_piece(
         }
     };
     let runs = runs(commands);
-    let (mut full, mut rest) = (false, None);
+    let mut full = false;
+    let mut rest = None;
     // The number of outcomes, if commands are left.
     let mut ends = None;
     if answers == Reply::Bytes(b"full".to_vec()) {
@@ -151,7 +152,8 @@ fn outcomes_of(run: &Run, commands: &[Command], answer: Reply, now: u64) -> Read
         Kind::Push => {
             let [letters, limit, larger] = answer.array()?;
             let mut larger = larger.list()?.into_iter();
-            let (letters, limit) = (letters.bytes()?, limit.text()?);
+            let letters = letters.bytes()?;
+            let limit = limit.text()?;
             let mut letters = letters.iter();
             in_run
                 .map(|command| {
@@ -344,7 +346,8 @@ fn popped(command: &Command, answer: Reply, now: u64) -> Read<Outcome> {
         "paused" => popped.paused = Some(next().text()?),
         "none" => popped.next_ms = next().count_or_none()?,
         "jobs" => {
-            let (first, ids) = (next().count()?, next().bytes()?);
+            let first = next().count()?;
+            let ids = next().bytes()?;
             let (records, history) = (next().list()?, next().list()?);
             let lease_ms = if *ack { 0 } else { next().count()? };
             let jobs = ids.chunks(16).zip(records).zip(history).zip(first..);

@@ -55,7 +55,9 @@ pub(super) fn lookup(answer: Reply, now: u64) -> Read<JobLookup> {
         return Ok(JobLookup::Ended(JobEnd::REMEMBERED));
     }
     let mut bytes = Bytes(&end);
-    let (at_ms, until_ms, how) = (bytes.number(6)?, bytes.number(6)?, bytes.take(1)?);
+    let at_ms = bytes.number(6)?;
+    let until_ms = bytes.number(6)?;
+    let how = bytes.take(1)?;
     // Skip the generation, which is present if the status letter `how` is uppercase.
     bytes.take(if how.iter().all(u8::is_ascii_uppercase) { 8 } else { 0 })?;
     Ok(JobLookup::Ended(JobEnd {
@@ -111,7 +113,8 @@ pub(super) fn decode_exported_jobs(answer: Reply, now_ms: u64) -> Read<Fetched> 
 
 pub(super) fn queue_details(answer: Reply) -> Read<QueueDetails> {
     let [packed, waiting, schedules, pairs] = answer.array()?;
-    let (mut pairs, mut fences) = (pairs.list()?.into_iter(), Vec::new());
+    let mut pairs = pairs.list()?.into_iter();
+    let mut fences = Vec::new();
     while let Some((of, largest)) = pairs.next().zip(pairs.next()) {
         fences.push(Fence { name: name(&of.text()?)?, token: token(largest)? });
     }

@@ -52,7 +52,8 @@ pub(super) fn is_plain(item: &PushItem) -> bool {
 }
 
 pub(super) fn encode_push_item(args: &mut Vec<Vec<u8>>, item: &PushItem) {
-    let (Submission { job, options }, is_plain) = (&item.submission, is_plain(item));
+    let Submission { job, options } = &item.submission;
+    let is_plain = is_plain(item);
     let added = (!is_plain).then(|| options.headers(&job.headers));
     let headers = added.as_ref().unwrap_or(&job.headers);
     let mut head = job_head(job, headers);
@@ -175,7 +176,8 @@ pub(super) fn encode_settings_change(change: &SettingsChange) -> [Vec<u8>; 7] {
         part(4, change.sqs_message_bytes.is_some()),
         part(8, change.rate.is_some()),
     ];
-    let (limits, settings) = (change.limits(&Limits::default()), change.settings(None));
+    let limits = change.limits(&Limits::default());
+    let settings = change.settings(None);
     [
         limits_bytes(&limits),
         of_limits.concat(),
@@ -190,7 +192,8 @@ pub(super) fn encode_settings_change(change: &SettingsChange) -> [Vec<u8>; 7] {
 pub(super) fn settings(value: &[u8]) -> Read<Settings> {
     let mut bytes = Bytes(value);
     let (lease_ms, attempts) = (option(&mut bytes)?, option(&mut bytes)?);
-    let (base_ms, max_ms) = (option(&mut bytes)?, bytes.number(4)?);
+    let base_ms = option(&mut bytes)?;
+    let max_ms = bytes.number(4)?;
     Ok(Settings {
         lease_ms,
         max_attempts: attempts.map(|count| u32::try_from(count).unwrap_or(u32::MAX)),
@@ -217,6 +220,7 @@ pub(super) fn schedule_bytes(schedule: &StoredSchedule) -> Vec<u8> {
 
 pub(super) fn schedule(value: &[u8]) -> Read<StoredSchedule> {
     let mut bytes = Bytes(value);
-    let (stamp, next_ms) = (bytes.number(8)?, option(&mut bytes)?);
+    let stamp = bytes.number(8)?;
+    let next_ms = option(&mut bytes)?;
     Ok(StoredSchedule { stamp, next_ms, definition: bytes.0.to_vec() })
 }

@@ -129,7 +129,8 @@ pub fn go_on(call: &Call, reply: &Reply) -> Option<Call> {
         && call.args.get(1).is_some_and(|letter| letter == b"V")
     {
         let read = |text: &[u8]| std::str::from_utf8(text).ok()?.parse::<usize>().ok();
-        let (passed, wanted) = (read(skip)? + found.len(), read(limit)?.checked_sub(found.len())?);
+        let passed = read(skip)? + found.len();
+        let wanted = read(limit)?.checked_sub(found.len())?;
         (*skip, *limit) = (number(passed), number(wanted));
     }
     Some(next)
@@ -204,7 +205,8 @@ fn merge(lists: Vec<Vec<Stats>>, limit: u32) -> QueryResult {
 
 /// The parts of one page of jobs.
 fn jobs(parts: Vec<(u64, Reply)>) -> Read<QueryResult> {
-    let (mut all, mut more) = (Vec::new(), false);
+    let mut all = Vec::new();
+    let mut more = false;
     for (now, part) in parts {
         let [is_more, views, _] = part.array()?;
         more = is_more.count()? > 0;

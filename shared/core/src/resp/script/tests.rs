@@ -131,7 +131,8 @@ fn the_counter_of_the_manual_is_known_with_any_name_and_window() {
 
 #[test]
 fn a_lock_is_taken_if_missing_and_renewed_only_by_its_owner() {
-    let (mine, missing) = (|| held("me", Some(100)), Held::default);
+    let mine = || held("me", Some(100));
+    let missing = Held::default;
     let taken = || Some((EditKind::Set(value("me")), Expiry::After(50)));
     let renewed = |ms| Some((EditKind::Touch, Expiry::After(ms)));
     let both = Reply::Array(vec![Reply::bulk("me"), Reply::Integer(100)]);

@@ -19,7 +19,8 @@ pub(super) fn is_identifier(word: &str) -> bool {
 
 /// `None`: it has a form that no known script has.
 pub(super) fn of(script: &[u8]) -> Option<Words> {
-    let (mut rest, mut words) = (std::str::from_utf8(script).ok()?, Words::default());
+    let mut rest = std::str::from_utf8(script).ok()?;
+    let mut words = Words::default();
     while let Some(first) = rest.chars().next() {
         let after = rest.get(first.len_utf8()..)?;
         rest = if let Some(comment) = rest.strip_prefix("--") {

@@ -43,13 +43,15 @@ impl Zipf {
 
 /// Of one Zipf distribution.
 pub(crate) fn zipf(keys: u64, exponent: f64, length: usize) -> Vec<u64> {
-    let (zipf, mut draw) = (Zipf::new(keys, exponent), Draw(1));
+    let zipf = Zipf::new(keys, exponent);
+    let mut draw = Draw(1);
     (0..length).map(|_| zipf.draw(&mut draw)).collect()
 }
 
 /// Zipf, and after every `pause` of these a scan of `scan` keys that are never asked for again.
 pub(crate) fn scans(keys: u64, pause: usize, scan: u64, length: usize) -> Vec<u64> {
-    let (zipf, mut draw) = (Zipf::new(keys, 1.0), Draw(2));
+    let zipf = Zipf::new(keys, 1.0);
+    let mut draw = Draw(2);
     let mut trace = Vec::new();
     let mut fresh = 1 << 40;
     while trace.len() < length {
@@ -68,7 +70,8 @@ pub(crate) fn rounds(keys: u64, length: usize) -> Vec<u64> {
 
 /// Zipf whose ranks belong to other keys after every `every` requests.
 pub(crate) fn shifting(keys: u64, every: usize, length: usize) -> Vec<u64> {
-    let (zipf, mut draw) = (Zipf::new(keys, 1.0), Draw(3));
+    let zipf = Zipf::new(keys, 1.0);
+    let mut draw = Draw(3);
     let key = |at: usize| ((at / every) as u64) << 40 | zipf.draw(&mut draw);
     (0..length).map(key).collect()
 }

@@ -192,7 +192,8 @@ fn take(words: &Words<'_>) -> Command {
 
 fn acquire(words: &Words<'_>) -> Command {
     let wants = words.at(2).split(',').filter(|w| !w.is_empty()).map(want).collect();
-    let (owner, policy) = (name(words.value("owner").unwrap_or("me")), policy(words));
+    let owner = name(words.value("owner").unwrap_or("me"));
+    let policy = policy(words);
     let [wait_ms, age, max_hold_ms, waiting_ttl_ms] =
         ["wait", "age", "hold", "waiting"].map(|name| words.number(name, 0));
     let note = words.value("note").unwrap_or_default().to_owned();

@@ -28,7 +28,9 @@ fn grant(grant: &Grant) -> String {
 
 pub(crate) fn holder(h: &Holder) -> String {
     let count = if h.count == 1 { String::new() } else { format!(" x{}", h.count) };
-    let (owner, session, left) = (&h.owner, h.session.0, h.expires_in_ms);
+    let owner = &h.owner;
+    let session = h.session.0;
+    let left = h.expires_in_ms;
     format!("{owner}@{session} {} #{}{count} ({left} ms)", mode(h.mode), h.token.0)
 }
 

@@ -222,7 +222,8 @@ impl Clients {
         let (key, command) = match op {
             Op::Open { ttl, ephemeral } => {
                 let ttl_ms = 1_000 + u64::from(*ttl) * 20;
-                let (owner, meta) = (name(&format!("client{next}")), format!("number {next}"));
+                let owner = name(&format!("client{next}"));
+                let meta = format!("number {next}");
                 (detached, Command::OpenSession { ttl_ms, owner, meta, ephemeral: *ephemeral })
             }
             Op::Close { session } => (of(*pick(&self.sessions, *session)?), Command::CloseSession),
@@ -243,7 +244,8 @@ impl Clients {
             },
             Op::Release { session, label, lock, all } => {
                 let session = *pick(&self.sessions, *session)?;
-                let (lock, owner) = (lock_of(*lock), Some(label_of(session, *label)));
+                let lock = lock_of(*lock);
+                let owner = Some(label_of(session, *label));
                 (of(session), Command::Release { lock, token: None, owner, all: *all })
             }
             Op::ReleaseToken { grant, as_session } => {
@@ -266,7 +268,8 @@ impl Clients {
             }
             Op::Force { grant } => {
                 let (lock, token, _) = pick(&self.grants, *grant)?.clone();
-                let (actor, reason) = (name("root"), "test".to_owned());
+                let actor = name("root");
+                let reason = "test".to_owned();
                 (detached, Command::ForceRelease { lock, token, actor, reason })
             }
             Op::Retry { request } => return pick(&self.requests, *request).cloned(),
@@ -373,10 +376,12 @@ fn take(next: u64, op: &Op) -> Option<Command> {
     let Op::Take { wants, wait, policy, ttl, line, keeps } = op else { return None };
     let line = line.and_then(|line| pick(&LINES, line)).map_or(Vec::new(), |line| line.to_vec());
     let meta = if line.is_empty() { "t" } else { NESTED }.to_owned();
-    let (wants, owner) = (distinct(wants), name(&format!("{meta}{next}")));
+    let wants = distinct(wants);
+    let owner = name(&format!("{meta}{next}"));
     let ttl_ms = 1_000 + u64::from(*ttl) * 30;
     let waiting_ttl_ms = 1_000 + u64::from(*wait.min(ttl)) * 10;
-    let (wait_ms, policy) = (wait_ms(*wait), policy_of(*policy));
+    let wait_ms = wait_ms(*wait);
+    let policy = policy_of(*policy);
     Some(if *keeps {
         Command::TakeAndKeep { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line }
     } else {
@@ -397,7 +402,8 @@ fn of_level(
             (Command::RenewLevel { lock, token, session, ttl_ms: ttl_of(ttl) }, None)
         }
         Act::Hold(time) => {
-            let (after_ms, meta) = (u64::from(time) * 10, NESTED.to_owned());
+            let after_ms = u64::from(time) * 10;
+            let meta = NESTED.to_owned();
             (Command::CloseLater { after_ms, meta }, Some(session))
         }
     })
@@ -417,8 +423,12 @@ fn ttl_of(number: u8) -> Option<u64> {
 
 fn acquire(session: SessionId, op: &Op) -> Option<Command> {
     let Op::Acquire { label, wants, wait, policy, age, hold, .. } = op else { return None };
-    let (wants, owner, age) = (distinct(wants), label_of(session, *label), u64::from(*age));
-    let (wait_ms, policy, note) = (wait_ms(*wait), policy_of(*policy), format!("note {hold}"));
+    let wants = distinct(wants);
+    let owner = label_of(session, *label);
+    let age = u64::from(*age);
+    let wait_ms = wait_ms(*wait);
+    let policy = policy_of(*policy);
+    let note = format!("note {hold}");
     let max_hold_ms = if hold % 8 == 0 { 100 + u64::from(*hold) * 10 } else { 0 };
     let waiting_ttl_ms = 1_000 + u64::from(*hold) * 4;
     Some(match hold % 16 {

@@ -81,16 +81,20 @@ impl Client {
         let kind = kinds[usize::try_from(world.below(known)).unwrap()];
         let wants =
             wants([&LOCKS[..1], &LOCKS[1..], &LOCKS][usize::try_from(world.below(3)).unwrap()]);
-        let (ending, owner) = (String::new(), name(owner));
+        let ending = String::new();
+        let owner = name(owner);
         let mut request = world.request(command(kind, wants.clone(), owner.clone()));
         let mut session = SessionId::default();
         if kind != Kind::Take {
-            let (owner, meta, ephemeral) = (owner.clone(), String::new(), kind == Kind::Ticket);
+            let owner = owner.clone();
+            let meta = String::new();
+            let ephemeral = kind == Kind::Ticket;
             let open = Command::OpenSession { ttl_ms: LONG_MS, owner, meta, ephemeral };
             let Outcome::SessionOpened { session: id, .. } = world.run(open) else { panic!() };
             (session, request.key) = (id, RequestKey::Session { session: id, seq: 1 });
         }
-        let (key, limits) = (request.key, limits(kind, world.now));
+        let key = request.key;
+        let limits = limits(kind, world.now);
         let short = Lease { confirmed: ms(world.now), ttl: ms(SHORT_MS) };
         let (mut wait, phase) = match kind {
             Kind::Take | Kind::Ticket => (Wait::new(key, limits), Phase::Asks(request, world.now)),
@@ -100,7 +104,10 @@ impl Client {
         if kind == Kind::Ticket {
             wait.on_session_opened(session);
         }
-        let (call, renewal, asleep_until, confirming_since) = (None, None, 0, None);
+        let call = None;
+        let renewal = None;
+        let asleep_until = 0;
+        let confirming_since = None;
         Self {
             owner,
             kind,
@@ -171,8 +178,8 @@ impl Client {
             && world.mishap(10)
         {
             // It was queued, and then the cluster went back to a backup.
-            let (id, queued) =
-                (world.new_id(), Outcome::Queued { position: 1, blockers: Vec::new() });
+            let id = world.new_id();
+            let queued = Outcome::Queued { position: 1, blockers: Vec::new() };
             world.reply(id, Ok(Reply::Outcome(queued)));
             return (id, end);
         }
@@ -211,7 +218,9 @@ impl Client {
     }
 
     fn resume(&mut self, world: &World, lease: Lease, status: Status) {
-        let (key, session, wants) = (self.key, self.session, self.wants.clone());
+        let key = self.key;
+        let session = self.session;
+        let wants = self.wants.clone();
         self.wait.resume(Take { key, session, lease, wants, ttl: None, status }, ms(world.now));
     }
 

@@ -146,7 +146,9 @@ impl World {
         let holder = self.machine.get(lock).and_then(|view| view.holders.into_iter().next());
         let Some(token) = holder.map(|holder| holder.token) else { return };
         self.forced.insert(token, self.now);
-        let (lock, actor, reason) = (name(lock), name("root"), "test".to_owned());
+        let lock = name(lock);
+        let actor = name("root");
+        let reason = "test".to_owned();
         self.run(Command::ForceRelease { lock, token, actor, reason });
     }
 }

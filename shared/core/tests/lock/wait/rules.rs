@@ -59,7 +59,8 @@ fn queued() -> Reply {
 }
 
 fn renew_level(lock: &str) -> Call {
-    let (lock, token) = (name(lock), Token(5));
+    let lock = name(lock);
+    let token = Token(5);
     Call::Confirm(Command::RenewLevel { lock, token, session: SESSION, ttl_ms: None })
 }
 
@@ -102,7 +103,8 @@ fn polls_are_paced_and_end_with_the_wait() {
 
 #[test]
 fn failed_polls_are_repeated_within_the_patience_and_the_deadline() {
-    let (away, denied) = (Fault::unavailable("away"), Fault::new(Code::Denied, "revoked"));
+    let away = Fault::unavailable("away");
+    let denied = Fault::new(Code::Denied, "revoked");
     let wait = &mut Wait::new(ID, LIMITS);
     assert!(survives(wait, 0, 20_000, &away), "the machine may have slept");
     exchange(wait, (20_100, poll(ID, 3_000)), (23_100, PENDING));
@@ -239,7 +241,8 @@ fn a_ticket_leaves_with_a_fresh_lease() {
         wait
     };
     ends(&mut ticket(800), End::Parked { position: 2, lease: SHORT }, CLOSE);
-    let (wait, renewal) = (&mut ticket(1_000), Call::KeepAlive(SESSION));
+    let wait = &mut ticket(1_000);
+    let renewal = Call::KeepAlive(SESSION);
     exchange(wait, (1_000, renewal.clone()), (1_050, Reply::KeptAlive(Some(SHORT.ttl))));
     ends(wait, End::Parked { position: 2, lease: Lease { confirmed: ms(1_000), ..SHORT } }, CLOSE);
     let wait = &mut ticket(1_000);

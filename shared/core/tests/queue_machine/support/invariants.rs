@@ -130,7 +130,8 @@ impl Judge {
     }
 
     fn delivered(&mut self, now: u64, job: &Delivery) -> Verdict {
-        let (id, token) = (&job.receipt.id, job.receipt.token);
+        let id = &job.receipt.id;
+        let token = job.receipt.token;
         self.deliveries += 1;
         if let Some((other, until)) = self.leases.remove(id) {
             if until > now {

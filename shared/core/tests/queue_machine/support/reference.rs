@@ -163,7 +163,8 @@ impl Reference {
             At::Delayed(due) if due <= now => Some((2, due, 0)),
             _ => None,
         };
-        let (mut head, mut last) = (self.head, 0);
+        let mut head = self.head;
+        let mut last = 0;
         while let Some(((kind, ..), at)) = (0..self.jobs.len())
             .filter_map(|at| {
                 due(&self.jobs[at]).map(|(kind, time, token)| ((kind, time, token, at), at))

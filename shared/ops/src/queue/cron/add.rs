@@ -61,7 +61,8 @@ word_parameters!(MissedArg);
 
 impl Add {
     fn timing(&self, backend: &dyn Backend) -> Result<Timing> {
-        let (every, tz) = (backend.spell("every"), backend.spell("tz"));
+        let every = backend.spell("every");
+        let tz = backend.spell("tz");
         match (&self.expression, self.every, &self.tz) {
             (Some(expression), None, zone) => {
                 let zone = zone.as_deref().unwrap_or("UTC").to_owned();
@@ -86,7 +87,8 @@ impl Operation for Add {
     type Answer = QueueScheduleChange;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueScheduleChange> {
-        let (timing, mut job) = (self.timing(backend)?, self.job.template()?);
+        let timing = self.timing(backend)?;
+        let mut job = self.job.template()?;
         job.job.payload = self.payload;
         let missed = match self.missed {
             None | Some(MissedArg::RunOnce) => Missed::RunOnce,

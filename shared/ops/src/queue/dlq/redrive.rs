@@ -123,7 +123,8 @@ impl DeadLetters {
             ..=ONE_BY_ONE => 1,
             _ => BATCH_MAX,
         };
-        let (mut moved, mut missed) = (0, Vec::new());
+        let mut moved = 0;
+        let mut missed = Vec::new();
         for ids in self.ids.chunks(size) {
             let some = step(backend, &self.queue, command(ids.to_vec(), BATCH), 0).await?;
             moved += some;
@@ -149,7 +150,8 @@ impl DeadLetters {
         command: MakeCommand,
     ) -> Result<QueueChange> {
         if !self.ids.is_empty() {
-            let (kind, error) = (backend.spell("kind"), backend.spell("error"));
+            let kind = backend.spell("kind");
+            let error = backend.spell("error");
             return Err(Error::usage(format!("ids cannot be combined with {kind} or {error}")));
         }
         let mut ids = Vec::new();

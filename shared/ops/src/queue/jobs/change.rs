@@ -69,7 +69,8 @@ impl Operation for Reschedule {
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueJobChange> {
         let Some((delay_ms, at_ms)) = self.due.given()? else {
-            let (delay, at) = (backend.spell("delay"), backend.spell("at"));
+            let delay = backend.spell("delay");
+            let at = backend.spell("at");
             return Err(Error::usage(format!("give {delay} or {at}")));
         };
         // A delay that stands in for an instant would make each repetition another request.

@@ -40,7 +40,8 @@ impl Operation for Show {
     type Answer = QueueJobStatus;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueJobStatus> {
-        let (NamedJob { queue, id }, whole) = (&self.job.resolve(backend).await?, self.whole);
+        let NamedJob { queue, id } = &self.job.resolve(backend).await?;
+        let whole = self.whole;
         let found =
             send_lookup(backend, Query::Lookup { queue: queue.clone(), id: id.clone(), whole })
                 .await?;
@@ -185,7 +186,8 @@ pub(in crate::queue) async fn until_ended(
     generation: Option<Generation>,
     wait: Duration,
 ) -> Result<QueueJobStatus> {
-    let (until, mut pause) = (Instant::now() + wait, FIRST_PAUSE);
+    let until = Instant::now() + wait;
+    let mut pause = FIRST_PAUSE;
     loop {
         backend.renew_time();
         let lookup =

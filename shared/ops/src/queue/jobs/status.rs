@@ -96,7 +96,8 @@ impl QueueJobStatus {
             cancelling: job.is_cancelled,
             has_successor: job.has_successor,
         };
-        let (id, state) = (job.view.id.to_string(), job.view.state.as_str());
+        let id = job.view.id.to_string();
+        let state = job.view.state.as_str();
         Self {
             queue: queue.to_string(),
             id,

@@ -12,7 +12,8 @@ use crate::net::TcpNetwork;
 async fn an_unanswered_last_attempt_keeps_the_progress_of_an_earlier_one() {
     let config =
         ClientConfig { endpoints: Vec::new(), connect_timeout: DAY, name: "test".to_owned() };
-    let (client, link) = (Client::new(config, Arc::new(TcpNetwork)), Link::new("node:1"));
+    let client = Client::new(config, Arc::new(TcpNetwork));
+    let link = Link::new("node:1");
     let request = CacheRequest::Invalidate { of: Selector::Prefix(String::new()) };
     let mut call = CallInProgress::new(&client, &request, RequestHeader::default(), DAY);
     let progress = Cause::PartlyInvalidated { deleted: 7 };

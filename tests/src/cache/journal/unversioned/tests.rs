@@ -150,7 +150,8 @@ fn a_wrong_sum_is_caught() {
 /// Requests that overlap, each of which takes effect at one moment on a plain variable.
 fn history_of_a_variable(seed: u64) -> Vec<Entry> {
     let mut rng = StdRng::seed_from_u64(seed);
-    let (mut held, mut entries) = (None::<String>, Vec::new());
+    let mut held = None::<String>;
+    let mut entries = Vec::new();
     for moment in 20..120 {
         let new = moment.to_string();
         let before = held.clone().map_or(Nothing, Value);

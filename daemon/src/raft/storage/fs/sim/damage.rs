@@ -59,7 +59,9 @@ impl SimFs {
     /// Removes everything, like a new disk.
     pub fn wipe(&self) {
         let mut state = self.0.lock();
-        let (written, syncs, generation) = (state.written, state.syncs, state.generation + 1);
+        let written = state.written;
+        let syncs = state.syncs;
+        let generation = state.generation + 1;
         let capacity = state.capacity;
         *state = State { generation, written, syncs, capacity, ..State::default() };
     }

@@ -45,7 +45,8 @@ fn newest(rig: &Rig) -> PathBuf {
 
 /// A log that was written and closed.
 fn closed() -> (Rig, Arc<Kept>, Run) {
-    let (mut rig, kept) = (Rig::new(), Arc::<Kept>::default());
+    let mut rig = Rig::new();
+    let kept = Arc::<Kept>::default();
     rig.keeper = Some(Arc::<Kept>::clone(&kept));
     let run = rig.run(&State::default(), SCRIPT);
     assert!(!run.failed);
@@ -57,7 +58,8 @@ fn closed() -> (Rig, Arc<Kept>, Run) {
 #[test]
 fn a_newest_file_that_comes_back_shorter_is_refused() {
     let (rig, kept, run) = closed();
-    let (path, known) = (newest(&rig), kept.known().unwrap());
+    let path = newest(&rig);
+    let known = kept.known().unwrap();
     let good = read_all(&rig.fs, &path).unwrap();
     assert!(known.bytes <= good.len() && known.sequence > 1, "{known:?}");
     for length in 0..known.bytes {
@@ -89,7 +91,8 @@ fn a_newest_file_that_comes_back_shorter_is_refused() {
 #[test]
 fn an_older_copy_of_the_newest_file_is_refused() {
     let (rig, kept, run) = closed();
-    let (path, older) = (newest(&rig), kept.known());
+    let path = newest(&rig);
+    let older = kept.known();
     let copy = read_all(&rig.fs, &path).unwrap();
     let again = rig.run(run.states.last().unwrap(), &[Op::Vote(1), Op::Settle]);
     assert!(!again.failed && kept.known() != older && newest(&rig) == path);
@@ -113,12 +116,15 @@ fn what_comes_behind_the_known_end_is_as_without_it() {
 /// No further write and no clean stop follow.
 #[test]
 fn the_end_and_what_is_committed_are_stored_in_a_pause() {
-    let (mut rig, kept) = (Rig::new(), Arc::<Kept>::default());
+    let mut rig = Rig::new();
+    let kept = Arc::<Kept>::default();
     rig.keeper = Some(Arc::<Kept>::clone(&kept));
     let pause = || rig.block_on(async { tokio::time::sleep(Duration::from_secs(5)).await });
-    let (mut store, log_id) = (rig.open().unwrap(), LogId::new_term_index(1, 0));
+    let mut store = rig.open().unwrap();
+    let log_id = LogId::new_term_index(1, 0);
     pause();
-    let (empty, short) = (kept.known(), read_all(&rig.fs, &newest(&rig)).unwrap());
+    let empty = kept.known();
+    let short = read_all(&rig.fs, &newest(&rig)).unwrap();
     rig.block_on(store.blocking_append([Entry { log_id, payload: EntryPayload::Blank }])).unwrap();
     pause();
     assert_ne!(kept.known(), empty);

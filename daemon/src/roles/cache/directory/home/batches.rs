@@ -49,7 +49,8 @@ impl Pending {
     /// Cancel safe.
     pub(crate) async fn next_answers(&mut self) -> Vec<(u32, HomeAnswer)> {
         poll_fn(|cx| {
-            let (mut answers, mut bytes) = (Vec::new(), 0);
+            let mut answers = Vec::new();
+            let mut bytes = 0;
             self.0.retain_mut(|PendingRequest { index, is_change, answer }| {
                 let polled = (bytes < BATCH_BYTES).then(|| answer.poll_unpin(cx));
                 let Some(Poll::Ready(answer)) = polled else { return true };
@@ -186,7 +187,8 @@ mod tests {
             told.pop().unwrap().send(HomeAnswer::Unknown).unwrap();
             (told, Pending(asked))
         };
-        let (partial_batches, (waiting, pending)) = (PartialBatches::default(), batch());
+        let partial_batches = PartialBatches::default();
+        let (waiting, pending) = batch();
         let first = CacheAnswer::Answers { answers: vec![(2, HomeAnswer::Unknown)], rest: Some(1) };
         assert_eq!(partial_batches.reply(pending).await, first);
         drop(waiting);

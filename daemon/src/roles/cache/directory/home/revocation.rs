@@ -18,7 +18,8 @@ use crate::task::spawn;
 impl Cache {
     /// Executes what the directory requests.
     pub(crate) fn perform_at_home(&self, work: Vec<HomeWork>) {
-        let (mut work, mut revoked) = (VecDeque::from(work), Vec::new());
+        let mut work = VecDeque::from(work);
+        let mut revoked = Vec::new();
         while let Some(HomeWork { epoch, key, what }) = work.pop_front() {
             match what {
                 WorkKind::Read => match self.read_from_recent_items(epoch, &key) {
@@ -70,7 +71,8 @@ impl Cache {
     async fn send_revocation(&self, pending: PendingRevocation) -> Vec<HomeWork> {
         let PendingRevocation { epoch, key, from, revocation } = pending;
         let shared = &*self.shared;
-        let (id, session) = (revocation.id, revocation.session);
+        let id = revocation.id;
+        let session = revocation.session;
         let mut pause = PAUSE;
         // If the node does not answer, wait until its session has expired.
         while self.is_home_in(epoch) && shared.home.is_live(&from, session) {

@@ -53,7 +53,8 @@ impl Cache {
     }
 
     async fn revoke_batch(self, holder: Member, batch: Vec<PendingRevocation>) {
-        let (shared, sent) = (&*self.shared, self.now());
+        let shared = &*self.shared;
+        let sent = self.now();
         let all = batch.iter().map(|one| (one.key.clone(), one.revocation)).collect();
         let replies = if holder == shared.me {
             self.handle_revocation_batch(all)
@@ -65,7 +66,9 @@ impl Cache {
                 Ok(_) | Err(_) => Vec::new(),
             }
         };
-        let (home, mut replies, mut work) = (&shared.home, replies.into_iter(), Vec::new());
+        let home = &shared.home;
+        let mut replies = replies.into_iter();
+        let mut work = Vec::new();
         for pending in batch {
             let PendingRevocation { epoch, ref key, ref from, revocation } = pending;
             let acknowledged = |kept| home.acknowledged(epoch, key, from, revocation.id, kept);

@@ -14,9 +14,11 @@ fn name<T: TryFrom<String, Error = dsync_core::Fault>>(text: &str) -> T {
 /// A node that joins while a change is on its way leaves nobody in doubt.
 #[test]
 fn a_change_is_answered_as_the_memory_says_though_its_view_is_over() {
-    let (node, address) = (name("home"), "127.0.0.1:1".to_owned());
+    let node = name("home");
+    let address = "127.0.0.1:1".to_owned();
     let me = Member { node, incarnation: 1, address, lease_ms: 10, writes_back: false };
-    let (home, key) = (Home::new(&me, 7), name("k"));
+    let home = Home::new(&me, 7);
+    let key = name("k");
     home.begin(1, 0);
     let op = || Op { request: 5, action: Action::Increment { by: 1 } };
     let execute = || {
@@ -43,9 +45,12 @@ fn a_change_is_answered_as_the_memory_says_though_its_view_is_over() {
 #[test]
 fn what_a_node_had_whose_session_ran_out_is_lost_only_if_it_did_not_leave() {
     for (leaves, comes_back) in [(true, false), (false, false), (false, true)] {
-        let (node, address) = (name("home"), "127.0.0.1:1".to_owned());
+        let node = name("home");
+        let address = "127.0.0.1:1".to_owned();
         let me = Member { node, incarnation: 1, address, lease_ms: 10, writes_back: true };
-        let (home, node, key) = (Home::new(&me, 7), name("n"), name("k"));
+        let home = Home::new(&me, 7);
+        let node = name("n");
+        let key = name("k");
         home.begin(1, 0);
         let open = |number, now| home.open(&node, (1, number), now).0;
         let CacheAnswer::Opened(session) = open(1, 0) else { panic!("no session") };
@@ -68,12 +73,15 @@ fn what_a_node_had_whose_session_ran_out_is_lost_only_if_it_did_not_leave() {
 /// one. One thread ends sessions as they run out, the other opens them.
 #[test]
 fn what_was_given_by_a_session_is_taken_back_before_there_is_another() {
-    let (node, address) = (name("home"), "127.0.0.1:1".to_owned());
+    let node = name("home");
+    let address = "127.0.0.1:1".to_owned();
     let me = Member { node, incarnation: 1, address, lease_ms: 10, writes_back: false };
-    let (home, stop) = (Home::new(&me, 7), Arc::new(AtomicBool::new(false)));
+    let home = Home::new(&me, 7);
+    let stop = Arc::new(AtomicBool::new(false));
     home.begin(1, 0);
     let ending = {
-        let (home, stop) = (home.clone(), Arc::clone(&stop));
+        let home = home.clone();
+        let stop = Arc::clone(&stop);
         thread::spawn(move || {
             while !stop.load(Ordering::Relaxed) {
                 home.run_out(u64::MAX / 2, |_| false);
@@ -81,7 +89,8 @@ fn what_was_given_by_a_session_is_taken_back_before_there_is_another() {
             }
         })
     };
-    let (node, mut given) = (name("n"), 0);
+    let node = name("n");
+    let mut given = 0;
     for number in 1..3_000 {
         let (CacheAnswer::Opened(session), _) = home.open(&node, (1, number), 0) else { continue };
         let earlier = home.unwritten(&node, None).len();
@@ -109,9 +118,11 @@ fn the_newest_keys_stay_when_there_are_too_many() {
         (4..8).contains(&ENTRIES_MAX.get())
     });
     let _drawn = dsync_core::limits::tunable_limit::draw(seed.unwrap());
-    let (node, address) = (name("home"), "127.0.0.1:1".to_owned());
+    let node = name("home");
+    let address = "127.0.0.1:1".to_owned();
     let me = Member { node, incarnation: 1, address, lease_ms: 10, writes_back: false };
-    let (home, node) = (Home::new(&me, 7), name("n"));
+    let home = Home::new(&me, 7);
+    let node = name("n");
     home.begin(1, 0);
     let CacheAnswer::Opened(session) = home.open(&node, (1, 1), 0).0 else { panic!("no session") };
     for number in 0..2_000 {

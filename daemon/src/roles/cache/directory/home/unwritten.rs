@@ -14,7 +14,8 @@ impl Home {
         for shard in &*self.shards {
             let keys = shard.lock();
             let given = |(key, entry): (&Key, &KeyEntry)| {
-                let (version, node) = (entry.given_to(node, session)?, node.clone());
+                let version = entry.given_to(node, session)?;
+                let node = node.clone();
                 Some(UnwrittenKey { node, key: key.clone(), version })
             };
             all.extend(keys.entries.iter().filter_map(given));

@@ -88,7 +88,8 @@ impl Cache {
 
     /// Starts the pending removals that are assigned to this node and are not running yet.
     pub(crate) fn resume_removals(&self) {
-        let (shared, news) = (&*self.shared, self.last_store_state());
+        let shared = &*self.shared;
+        let news = self.last_store_state();
         for removal in &news.removals {
             let is_mine =
                 removal.responsible_node(&shared.active.read().view) == Some(&shared.me.node);
@@ -128,7 +129,8 @@ impl Cache {
         if writes_back || !shared.backing.format().has(Rule::DurableRemovals) {
             return Ok(None);
         }
-        let (id, by) = (hash_of(0, &(request, scope)), shared.me.node.clone());
+        let id = hash_of(0, &(request, scope));
+        let by = shared.me.node.clone();
         let command = Command::BeginRemoval { id, by: by.clone(), scope: scope.clone() };
         shared.removals.running.lock().insert(id);
         let mut running = self.track_removal(Removal { id, by, scope: scope.clone(), up_to: 0 });

@@ -121,7 +121,9 @@ impl CacheRole {
             other => {
                 let deleted = other.map(|one| one.deleted).unwrap_or_default();
                 let (sender, told) = watch::channel(None);
-                let (role, of, deleted_now) = (self.clone(), of.clone(), Arc::clone(&deleted));
+                let role = self.clone();
+                let of = of.clone();
+                let deleted_now = Arc::clone(&deleted);
                 // It continues even if nobody waits any more.
                 let deleting = async move {
                     let scope = Scope::new(vec![of], None);
@@ -149,7 +151,8 @@ impl CacheRole {
         is_async: bool,
         until: Instant,
     ) -> Result<u64, CausedFault> {
-        let (cache, (tell, recorded)) = (self.cache.clone(), oneshot::channel());
+        let cache = self.cache.clone();
+        let (tell, recorded) = oneshot::channel();
         let deleting = spawn(async move {
             cache.invalidate(rand::random(), &scope, &AtomicU64::new(0), Some(tell)).await
         });
@@ -212,7 +215,8 @@ impl Cache {
         deleted: &AtomicU64,
         delete: impl Fn(KeyView, Instant) -> F,
     ) -> Result<(), CausedFault> {
-        let (mut after, end) = (None, Instant::now() + INVALIDATE);
+        let mut after = None;
+        let end = Instant::now() + INVALIDATE;
         loop {
             let _turn = self.shared.removals.pages.acquire().await;
             // Not the caller's time: deletions that it cuts short would take effect, and not be counted.

@@ -130,7 +130,8 @@ impl Journal {
     pub(crate) fn page(&self, from: usize, room: usize) -> (Vec<LostKey>, bool) {
         let kept = self.kept.lock();
         let mut all = kept.losses.all().skip(from);
-        let (mut page, mut left) = (Vec::new(), room);
+        let mut page = Vec::new();
+        let mut left = room;
         for lost in all.by_ref() {
             let bytes = lost.key.as_str().len() + lost.node.len() + ENTRY_BYTES;
             if bytes > left && !page.is_empty() {
@@ -235,7 +236,9 @@ mod tests {
         for version in 0..100 {
             journal.list(vec![certain("a", version)]);
         }
-        let (mut seen, mut more, mut pages) = (Vec::new(), true, 0);
+        let mut seen = Vec::new();
+        let mut more = true;
+        let mut pages = 0;
         while more {
             let page;
             (page, more) = journal.page(seen.len(), 1_000);

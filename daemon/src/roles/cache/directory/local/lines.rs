@@ -105,17 +105,23 @@ impl Lines {
         }
         let Some(line) = self.store.get_mut(key) else { return Vec::new() };
         let session = ctx.session(key);
-        let (now, policy, ids) = (ctx.now, ctx.policy, &mut self.ids);
+        let now = ctx.now;
+        let policy = ctx.policy;
+        let ids = &mut self.ids;
         let noting = &mut KeyJournal(&self.journal, key);
         let mut env = Env { now, session, ids, policy, noting };
-        let (before, owed) = (number_of(line.state()), line.owes());
+        let before = number_of(line.state());
+        let owed = line.owes();
         let mut effects = step(line, &mut env);
-        let (bytes, mut empty, mut given_up) = (weight(key, line), line.is_empty(), None);
+        let bytes = weight(key, line);
+        let mut empty = line.is_empty();
+        let mut given_up = None;
         if !empty && self.store.reweigh(key, bytes).is_err() {
             // The value is larger than the whole shard: it is returned, but not stored.
             if let Some(line) = self.store.get_mut(key) {
                 given_up = line.kept().map(|(_, gid, ..)| gid);
-                let (ids, noting) = (&mut self.ids, &mut KeyJournal(&self.journal, key));
+                let ids = &mut self.ids;
+                let noting = &mut KeyJournal(&self.journal, key);
                 let mut env = Env { now, session, ids, policy, noting };
                 let (gone, more) = line.evict(&mut env);
                 effects.extend(more);
@@ -179,7 +185,8 @@ impl Lines {
     /// Removes expired copies before useful ones.
     fn drop_expired(&mut self, ctx: Ctx<'_>, most: usize, work: &mut Vec<Work>) {
         let (mut effects, mut given_up) = (Vec::new(), Vec::new());
-        let (ids, journal) = (&mut self.ids, &self.journal);
+        let ids = &mut self.ids;
+        let journal = &self.journal;
         let gone = self.store.inspect(most, |key, line| {
             let until = line.kept().map(|(_, gid, _, until)| (gid, until.unwrap_or(u64::MAX)));
             let state = line.state();
@@ -191,7 +198,9 @@ impl Lines {
             if until > ctx.now {
                 return Verdict::Decline;
             }
-            let (now, session, policy) = (ctx.now, ctx.session(key), ctx.policy);
+            let now = ctx.now;
+            let session = ctx.session(key);
+            let policy = ctx.policy;
             let mut env = Env { now, session, ids, policy, noting: &mut KeyJournal(journal, key) };
             let (gone, todo) = line.evict(&mut env);
             effects.push((key.clone(), todo));
@@ -258,8 +267,11 @@ impl Lines {
     fn make_room(&mut self, ctx: Ctx<'_>, work: &mut Vec<Work>) {
         let mut refusals = 0;
         while refusals < REFUSALS {
-            let (mut effects, mut gid, mut states) = (Vec::new(), None, (0, 0));
-            let (ids, journal) = (&mut self.ids, &self.journal);
+            let mut effects = Vec::new();
+            let mut gid = None;
+            let mut states = (0, 0);
+            let ids = &mut self.ids;
+            let journal = &self.journal;
             let proposed = self.store.propose(|key, line| {
                 let session = ctx.session(key);
                 states = (number_of(line.state()), number_of(line.state()));
@@ -267,7 +279,9 @@ impl Lines {
                     // The lease may be renewed, and then the value can still be written.
                     return Verdict::Decline;
                 }
-                let (now, policy, noting) = (ctx.now, ctx.policy, &mut KeyJournal(journal, key));
+                let now = ctx.now;
+                let policy = ctx.policy;
+                let noting = &mut KeyJournal(journal, key);
                 let mut env = Env { now, session, ids, policy, noting };
                 gid = line.kept().map(|(_, gid, ..)| gid);
                 let (gone, todo) = line.evict(&mut env);

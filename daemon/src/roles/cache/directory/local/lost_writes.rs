@@ -42,13 +42,15 @@ impl Cache {
             );
         }
         count(&shared.counters.lost);
-        let (key, node) = (key.shortened(), shared.me.node.to_string());
+        let key = key.shortened();
+        let node = shared.me.node.to_string();
         shared.journal.list(vec![LostKey { key, version, at_ms: wall_ms(), node, certain }]);
     }
 
     /// Ends expired sessions of other nodes.
     pub(crate) fn run_out(&self) {
-        let (view, me) = (Arc::clone(&self.shared.active.read().view), &self.shared.me);
+        let view = Arc::clone(&self.shared.active.read().view);
+        let me = &self.shared.me;
         // A node knows its own unwritten changes.
         let back = |node: &Name| *node != me.node && view.skip_of(node) > 0;
         let work = self.shared.home.run_out(self.now(), back);
@@ -84,7 +86,8 @@ impl Cache {
         );
         let at_ms = wall_ms();
         let lost = unwritten.into_iter().map(|UnwrittenKey { node, key, version }| {
-            let (key, node) = (key.shortened(), node.to_string());
+            let key = key.shortened();
+            let node = node.to_string();
             LostKey { key, version, at_ms, node, certain: false }
         });
         self.shared.journal.list(lost.collect());

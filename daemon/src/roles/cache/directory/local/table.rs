@@ -174,7 +174,8 @@ impl Table {
         let evictions_pending = Arc::<Notify>::default();
         // The numbers of writes must be unique for the node.
         let lines = |number: u64| {
-            let (journal, pending) = (Arc::clone(journal), Arc::clone(&evictions_pending));
+            let journal = Arc::clone(journal);
+            let pending = Arc::clone(&evictions_pending);
             Mutex::new(Lines::new(shard, first | (number << 40), journal, pending))
         };
         Self { shards: (0..count).map(lines).collect(), seed, evictions_pending }
@@ -297,7 +298,8 @@ impl Table {
 
     /// This attempt no longer waits for the acknowledgement of a revocation.
     pub(crate) fn forget_ack(&self, key: &Key, id: u64, attempt: u64) {
-        let (mut shard, of) = (self.shard(key).lock(), (key.clone(), id));
+        let mut shard = self.shard(key).lock();
+        let of = (key.clone(), id);
         if shard.acks.get(&of).is_some_and(|(last, _)| *last == attempt) {
             shard.acks.remove(&of);
         }

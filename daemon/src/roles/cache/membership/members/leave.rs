@@ -67,7 +67,8 @@ impl Members {
     async fn remove_heartbeat(&self, count: u64) {
         let shared = &*self.cache.shared;
         let heartbeat = HeartbeatRequest { member: shared.me.clone(), count, leaves: true };
-        let (sent, until) = (self.cache.now(), Instant::now() + self.third());
+        let sent = self.cache.now();
+        let until = Instant::now() + self.third();
         if let Ok(StoreReply::Seen(seen)) =
             self.cache.ask_memory(&StoreRequest::Live(heartbeat), until).await
         {

@@ -93,13 +93,16 @@ fn position(number: u64) -> usize {
 
 impl World {
     pub(super) fn new(setup: &Setup) -> Self {
-        let (sender, now) = (SenderId { node: setup.reader, incarnation: 1 }, 10_000);
+        let sender = SenderId { node: setup.reader, incarnation: 1 };
+        let now = 10_000;
         let mut nodes = NODES.map(|_| Node { applied: 1, ..Node::default() });
         let mut grantor = Grantor::new(1, 0, None, now);
         grantor.record_applied(1, 1, now);
         (nodes[0].elected_in, nodes[0].grantor) = (1, Some(grantor));
-        let (log, reader) = (vec![Entry { term: 1, has_reader: true }], Reader::new(sender));
-        let (budget, messages) = (setup.budget, Vec::new());
+        let log = vec![Entry { term: 1, has_reader: true }];
+        let reader = Reader::new(sender);
+        let budget = setup.budget;
+        let messages = Vec::new();
         Self { budget, stable: 0, now, log, leader: 0, nodes, sender, reader, messages }
     }
 
@@ -148,7 +151,8 @@ impl World {
     }
 
     pub(super) fn step(&mut self, setup: &Setup, action: Action) {
-        let (last, applied) = (self.entry(self.last_index()), self.applied(setup.reader));
+        let last = self.entry(self.last_index());
+        let applied = self.applied(setup.reader);
         match action {
             Action::Write => {
                 self.budget.writes -= 1;
@@ -204,7 +208,8 @@ impl World {
     }
 
     fn apply(&mut self, setup: &Setup, id: RaftId, index: u64) {
-        let (before, entry) = (self.entry(self.applied(id)), self.entry(index));
+        let before = self.entry(self.applied(id));
+        let entry = self.entry(index);
         let node = &mut self.nodes[position(id)];
         node.applied = index;
         if before.has_reader != entry.has_reader {
@@ -233,9 +238,11 @@ impl World {
     }
 
     fn deliver(&mut self, setup: &Setup, at: usize, id: RaftId) {
-        let ((incarnation, message), last) = (self.messages[at], self.entry(self.last_index()));
+        let (incarnation, message) = self.messages[at];
+        let last = self.entry(self.last_index());
         let is_confirmed = id == self.leader && self.applied(id) == self.last_index();
-        let (index, grantor) = (self.applied(id), self.nodes[position(id)].grantor.as_mut());
+        let index = self.applied(id);
+        let grantor = self.nodes[position(id)].grantor.as_mut();
         let reply = |term, grant| ReportReply { term, stable: 0, grant };
         self.messages[at].1 = match (message, grantor) {
             (Message::Sent(report, sent), Some(grantor)) => {

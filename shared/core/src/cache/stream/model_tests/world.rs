@@ -172,7 +172,8 @@ impl World {
     }
 
     pub(super) fn actions(&self, setup: &Setup) -> Vec<Action> {
-        let (mut all, left) = (Vec::new(), self.left);
+        let mut all = Vec::new();
+        let left = self.left;
         let is_blocked =
             setup.is_one_client && matches!(self.callers.last(), Some(Caller::Waits(_)));
         if self.callers.len() < setup.requests.len() && !is_blocked {
@@ -272,8 +273,8 @@ impl World {
 
     fn deliver(&mut self, setup: &Setup, copy: usize, is_answered: bool) {
         let batch = WriteBatch { received_ms: self.now_ms, ..self.network[copy].clone() };
-        let (node, id) =
-            (usize::try_from(batch.sender.node - 1).unwrap(), (batch.sender, batch.number));
+        let node = usize::try_from(batch.sender.node - 1).unwrap();
+        let id = (batch.sender, batch.number);
         let before = self.value("a").unwrap_or_default();
         let result = self.apply(vec![Command::Batch(batch)]).pop();
         if !setup.is_one_client {

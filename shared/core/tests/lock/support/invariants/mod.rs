@@ -148,7 +148,8 @@ impl Checkers {
     fn grant_order(&mut self, event: &Event) -> Result<(), Violation> {
         let EventKind::Granted { grant, .. } = &event.kind else { return Ok(()) };
         if grant.token <= self.last_token {
-            let (new, last) = (grant.token.0, self.last_token.0);
+            let new = grant.token.0;
+            let last = self.last_token.0;
             return Err(violation("L1", format!("token {new} was granted after {last}")));
         }
         self.last_token = grant.token;

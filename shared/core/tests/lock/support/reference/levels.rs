@@ -188,7 +188,8 @@ impl Reference {
     }
 
     pub(super) fn end_level(&mut self, held: &HeldGrant, id: SessionId) -> Outcome {
-        let (lock, token) = (&held.lock, held.token);
+        let lock = &held.lock;
+        let token = held.token;
         if held.guests.is_empty() {
             return Outcome::Released { token, remaining: self.leave(lock, token, false).unwrap() };
         }
@@ -240,7 +241,8 @@ impl Reference {
     }
 
     pub(super) fn close_later(&mut self, id: SessionId, after: u64, meta: &str) -> Outcome {
-        let (now, after) = (self.now, after.max(1));
+        let now = self.now;
+        let after = after.max(1);
         let session = self.session_mut(id).unwrap();
         (session.ttl, session.expires, session.then) = (after, now + after, 0);
         (session.keeper, session.meta) = (Keeper::Cluster, meta.to_owned());

@@ -6,7 +6,8 @@ use super::{Keeper, Kind, Reference, ShortLease, Ticket};
 
 impl Reference {
     pub(super) fn begin_short_lease(&mut self, id: SessionId, seq: u64, ttl: u64) {
-        let (now, least) = (self.now, self.settings.min_ttl_ms);
+        let now = self.now;
+        let least = self.settings.min_ttl_ms;
         let short = &mut self.session_mut(id).unwrap().short;
         let lease = short.get_or_insert(ShortLease { ttl: least, until: 0, requests: Vec::new() });
         lease.ttl = lease.ttl.max(ttl);
@@ -43,7 +44,8 @@ impl Reference {
         };
         let is_busy = self.grants.iter().any(|g| g.levels().contains(&id))
             || self.tickets.iter().any(|t| t.session == id);
-        let (now, waiting) = (self.now, (*waiting_ttl_ms).max(self.settings.min_ttl_ms));
+        let now = self.now;
+        let waiting = (*waiting_ttl_ms).max(self.settings.min_ttl_ms);
         let session = self.session_mut(id).unwrap();
         let is_take =
             session.then > 0 || !session.line.is_empty() || session.keeper != Keeper::Token;

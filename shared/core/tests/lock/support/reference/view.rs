@@ -81,7 +81,8 @@ impl Reference {
         }
         let blockers = self.blockers(ticket);
         if ticket.is_take() {
-            let (session, ttl_ms) = (ticket.session, self.session(ticket.session).unwrap().ttl);
+            let session = ticket.session;
+            let ttl_ms = self.session(ticket.session).unwrap().ttl;
             return Outcome::Waits { session, ttl_ms, position, blockers };
         }
         Outcome::Queued { position, blockers }

@@ -76,7 +76,8 @@ impl Reference {
                 Standing::Queued => grants.push(self.grant(ticket, want)),
                 Standing::Held => grants.push(self.enter(ticket, &want.lock)),
                 Standing::Upgrade => {
-                    let (session, owner) = (ticket.session, &ticket.owner);
+                    let session = ticket.session;
+                    let owner = &ticket.owner;
                     let token = self.held_by(session, owner, &want.lock).unwrap().token;
                     return Outcome::Converted(self.upgrade(&want.lock, token));
                 }
@@ -103,7 +104,8 @@ impl Reference {
             renewed: false,
         });
         let grant = Grant { lock: want.lock.clone(), mode: want.mode, token, count: 1 };
-        let (owner, session) = (ticket.owner.clone(), ticket.session);
+        let owner = ticket.owner.clone();
+        let session = ticket.session;
         self.event(EventKind::Granted { grant: grant.clone(), owner, session });
         grant
     }
@@ -114,7 +116,9 @@ impl Reference {
         let held = self.held_mut(lock, token).unwrap();
         held.token = new;
         held.mode = Mode::Exclusive;
-        let (owner, session, count) = (held.owner.clone(), held.session, held.count);
+        let owner = held.owner.clone();
+        let session = held.session;
+        let count = held.count;
         let grant = Grant { lock: lock.clone(), mode: Mode::Exclusive, token: new, count };
         self.event(EventKind::Granted { grant: grant.clone(), owner, session });
         grant
