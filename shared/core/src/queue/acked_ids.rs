@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_ordered_and_stored_as_its_text() {
+    fn done_id_sorts_and_serializes_like_job_id() {
         let random = [0, 9, 10, 1 << 64, 0xa << 124, 0x0123_4567_89ab_cdef << 60, u128::MAX];
         let chosen = ["!", "0", "00000000000000000000000000000009x", "9", "A", "a", "a1", "ü"];
         let all = random.map(JobId::random).into_iter();

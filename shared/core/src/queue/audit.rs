@@ -6,9 +6,9 @@ use super::QueueMachine;
 use super::state::{Job, JobNo, JobState, Queue, rank};
 use crate::protocol::name::Name;
 
-/// Maximum number of jobs that one step checks. It takes a millisecond or two: each is looked up in several indexes,
-/// which no processor's cache holds for a million jobs.
-const PART: usize = 100;
+/// Maximum number of jobs that one step checks. A step takes a millisecond or two, because each job
+/// is looked up in several indexes, which do not fit in the CPU cache for a million jobs.
+const JOBS_PER_STEP: usize = 100;
 
 /// A running audit. It proceeds in steps, so that a queue with millions of jobs does not block
 /// others.
@@ -25,12 +25,12 @@ pub struct Audit {
 }
 
 impl Audit {
-    /// An audit of this queue.
+    /// Creates an audit of `queue`.
     pub fn new(queue: Name) -> Self {
         Self { queue, after: None, found: Vec::new(), bytes: 0, expiries: 0, index: 0 }
     }
 
-    fn note(&mut self, what: &str) {
+    fn report_mismatch(&mut self, what: &str) {
         let text = format!("{what}: the index does not agree with the jobs");
         if !self.found.contains(&text) {
             self.found.push(text);
@@ -50,7 +50,7 @@ impl QueueMachine {
             queue.audit_sizes(audit);
         }
         let from = audit.after.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut part = queue.jobs.range_from(from).take(PART).peekable();
+        let mut part = queue.jobs.range_from(from).take(JOBS_PER_STEP).peekable();
         if part.peek().is_some() {
             for (no, job) in part {
                 queue.audit_job(*no, job, audit);
@@ -80,7 +80,7 @@ impl Queue {
             ("pops", order.pops.len(), self.pops.len()),
         ] {
             if is != must {
-                audit.note(what);
+                audit.report_mismatch(what);
             }
         }
         let here = u64::try_from(self.jobs.len()).unwrap_or(u64::MAX);
@@ -96,7 +96,7 @@ impl Queue {
     fn audit_job(&self, no: JobNo, job: &Job, audit: &mut Audit) {
         let order = &self.order;
         if order.find(&job.id) != Some(no) {
-            audit.note("ids");
+            audit.report_mismatch("ids");
         }
         let (what, agrees) = match &job.state {
             JobState::Ready { order: at } => {
@@ -114,12 +114,12 @@ impl Queue {
             }
         };
         if !agrees {
-            audit.note(what);
+            audit.report_mismatch(what);
         }
         if job.may_expire() {
             audit.expiries += 1;
             if !order.expiries.contains(&(job.rare.expires_ms, no)) {
-                audit.note("lives");
+                audit.report_mismatch("lives");
             }
         }
         audit.bytes += u64::try_from(job.payload.len()).unwrap_or(u64::MAX);
@@ -127,10 +127,10 @@ impl Queue {
 
     fn audit_sums(&self, audit: &mut Audit) {
         if audit.expiries != self.order.expiries.len() {
-            audit.note("lives");
+            audit.report_mismatch("lives");
         }
         if audit.bytes != self.order.bytes() {
-            audit.note("bytes");
+            audit.report_mismatch("bytes");
         }
     }
 }

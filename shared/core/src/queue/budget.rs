@@ -118,7 +118,7 @@ impl Budget {
         plan
     }
 
-    /// Returns how large a queue may be if everything else takes `others` bytes.
+    /// Returns the maximum size of a queue if everything else uses `others` bytes.
     const fn allowance(self, others: u64) -> u64 {
         self.0.saturating_add(self.0 / 16).saturating_sub(others) / 17 * 16
     }
@@ -143,8 +143,8 @@ impl Budget {
         plan
     }
 
-    /// Returns the queues to delete dead letters from, the largest first, because what they free
-    /// may spare the others. The smallest are left out as long as they would free next to nothing.
+    /// Returns the queues to delete dead letters from. The largest comes first, because the memory
+    /// that it frees may be enough. The smallest are omitted while they would free almost nothing.
     fn deletion_candidates(self, queues: &[(Name, QueueMemory)]) -> Vec<&(Name, QueueMemory)> {
         let mut candidates: Vec<_> = queues.iter().collect();
         candidates.sort_by_key(|(_, it)| it.deletable_bytes);
@@ -210,7 +210,7 @@ impl Budget {
     /// Returns whether a failure in this queue may store its error, and not only its class.
     pub fn keeps_errors(self, machine: &QueueMachine, queue: &Name) -> bool {
         let all = machine.total_charge();
-        // The errors of one queue must not cost the others theirs.
+        // A queue with few errors keeps storing them, even if another queue has used up the share.
         all.bytes.total() <= self.0
             || all.texts <= self.0 / 16
             || machine.ledger.queues.get(queue).is_none_or(|own| own.texts < self.0 / 1_024)

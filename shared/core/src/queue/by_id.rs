@@ -1,4 +1,4 @@
-//! Changes of one job that is named by its id.
+//! Cancels, reschedules or force-releases a single job, identified by its id.
 
 use super::ends::Exit;
 use super::machine::Step;
@@ -54,7 +54,8 @@ impl Queue {
         Settled::Done
     }
 
-    /// A leased job keeps its lease, and its place in its group: its consumer may still be at work.
+    /// Cancels a job. A leased job keeps its lease and its group slot, because its consumer may
+    /// still be running it.
     fn cancel(&mut self, step: &mut Step<'_>, no: JobNo, state: State) {
         let supersedes = step.format.has(Rule::SupersededJobs);
         self.change(no, |job| {
@@ -69,7 +70,8 @@ impl Queue {
         }
     }
 
-    /// False: it shall run now, but waits for its group.
+    /// Changes a job's due time. Returns false if the job should run now but is waiting for a slot
+    /// in its group.
     fn reschedule(&mut self, step: &mut Step<'_>, no: JobNo, delay: u64, at: Option<u64>) -> bool {
         let is_waiting = self.order.waiting.contains_key(&no);
         match self.stored_due(step.time(), delay, at) {
@@ -86,14 +88,14 @@ impl Queue {
     }
 
     fn force_release(&mut self, step: &mut Step<'_>, no: JobNo, reason: &str) {
-        self.change(no, |job| job.note(&forced_text(reason)));
+        self.change(no, |job| job.record_error(&force_release_message(reason)));
         self.give_up_lease(step, no, 0);
-        // It is the only one that returns.
+        // Only one job was requeued, so there is no order to restore.
         step.heads.clear();
     }
 }
 
-/// The error of a job that was taken from its consumer, in both stores.
-pub(super) fn forced_text(reason: &str) -> String {
+/// Returns the error message that both stores record for a force-released job.
+pub(super) fn force_release_message(reason: &str) -> String {
     format!("released by force: {reason}")
 }

@@ -1,4 +1,4 @@
-//! The limits of commands that do not depend on the state of a queue.
+//! Validates commands against the limits that do not depend on the state of a queue.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ pub fn check(command: &Command) -> Result<(), Fault> {
         superseded_queue_command!() => check(&command.current()),
         Command::Pop { max, lease_ms, .. } => {
             if *max == 0 {
-                return Err(invalid("a pop cannot ask for 0 jobs", "ask for 1 to 1000 jobs"));
+                return Err(invalid_argument("a pop cannot ask for 0 jobs", "ask for 1 to 1000 jobs"));
             }
             check_count("jobs in one pop:", usize::try_from(*max).unwrap_or(usize::MAX))?;
             if *lease_ms == 0 { Ok(()) } else { check_lease(*lease_ms) }
@@ -52,7 +52,7 @@ pub fn check(command: &Command) -> Result<(), Fault> {
         Command::Limit { limits } => check_limits(limits),
         Command::Redrive { ids, max } | Command::PurgeDead { ids, max } => {
             if *max == 0 {
-                return Err(invalid("the maximum number of dead letters is 0", "use at least 1"));
+                return Err(invalid_argument("the maximum number of dead letters is 0", "use at least 1"));
             }
             check_count("dead letters:", usize::try_from(*max).unwrap_or(usize::MAX))?;
             check_count("ids:", ids.len())
@@ -82,23 +82,23 @@ pub fn check(command: &Command) -> Result<(), Fault> {
             check_delay("the delay", *delay_ms).and(check_text("the reason", note))
         }
         Command::Once { command, .. } if matches!(**command, Command::Once { .. }) => {
-            Err(invalid("Once commands cannot be nested", "remove the inner Once wrapper"))
+            Err(invalid_argument("Once commands cannot be nested", "remove the inner Once wrapper"))
         }
         Command::Once { command, .. } => check(command),
     }
 }
 
-fn invalid(message: impl Into<String>, hint: &str) -> Fault {
+fn invalid_argument(message: impl Into<String>, hint: &str) -> Fault {
     Fault::new(Code::InvalidArgument, message).hint(hint)
 }
 
-fn too_much(what: &str, has: usize, max: usize) -> Fault {
+fn limit_error(what: &str, has: usize, max: usize) -> Fault {
     Fault::new(Code::LimitReached, format!("{what} {has}, the limit is {max}"))
 }
 
 fn check_count(what: &str, count: usize) -> Result<(), Fault> {
     if count > BATCH_MAX {
-        Err(too_much(&format!("too many {what}"), count, BATCH_MAX))
+        Err(limit_error(&format!("too many {what}"), count, BATCH_MAX))
     } else {
         Ok(())
     }
@@ -110,7 +110,7 @@ fn check_text(what: &str, text: &str) -> Result<(), Fault> {
 
 fn check_size(what: &str, bytes: usize, max: usize) -> Result<(), Fault> {
     if bytes > max {
-        return Err(too_much(&format!("size of {what} in bytes:"), bytes, max));
+        return Err(limit_error(&format!("size of {what} in bytes:"), bytes, max));
     }
     Ok(())
 }
@@ -119,26 +119,26 @@ fn check_lease(lease_ms: u64) -> Result<(), Fault> {
     if (LEASE_MIN_MS..=LEASE_MAX_MS).contains(&lease_ms) {
         return Ok(());
     }
-    Err(invalid(format!("a lease cannot be {lease_ms} ms long"), "use 100 ms to 24 h"))
+    Err(invalid_argument(format!("a lease cannot be {lease_ms} ms long"), "use 100 ms to 24 h"))
 }
 
 fn check_delay(what: &str, ms: u64) -> Result<(), Fault> {
     if ms <= DELAY_MAX_MS {
         return Ok(());
     }
-    Err(invalid(format!("{what} is {ms} ms"), "the limit is 30 days"))
+    Err(invalid_argument(format!("{what} is {ms} ms"), "the limit is 30 days"))
 }
 
 fn check_long_delay(what: &str, ms: u64) -> Result<(), Fault> {
     if ms <= LONG_DELAY_MAX_MS {
         return Ok(());
     }
-    Err(invalid(format!("{what} is {ms} ms"), "the limit is 10 years"))
+    Err(invalid_argument(format!("{what} is {ms} ms"), "the limit is 10 years"))
 }
 
 fn check_instant(at_ms: Option<u64>) -> Result<(), Fault> {
     match at_ms {
-        Some(at) if at > INSTANT_MAX_MS => Err(invalid(
+        Some(at) if at > INSTANT_MAX_MS => Err(invalid_argument(
             format!("{at} ms since 1970 is after the year 9999"),
             "give the time in milliseconds",
         )),
@@ -146,8 +146,8 @@ fn check_instant(at_ms: Option<u64>) -> Result<(), Fault> {
     }
 }
 
-/// The fault of a check, with the job that it is about.
-fn of_job(job: &NewJob, checked: Result<(), Fault>) -> Result<(), Fault> {
+/// Prefixes the error message in `checked`, if any, with the id of `job`.
+fn with_job_id(job: &NewJob, checked: Result<(), Fault>) -> Result<(), Fault> {
     checked
         .map_err(|fault| Fault { message: format!("job {}: {}", job.id, fault.message), ..fault })
 }
@@ -170,10 +170,10 @@ fn check_jobs<'a>(
     for job in jobs {
         bytes += check_job(job)?;
         let backoff = check_delay("the backoff", job.backoff.base_ms.max(job.backoff.max_ms));
-        of_job(job, check_times(job).and(backoff))?;
+        with_job_id(job, check_times(job).and(backoff))?;
     }
     if bytes > BATCH_BYTES_MAX && count > 1 {
-        return Err(too_much("size of one push in bytes:", bytes, BATCH_BYTES_MAX));
+        return Err(limit_error("size of one push in bytes:", bytes, BATCH_BYTES_MAX));
     }
     Ok(())
 }
@@ -183,17 +183,17 @@ fn check_job(job: &NewJob) -> Result<usize, Fault> {
     let id = &job.id;
     if job.payload.len() > PAYLOAD_MAX {
         let what = format!("job {id}: size of the payload in bytes:");
-        return Err(too_much(&what, job.payload.len(), PAYLOAD_MAX));
+        return Err(limit_error(&what, job.payload.len(), PAYLOAD_MAX));
     }
     if job.priority > PRIORITY_MAX {
-        return Err(invalid(
+        return Err(invalid_argument(
             format!("job {id}: invalid priority {}", job.priority),
             "use 0 to 9; jobs with 9 are delivered first",
         ));
     }
     let headers: usize = job.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
     if headers > HEADERS_MAX {
-        return Err(too_much(
+        return Err(limit_error(
             &format!("job {id}: size of the headers in bytes:"),
             headers,
             HEADERS_MAX,
@@ -202,13 +202,13 @@ fn check_job(job: &NewJob) -> Result<usize, Fault> {
     let mut names = BTreeSet::new();
     for (name, _) in &job.headers {
         if name.is_empty() || name.chars().any(char::is_control) {
-            return Err(invalid(
+            return Err(invalid_argument(
                 format!("job {id}: invalid header name {name:?}"),
                 "a header name must not be empty or contain control characters",
             ));
         }
         if !names.insert(name) {
-            return Err(invalid(
+            return Err(invalid_argument(
                 format!("job {id}: duplicate header {name:?}"),
                 "use each header name once",
             ));
@@ -220,7 +220,7 @@ fn check_job(job: &NewJob) -> Result<usize, Fault> {
 fn check_limits(limits: &Limits) -> Result<(), Fault> {
     check_delay("the dedup window", limits.dedup_ms)?;
     if limits.rate_per_s > 1_000_000 || limits.burst > 1_000_000 {
-        return Err(invalid(
+        return Err(invalid_argument(
             format!("a rate of {} with a burst of {} is too high", limits.rate_per_s, limits.burst),
             "use at most 1000000 for the rate and for the burst",
         ));
@@ -232,26 +232,26 @@ fn check_push(push: &Push) -> Result<(), Fault> {
     if !push.is_basic {
         for item in &push.jobs {
             if item.generation > 0 && push.jobs.len() > 1 {
-                return Err(invalid(
+                return Err(invalid_argument(
                     "cannot wait for a result when pushing several jobs",
                     "push the job on its own",
                 ));
             }
-            of_job(&item.submission.job, check_long_delay("the ttl", item.redrive_ttl_ms))?;
+            with_job_id(&item.submission.job, check_long_delay("the ttl", item.redrive_ttl_ms))?;
         }
         return check_submissions(push.submissions());
     }
     if push.jobs.since() > Format::FIRST
         || push.submissions().any(|one| one.options != JobOptions::default())
     {
-        return Err(invalid("a format 1 push does not support job options", "remove the options"));
+        return Err(invalid_argument("a format 1 push does not support job options", "remove the options"));
     }
     check_jobs(push.submissions().map(|one| &one.job), check_short_times)
 }
 
 fn check_ack(Ack { receipts, result, is_late }: &Ack) -> Result<(), Fault> {
     if *is_late && (receipts.len() != 1 || result.is_some()) {
-        return Err(invalid(
+        return Err(invalid_argument(
             "an ack after the lease has ended must have exactly one receipt and no result",
             "send a separate ack for each job",
         ));
@@ -259,7 +259,7 @@ fn check_ack(Ack { receipts, result, is_late }: &Ack) -> Result<(), Fault> {
     let Some(result) = result else { return check_count("receipts:", receipts.len()) };
     if receipts.len() != 1 {
         let text = format!("an ack with a result must have one receipt, not {}", receipts.len());
-        return Err(invalid(text, "send a separate ack for each job"));
+        return Err(invalid_argument(text, "send a separate ack for each job"));
     }
     check_size("the result", result.0.len(), RESULT_MAX)
 }
@@ -268,7 +268,7 @@ fn check_submissions<'a>(
     mut jobs: impl ExactSizeIterator<Item = &'a Submission> + Clone,
 ) -> Result<(), Fault> {
     check_jobs(jobs.clone().map(|one| &one.job), check_long_times)?;
-    jobs.try_for_each(|one| of_job(&one.job, check_options(one)))
+    jobs.try_for_each(|one| with_job_id(&one.job, check_options(one)))
 }
 
 fn check_options(Submission { options, .. }: &Submission) -> Result<(), Fault> {
@@ -279,7 +279,7 @@ fn check_options(Submission { options, .. }: &Submission) -> Result<(), Fault> {
         return Ok(());
     };
     if history.errors.len() > ERRORS_KEPT {
-        return Err(too_much("number of errors:", history.errors.len(), ERRORS_KEPT));
+        return Err(limit_error("number of errors:", history.errors.len(), ERRORS_KEPT));
     }
     let mut texts = history.errors.iter().chain(&history.cause);
     texts.try_for_each(|text| check_size("an error", text.len(), ERROR_MAX))
@@ -302,7 +302,7 @@ fn check_settings(settings: &Settings) -> Result<(), Fault> {
     let SqsSettings { delay_s, wait_s, ttl_s, .. } = settings.sqs;
     check_delay("the SQS delay or retention period", u64::from(delay_s.max(ttl_s)) * 1_000)?;
     if wait_s > 20 {
-        return Err(invalid(
+        return Err(invalid_argument(
             format!("the SQS wait time of {wait_s} s is too long"),
             "use at most 20",
         ));
@@ -311,7 +311,7 @@ fn check_settings(settings: &Settings) -> Result<(), Fault> {
         return Ok(());
     };
     if !(1..=1_000_000).contains(&rate.jobs) || !(1..=DELAY_MAX_MS).contains(&rate.per_ms) {
-        return Err(invalid(
+        return Err(invalid_argument(
             format!("invalid rate of {} jobs per {} ms", rate.jobs, rate.per_ms),
             "use 1 to 1000000 jobs in 1 ms to 30 days",
         ));

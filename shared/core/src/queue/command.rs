@@ -4,8 +4,8 @@
 //! Append only: the position of a variant is its number on disk and on the wire (golden-byte
 //! tests).
 //!
-//! `command/rules.rs` has all that clients and nodes know of a command. The machine and
-//! `redis/encode.rs` execute it.
+//! `command/rules.rs` defines the properties of each command that clients and nodes need. The state
+//! machine and `redis/encode.rs` execute the commands.
 
 mod details;
 mod job_change;
@@ -141,7 +141,7 @@ pub enum Command {
     Once {
         /// Identifies the request.
         key: u128,
-        /// The command.
+        /// The command to execute.
         #[serde(deserialize_with = "nested::deserialize_command")]
         command: Box<Self>,
     },

@@ -8,7 +8,7 @@ use super::state::{End, JobNo, Queue};
 use crate::compat::format::Rule;
 
 impl Queue {
-    /// Removes all that is ready, delayed or leased.
+    /// Removes all ready, delayed and leased jobs, and returns their number.
     pub(super) fn purge(&mut self, step: &mut Step<'_>) -> u64 {
         if step.format.has(Rule::PurgeKeepsPlaces) && self.group_limit().is_some() {
             self.reserve_leased_slots_before_purge();
@@ -33,8 +33,8 @@ impl Queue {
         count
     }
 
-    /// Dead letters with these ids, or the oldest ones.
-    fn dead(&self, ids: &[JobId], max: u32) -> Vec<JobNo> {
+    /// Returns up to `max` dead letters: those in `ids`, or the oldest if `ids` is empty.
+    fn select_dead_letters(&self, ids: &[JobId], max: u32) -> Vec<JobNo> {
         let most = usize::try_from(max).unwrap_or(usize::MAX);
         if ids.is_empty() {
             return self.order.dead.iter().take(most).map(|((_, no), ())| *no).collect();
@@ -44,11 +44,11 @@ impl Queue {
 
     pub(super) fn redrive(&mut self, step: &mut Step<'_>, ids: &[JobId], max: u32) -> u64 {
         // Ignore duplicate ids.
-        let mut chosen = self.dead(ids, max);
+        let mut chosen = self.select_dead_letters(ids, max);
         let mut seen = BTreeSet::new();
         chosen.retain(|no| seen.insert(*no));
         for no in &chosen {
-            let state = self.ready_at(End::Tail);
+            let state = self.next_ready_state(End::Tail);
             let now = step.now_ms;
             self.change(*no, |job| {
                 job.rare.attempts = 0;
@@ -70,7 +70,7 @@ impl Queue {
     pub(super) fn purge_dead(&mut self, ids: &[JobId], max: u32) -> u64 {
         // Ignore duplicate ids: count the jobs that existed.
         let mut count = 0;
-        for no in self.dead(ids, max) {
+        for no in self.select_dead_letters(ids, max) {
             count += u64::from(self.remove(no).is_some());
         }
         self.totals.purged += count;
@@ -84,9 +84,9 @@ mod tests {
     use crate::queue::{Batch, Command, NewJob, Outcome, QueueMachine, Receipt, Request};
     use crate::raft::LogPosition;
 
-    /// Nobody is served while a command is carried out: it may not take a step for each dead letter.
+    /// A command blocks all other requests, so a purge must not do work for each dead letter.
     #[test]
-    fn a_purge_leaves_the_dead_letters_where_they_are() {
+    fn purge_does_not_copy_or_modify_dead_letters() {
         let queue = Name::parse("queue", "q").unwrap();
         let mut machine = QueueMachine::new();
         let mut index = 0;
@@ -109,15 +109,15 @@ mod tests {
             purged.dropped.iter().map(crate::queue::machine::Dropped::records).collect();
         assert_eq!(dropped, [200], "freed elsewhere");
         let letters = machine.frozen();
-        assert_eq!(letters.shares(&before, &queue), (true, false));
-        // What was purged is gone from all orders, and what stayed is in them.
+        assert_eq!(letters.shares_jobs_with(&before, &queue), (true, false));
+        // The indexes must contain exactly the jobs that survived the purge.
         let mut rebuilt = QueueMachine::restore(letters).unwrap();
         rebuilt.set_format(machine.format());
         assert_eq!(rebuilt, machine);
     }
 
     #[test]
-    fn answers_that_are_forgotten_are_freed_elsewhere() {
+    fn expired_replies_are_returned_for_the_caller_to_free() {
         let queue = Name::parse("queue", "q").unwrap();
         let mut machine = QueueMachine::new();
         let push = |n| {

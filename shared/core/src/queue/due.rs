@@ -5,10 +5,11 @@
 
 use super::state::{JobNo, Queue};
 
-/// Numbers from here on are instants: this, plus milliseconds since 1970.
+/// Stored due times from this value up are wall-clock instants, encoded as this offset plus the
+/// milliseconds since 1970.
 pub(super) const INSTANTS: u64 = 1 << 60;
 
-/// The time of day as the log has it.
+/// The wall clock, as recorded in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Clock {
     /// Milliseconds since 1970, minus cluster time.
@@ -16,21 +17,23 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    /// When a job is due, in cluster time.
+    /// Converts a stored due time to cluster time.
     pub(super) fn due_ms(self, stored: u64) -> u64 {
         let in_cluster_time = |at: u64| at.saturating_add_signed(self.offset_ms.saturating_neg());
         instant_of(stored).map_or(stored, in_cluster_time)
     }
 }
 
-/// The instant that a stored time is.
+/// Returns the wall-clock instant that a stored due time encodes, or `None` if it is a cluster
+/// time.
 pub(super) const fn instant_of(stored: u64) -> Option<u64> {
     stored.checked_sub(INSTANTS)
 }
 
 impl Queue {
-    /// How to store when a job is due; `None`: it is ready now. An instant that has passed does not
-    /// overtake jobs that the sweep has not come to yet.
+    /// Returns the due time to store for a job, or `None` if the job is ready now. A job whose
+    /// instant has passed is still delayed if other jobs are overdue, so that it cannot overtake
+    /// them.
     pub(super) fn stored_due(
         &self,
         (now, clock): (u64, Clock),
@@ -55,7 +58,7 @@ impl Queue {
         self.first_instant().is_some()
     }
 
-    /// The delayed job that is due first, and when.
+    /// Returns the due time and number of the delayed job that is due first.
     pub(super) fn first_delayed(&self, clock: Clock) -> Option<(u64, JobNo)> {
         let first = self.order.delayed.first().map(|(key, ())| *key)?;
         let both = std::iter::once(first).chain(self.first_instant());
@@ -70,7 +73,8 @@ impl Queue {
         let timed = all.len();
         let from =
             move |rank| all.ranks_from(rank).map(move |((due, no), ())| (clock.due_ms(*due), *no));
-        // How many of those that are skipped have a delay, and not an instant.
+        // Use a binary search to find how many of the skipped jobs have a delay rather than an
+        // instant.
         let skipped = skip.min(timed);
         let mut low = skipped.saturating_sub(timed - delays);
         let mut high = skipped.min(delays);

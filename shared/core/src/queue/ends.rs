@@ -1,4 +1,5 @@
-//! What follows when a job ends: its group has room, its successor is added, or its end is kept.
+//! Handles the end of a job: frees its group slot, and adds its successor or stores its final
+//! state.
 
 use std::sync::Arc;
 
@@ -9,8 +10,8 @@ use super::state::{AckedId, Job, JobNo, Queue};
 use super::{DEFAULT_RETENTION_MS, ENDS_MAX, JobId, JobResult, Receipt};
 use crate::compat::format::Rule;
 
-/// How long the receipt of an acknowledged job is known at least, whatever the dedup window is: as
-/// long as a client may repeat the ack.
+/// Minimum time that the receipt of an acknowledged job is remembered, regardless of the dedup
+/// window. This covers the period in which a client may retry the ack.
 pub(super) const RECEIPT_MS: u64 = 16_000;
 
 /// Flag in the token of a remembered id, set if the job had a result or was cancelled. Real tokens
@@ -34,7 +35,7 @@ pub(super) fn generation_key(bits: u128, generation: u64) -> u128 {
     xxhash_rust::xxh3::xxh3_128_with_seed(&bits.to_be_bytes(), generation)
 }
 
-/// How a job has left the queue.
+/// The reason why a job has left the queue.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Exit<'a> {
     Done(Option<&'a JobResult>),
@@ -42,7 +43,7 @@ pub(super) enum Exit<'a> {
     Replaced,
 }
 
-/// The id under which a receipt is remembered among the ids of acknowledged jobs.
+/// Returns the key under which a receipt is stored among the ids of acknowledged jobs.
 fn receipt_key(id: &JobId, token: u64) -> JobId {
     JobId::random(!id.bits() ^ u128::from(token))
 }
@@ -64,7 +65,7 @@ impl Queue {
         let (is_cancelled, result) = match (exit, successor) {
             (Exit::Replaced, _) => return,
             (Exit::Done(_) | Exit::Cancelled, Some(next)) => {
-                self.forget_done(step.now_ms, &job.id);
+                self.free_acked_id(step.now_ms, &job.id);
                 return self.insert_job(
                     step,
                     &next.job,
@@ -103,12 +104,12 @@ impl Queue {
             let at_ms = step.now_ms;
             let result = result.cloned().map(Arc::new);
             let until_ms = at_ms.saturating_add(kept_ms);
-            self.forget_end(key);
+            self.remove_final_state(key);
             // Evict before inserting, so that the new entry is never the one evicted.
             if step.format.has(Rule::KeepNewestEnd) {
                 self.evict_final_state_if_over_limit(ENDS_MAX - 1);
             }
-            self.keep_end(key, StoredEnd { is_cancelled, result, at_ms, until_ms, generation });
+            self.insert_final_state(key, StoredEnd { is_cancelled, result, at_ms, until_ms, generation });
             self.evict_final_state_if_over_limit(ENDS_MAX);
         }
     }
@@ -127,8 +128,9 @@ impl Queue {
         self.store_final_state(step, key, retention_ms, true, None, generation);
     }
 
-    /// A job has become a dead letter. Two jobs cannot have one id, so a successor takes its place.
-    pub(super) fn after_death(&mut self, step: &mut Step<'_>, no: JobNo) {
+    /// Frees the group slot of a job that has become a dead letter. If the job has a successor, the
+    /// successor replaces the dead letter, because two jobs cannot share an id.
+    pub(super) fn after_dead_lettering(&mut self, step: &mut Step<'_>, no: JobNo) {
         if self.jobs.get(no).is_none_or(|job| job.extra.is_none()) {
             return;
         }
@@ -155,7 +157,7 @@ impl Queue {
         generation.unwrap_or_else(|| {
             // The generation is derived from the request id, which may have been used before, so
             // remove any old result that is stored under it.
-            self.forget_end(generation_key(id.bits(), wanted));
+            self.remove_final_state(generation_key(id.bits(), wanted));
             self.change(no, |job| job.extra_mut().generation = wanted);
             wanted
         })
@@ -164,14 +166,14 @@ impl Queue {
     /// Removes the final state stored under an id that a new job reuses. If the old job was
     /// awaited, its final state moves to a key where the waiters can still find it.
     pub(super) fn detach_final_state_from_id(&mut self, bits: u128) {
-        if let Some(end) = self.forget_end(bits).filter(|end| end.generation > 0) {
+        if let Some(end) = self.remove_final_state(bits).filter(|end| end.generation > 0) {
             let key = generation_key(bits, end.generation);
-            self.forget_end(key);
-            self.keep_end(key, end);
+            self.remove_final_state(key);
+            self.insert_final_state(key, end);
         }
     }
 
-    fn keep_end(&mut self, bits: u128, end: StoredEnd) {
+    fn insert_final_state(&mut self, bits: u128, end: StoredEnd) {
         self.order.ends.insert((end.until_ms, bits));
         self.order.result_bytes += end.bytes();
         self.extra.ends.insert(bits, end);
@@ -180,24 +182,25 @@ impl Queue {
     /// Evicts the final state that expires first, if more than `most` are stored.
     fn evict_final_state_if_over_limit(&mut self, most: usize) {
         if let Some((_, first)) = self.order.ends.first().filter(|_| self.order.ends.len() > most) {
-            self.forget_end(*first);
+            self.remove_final_state(*first);
         }
     }
 
-    pub(super) fn forget_end(&mut self, bits: u128) -> Option<StoredEnd> {
+    pub(super) fn remove_final_state(&mut self, bits: u128) -> Option<StoredEnd> {
         let end = self.extra.ends.remove(&bits)?;
         self.order.ends.remove(&(end.until_ms, bits));
         self.order.result_bytes -= end.bytes();
         Some(end)
     }
 
-    /// Forgets the end that expires first, if it has.
-    pub(super) fn end_retention(&mut self, step: &mut Step<'_>) -> bool {
+    /// Removes the earliest final state if its retention has ended. Returns whether it had.
+    pub(super) fn expire_final_state(&mut self, step: &mut Step<'_>) -> bool {
         let first = self.order.ends.first().filter(|(until, _)| *until <= step.now_ms).copied();
-        first.map(|(_, bits)| self.forget_end(bits)).is_some()
+        first.map(|(_, bits)| self.remove_final_state(bits)).is_some()
     }
 
-    /// Remembers the receipt of an ack, if the id of its job is not remembered for long enough.
+    /// Remembers the receipt of an ack, if the dedup window is too short to cover retries of the
+    /// ack.
     pub(super) fn remember_receipt(&mut self, step: &Step<'_>, receipt: &Receipt) {
         if self.limits.dedup_ms < RECEIPT_MS && step.format.has(Rule::RememberReceipts) {
             self.keep_receipt(step.now_ms, &receipt.id, receipt.token);
@@ -205,11 +208,12 @@ impl Queue {
     }
 
     fn keep_receipt(&mut self, now: u64, id: &JobId, token: u64) {
-        self.remember_done(&receipt_key(id, token), token, now.saturating_add(RECEIPT_MS));
+        self.remember_acked_id(&receipt_key(id, token), token, now.saturating_add(RECEIPT_MS));
     }
 
-    /// Frees the id of an acknowledged job for a new one. The ack may still be repeated.
-    pub(super) fn forget_done(&mut self, now: u64, id: &JobId) {
+    /// Frees the id of an acknowledged job for reuse. Its receipt is kept, because the ack may
+    /// still be retried.
+    pub(super) fn free_acked_id(&mut self, now: u64, id: &JobId) {
         let Some(done) = self.remove_acked_id(id.into()) else {
             return;
         };
@@ -218,7 +222,7 @@ impl Queue {
         }
     }
 
-    /// Whether a job was acknowledged with this receipt lately.
+    /// Returns whether a job was recently acknowledged with this receipt.
     pub(super) fn was_acked(&self, Receipt { id, token }: &Receipt) -> bool {
         let has =
             |key: &JobId| self.done.get(&key.into()).is_some_and(|done| done.token() == *token);

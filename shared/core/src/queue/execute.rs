@@ -1,4 +1,4 @@
-//! Which rule of a queue executes a command.
+//! Dispatches each command to the method of the queue that executes it.
 
 use super::extra::{QueueExtra, Readmission};
 use super::machine::Step;
@@ -9,8 +9,8 @@ use crate::compat::format::Rule;
 use crate::protocol::name::Name;
 use crate::superseded_queue_command;
 
-/// The outcome of a command on a missing queue, if the queue need not be created.
-pub(super) fn of_no_queue(command: &Command) -> Option<Outcome> {
+/// Returns the outcome of a command on a missing queue, or `None` if the command creates the queue.
+pub(super) fn outcome_for_missing_queue(command: &Command) -> Option<Outcome> {
     match command {
         Command::Enqueue(_)
         | Command::Pause { .. }
@@ -38,8 +38,8 @@ pub(super) fn of_no_queue(command: &Command) -> Option<Outcome> {
         | Command::Trim(_)
         | Command::ClearFence { .. } => Some(Outcome::Moved(0)),
         Command::ChangeJob { .. } => Some(Outcome::JobChanged { before: None, is_changed: false }),
-        Command::Once { command, .. } => of_no_queue(command),
-        superseded_queue_command!() => of_no_queue(&command.current()),
+        Command::Once { command, .. } => outcome_for_missing_queue(command),
+        superseded_queue_command!() => outcome_for_missing_queue(&command.current()),
     }
 }
 
@@ -87,7 +87,7 @@ impl Queue {
                 (self.paused_ms, self.paused_by) = (None, None);
                 Outcome::Set
             }
-            Command::Limit { limits } => self.limit(step, limits),
+            Command::Limit { limits } => self.set_limits(step, limits),
             Command::Configure { settings } => self.configure(step, settings),
             Command::ClearFence { name } => {
                 Outcome::Moved(self.extra.fences.remove(name).is_some().into())
@@ -97,7 +97,7 @@ impl Queue {
                 self.swap_schedule(step, swap, swap.job.clone().map(Into::into))
             }
             Command::Fire(fire) => self.swap_schedule(step, &fire.swap, fire.item()),
-            // The machine has taken note.
+            // `QueueMachine` has already set the clock.
             Command::SetClock { .. } => Outcome::Set,
             Command::Trim(trim) => Outcome::Moved(self.trim(step, *trim)),
             Command::Purge => Outcome::Moved(self.purge(step)),
@@ -134,12 +134,13 @@ impl Queue {
         self.deletes_dead_letters =
             change.deletes_dead_letters.unwrap_or(self.deletes_dead_letters);
         let settings = change.settings(self.extra.settings);
-        self.limit(step, &change.limits(&self.limits));
+        self.set_limits(step, &change.limits(&self.limits));
         settings.map_or(Outcome::Set, |settings| self.configure(step, &settings))
     }
 
-    fn limit(&mut self, step: &mut Step<'_>, limits: &Limits) -> Outcome {
-        // A client that knows only whole rates must be able to change the rate.
+    fn set_limits(&mut self, step: &mut Step<'_>, limits: &Limits) -> Outcome {
+        // Clear the exact rate, which would otherwise override the change from a client that knows
+        // only whole rates per second.
         if let Some(settings) = &mut self.extra.settings
             && limits.rate_per_s != self.limits.rate_per_s
         {
@@ -157,14 +158,16 @@ impl Queue {
             self.readmit(step);
         }
         if let Some(rate) = settings.rate.filter(|rate| before.rate != Some(*rate)) {
-            // Or the first job under a rate of one a day would wait for a day.
+            // Start with a full bucket. Otherwise, at a rate of one job per day, the first job
+            // would wait for a day.
             self.bucket = Bucket::full(step.now_ms, rate, &self.limits);
         }
         step.woken = true;
         Outcome::Set
     }
 
-    /// Whether it has nothing but its counters, so that it may make room for another queue.
+    /// Returns whether the queue holds nothing but its counters, so that it may be removed to make
+    /// room for another queue.
     pub(super) fn is_spare(&self, now: u64) -> bool {
         self.jobs.is_empty()
             && self.order.done.last().is_none_or(|((until, _), ())| *until <= now)
@@ -173,7 +176,7 @@ impl Queue {
             && self.extra == QueueExtra::default()
     }
 
-    /// Whether the queue is empty, and has no data that later commands need.
+    /// Returns whether the queue is empty and has no data that later commands need.
     pub(super) fn is_unused(&self) -> bool {
         self.totals == super::Totals::default()
             && self.done.is_empty()

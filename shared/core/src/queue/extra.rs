@@ -1,5 +1,5 @@
-//! What jobs and queues have since format 3. It is kept apart, so that the snapshots of earlier
-//! formats keep their bytes, and a job that uses none of it pays for one pointer.
+//! The fields that jobs and queues have gained since format 3. They are stored separately, so that
+//! older snapshots keep their encoding, and a job that uses none of them costs only one pointer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::collections::tree::Tree;
 use crate::compat::record::Record;
 use crate::protocol::name::Name;
 
-/// The options of a job, and what was done to it by its id.
+/// A job's options, and the state that cancellations, successors and progress reports add to it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Record)]
 #[record(stored)]
 pub(super) struct Extra {
@@ -21,9 +21,9 @@ pub(super) struct Extra {
     pub(super) timeout_ms: u64,
     pub(super) retention_ms: Option<u64>,
     pub(super) progress: Option<String>,
-    /// It is removed when its lease ends.
+    /// Whether the job was cancelled. If so, it is removed when its lease ends.
     pub(super) is_cancelled: bool,
-    /// It is added when this job has ended.
+    /// The job with the same id that is added when this job ends.
     pub(super) successor: Option<Arc<Submission>>,
     /// Identifies the job to callers that wait for it, or 0 if it was never awaited. A job that
     /// replaces or follows this one inherits the generation, unless this one was cancelled.
@@ -42,10 +42,10 @@ pub(super) struct Extra {
     pub(super) has_begun: bool,
 }
 
-/// Where a job stands in its group.
+/// A job's status in its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) enum Place {
-    /// It has no group, was never due, or is dead.
+    /// The job has no group, has not joined it yet, or is a dead letter.
     #[default]
     Outside,
     /// The job has joined its group, and is ready, leased, or waiting for a retry.
@@ -54,14 +54,14 @@ pub(super) enum Place {
     Waiting { rank: u8 },
 }
 
-/// Where the search for groups with room goes on.
+/// The cursor of the scan that admits waiting jobs after the group limit has changed.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Readmission {
-    /// The last group that has no more room, or no waiting jobs.
+    /// The last group that was processed. It had no free slot or no waiting job left.
     pub(super) after: Option<Name>,
 }
 
-/// How a job has ended.
+/// The stored final state and result of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
 #[record(stored)]
 pub(super) struct StoredEnd {
@@ -75,14 +75,14 @@ pub(super) struct StoredEnd {
     pub(super) generation: u64,
 }
 
-/// The same for a queue.
+/// The fields that were added to a queue in format 3.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct QueueExtra {
     pub(super) settings: Option<Settings>,
-    /// The limit of groups has changed, and not all of them have been looked at since.
+    /// Set while a change of the group limit has not been applied to all groups yet.
     pub(super) readmission: Option<Readmission>,
     pub(super) fences: Tree<Option<Name>, u64>,
-    /// By the bits of their ids.
+    /// The final states of jobs, keyed by `JobId::bits`.
     pub(super) ends: Tree<u128, StoredEnd>,
     pub(super) schedules: Tree<JobId, Arc<StoredSchedule>>,
 }
@@ -91,13 +91,13 @@ pub(super) struct QueueExtra {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Additions {
     queue: QueueExtra,
-    /// With the start of its lease.
+    /// The number, lease start time and extra fields of each job that has either.
     jobs: Vec<(JobNo, Option<u64>, Option<Box<Extra>>)>,
 }
 
 impl Extra {
-    /// `None`: the options need none.
-    pub(super) fn of(options: &JobOptions) -> Option<Box<Self>> {
+    /// Returns the extra fields for a job with these options, or `None` if it needs none.
+    pub(super) fn from_options(options: &JobOptions) -> Option<Box<Self>> {
         let JobOptions { group, timeout_ms, retention_ms, .. } = options;
         (group.is_some() || *timeout_ms > 0 || retention_ms.is_some()).then(|| {
             let group = group.clone();
@@ -113,7 +113,7 @@ impl Job {
         self.extra.get_or_insert_default()
     }
 
-    /// Its group, and where it stands there.
+    /// Returns the job's group and its status in that group.
     pub(super) fn group(&self) -> Option<(&Name, Place)> {
         let extra = self.extra.as_ref()?;
         Some((extra.group.as_ref()?, extra.place))
@@ -131,7 +131,7 @@ impl Job {
         self.extra.as_ref().map_or(0, |extra| extra.generation)
     }
 
-    /// Its time limit, if its delivery has reached that by this time.
+    /// Returns the job's time limit if the current delivery has reached it by `at_ms`.
     pub(super) fn exceeded_limit(&self, at_ms: u64) -> Option<u64> {
         let limit = self.extra.as_ref().map(|extra| extra.timeout_ms).filter(|ms| *ms > 0)?;
         (at_ms >= self.rare.leased_ms?.saturating_add(limit)).then_some(limit)
@@ -139,8 +139,8 @@ impl Job {
 }
 
 impl Additions {
-    /// Those of all queues that have some.
-    pub(super) fn of(queues: &BTreeMap<Name, Queue>) -> BTreeMap<&Name, Self> {
+    /// Collects the extra fields of all queues that have any.
+    pub(super) fn collect(queues: &BTreeMap<Name, Queue>) -> BTreeMap<&Name, Self> {
         let of_queue = |queue: &Queue| {
             let jobs = queue.jobs.iter();
             let jobs = jobs.filter(|(_, job)| job.rare.leased_ms.is_some() || job.extra.is_some());
@@ -152,7 +152,7 @@ impl Additions {
         queues.iter().filter_map(|(name, queue)| Some((name, of_queue(queue)?))).collect()
     }
 
-    /// Puts them back, before the indexes are built.
+    /// Copies the extra fields back into `queue`. Call this before the indexes are rebuilt.
     pub(super) fn restore(self, queue: &mut Queue) {
         queue.extra = self.queue;
         for (no, leased_ms, extra) in self.jobs {

@@ -25,11 +25,11 @@ use crate::collections::rank_map::RankMap;
 use crate::compat::format::{Format, Rule};
 use crate::protocol::name::Name;
 
-/// Maximum number of jobs that are admitted when one ends. More have room only after the limit was
-/// raised, and each of them admits as many again.
+/// Maximum number of waiting jobs that are admitted when a job ends. More slots are free only after
+/// the limit was raised, and each admitted job then admits another batch when it ends.
 pub(super) const ADMITTED_MAX: usize = 100;
 
-/// Maximum number of groups that one command looks at after their limit has changed.
+/// Maximum number of groups that one command processes after the group limit has changed.
 pub(super) const READMITTED_MAX: usize = 20;
 
 /// Offset added to the rank of a job that was already delivered under a group limit.
@@ -67,7 +67,7 @@ impl GroupIndex {
         std::iter::successors(from(0), move |(rank, _)| from(rank.checked_add(1)?))
     }
 
-    /// Returns the job of `group` that is first in line under `limit`.
+    /// Returns the job of `group` that sorts first under `limit`.
     fn first(&self, group: &Name, limit: Option<u32>) -> Option<Ticket> {
         self.first_of_each_rank(group).min_by_key(|ticket| sort_key(limit, *ticket))
     }
@@ -95,7 +95,7 @@ pub(super) struct PurgedLease {
     pub(super) until_ms: u64,
 }
 
-/// The jobs of all groups, derived from the jobs.
+/// The group indexes of a queue, which are derived from its jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Groups {
     leases: BTreeMap<Name, usize>,
@@ -322,7 +322,7 @@ impl Queue {
             let Some(no) = admission_policy(step.format).next_job_to_admit(self, group) else {
                 return;
             };
-            let state = self.ready_at(End::Tail);
+            let state = self.next_ready_state(End::Tail);
             self.change(no, |job| (job.state, job.extra_mut().place) = (state, Place::Admitted));
             step.woken = true;
             if !step.charge(1) {
@@ -351,7 +351,7 @@ impl Queue {
     }
 
     /// Moves a ready job to the waiting state if it has lost its slot. Returns whether it did.
-    pub(super) fn gives_way(&mut self, step: &mut Step<'_>, no: JobNo) -> bool {
+    pub(super) fn wait_if_slot_lost(&mut self, step: &mut Step<'_>, no: JobNo) -> bool {
         let Some(job) = self.group_limit().and_then(|_| self.jobs.get(no)) else { return false };
         let Some((group, _)) = job.group() else { return false };
         let admission = admission_policy(step.format);

@@ -1,51 +1,53 @@
-//! The counts of all queues over the last hour, for the plots of the page.
+//! The statistics of all queues over the last hour, for the charts on the web page.
 //!
-//! Only the latest counts are kept whole. Each earlier step has what changed in it, so an idle queue costs nothing.
+//! Only the latest sample is stored in full. Earlier intervals store only their changes, so an idle
+//! queue costs nothing.
 
 use std::collections::VecDeque;
 
 use super::Stats;
 use crate::protocol::name::Name;
 
-/// How far back it goes.
+/// How long the history is kept.
 const KEPT_MS: u64 = 3_600_000;
-/// With more changes than these, about 20 MB, it goes back less far.
+/// Maximum number of stored changes (about 20 MB). Beyond it, the oldest intervals are dropped.
 const CHANGES_MAX: usize = 300_000;
-/// The shortest pause between two counts.
+/// Minimum pause between two samples.
 const PAUSE_MS: u64 = 5_000;
-/// A pause is at least so many times as long as the count before it, which keeps the load small with many queues.
-const RESTS: u64 = 20;
-/// But not longer than this for each queue: a count may also be slow because it waits for an election.
+/// The pause after a sample is this multiple of the time that the sample took, which keeps the load
+/// low with many queues.
+const PAUSE_FACTOR: u64 = 20;
+/// Caps that pause, per queue, because a sample may also be slow from waiting for an election.
 const PAUSE_PER_QUEUE_MS: u64 = 5;
 
-/// How long to wait after a count of so many queues, which took so long.
+/// Returns how long to wait after a sample that covered `queues` queues and took `took_ms`.
 pub fn pause_ms(queues: usize, took_ms: u64) -> u64 {
     let most = u64::try_from(queues).unwrap_or(u64::MAX).saturating_mul(PAUSE_PER_QUEUE_MS);
-    took_ms.saturating_mul(RESTS).min(most).max(PAUSE_MS)
+    took_ms.saturating_mul(PAUSE_FACTOR).min(most).max(PAUSE_MS)
 }
 
-/// The counts, and how they came about.
+/// The latest statistics of all queues, and the changes between earlier samples.
 #[derive(Debug, Default)]
 pub struct StatsHistory {
-    /// When `queues` was counted; `None`: never.
+    /// When `queues` was sampled, or `None` before the first sample.
     pub at_ms: Option<u64>,
-    /// Sorted by name.
+    /// The latest sample, sorted by queue name.
     pub queues: Vec<Stats>,
-    /// A count has failed since.
+    /// Whether a sample has failed since `at_ms`.
     has_gap: bool,
-    /// The latest one first.
+    /// The intervals between samples, newest first.
     steps: VecDeque<Step>,
     changes: usize,
 }
 
-/// The time between two counts.
+/// The interval between two samples.
 #[derive(Debug)]
 struct Step {
     end_ms: u64,
     length_ms: u64,
-    /// Counts have failed in it, so nobody knows how the jobs were spread over it.
+    /// Whether samples failed in this interval, so that the timing of its changes is unknown.
     is_gap: bool,
-    /// Sorted by name.
+    /// The changes of each queue, sorted by queue name.
     changes: Vec<(Name, Change)>,
 }
 
@@ -58,34 +60,34 @@ struct Change {
     grown: i64,
 }
 
-/// Which queues are meant.
+/// Selects the queues to report on.
 #[derive(Debug, Clone, Copy)]
 pub enum Selection<'a> {
-    /// That one.
+    /// The queue with this name.
     One(&'a Name),
-    /// Those with one of these prefixes, or all.
+    /// The queues whose names have one of these prefixes, or all queues if `None`.
     Within(Option<&'a [String]>),
 }
 
-/// What happened to jobs between two counts.
+/// The job counts for the interval between two samples.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Point {
-    /// Time since its end.
+    /// Time since the interval ended.
     pub ago_ms: u64,
-    /// Its length.
+    /// Length of the interval.
     pub length_ms: u64,
-    /// Jobs that were pushed in it.
+    /// Number of jobs pushed in the interval.
     pub pushed: u64,
-    /// Jobs that were acknowledged in it.
+    /// Number of jobs acknowledged in the interval.
     pub done: u64,
-    /// Deliveries that failed in it.
+    /// Number of deliveries that failed in the interval.
     pub failed: u64,
-    /// Jobs that were ready at its end.
+    /// Number of ready jobs at the end of the interval.
     pub ready: u64,
 }
 
 impl Selection<'_> {
-    /// The items that it means, out of a list that is sorted by name.
+    /// Returns the selected items of `all`, which must be sorted by name.
     pub fn among<T>(self, all: &[T], name: fn(&T) -> &Name) -> Vec<&T> {
         match self {
             Self::One(one) => {
@@ -118,8 +120,8 @@ impl Change {
     }
 }
 
-/// What has changed from one count to the next, sorted by name.
-fn changes(before: &[Stats], now: &[Stats]) -> Vec<(Name, Change)> {
+/// Returns the changes between two samples, sorted by queue name.
+fn changes_between(before: &[Stats], now: &[Stats]) -> Vec<(Name, Change)> {
     fn find<'a>(all: &'a [Stats], name: &Name) -> Option<&'a Stats> {
         all.binary_search_by(|stats| stats.queue.cmp(name)).ok().and_then(|at| all.get(at))
     }
@@ -135,10 +137,10 @@ fn changes(before: &[Stats], now: &[Stats]) -> Vec<(Name, Change)> {
 }
 
 impl StatsHistory {
-    /// Adds a count of all queues, sorted by name.
+    /// Adds a sample of all queues, which must be sorted by name.
     pub fn add(&mut self, at_ms: u64, queues: Vec<Stats>) {
         if let Some(before) = self.at_ms {
-            let changes = changes(&self.queues, &queues);
+            let changes = changes_between(&self.queues, &queues);
             self.changes += changes.len();
             let length_ms = at_ms.saturating_sub(before);
             let is_gap = self.has_gap;
@@ -153,12 +155,13 @@ impl StatsHistory {
         }
     }
 
-    /// Notes that a count has failed.
+    /// Records that a sample has failed.
     pub const fn miss(&mut self) {
         self.has_gap = true;
     }
 
-    /// The steps of these queues that ended within the last `span_ms`, the earliest one first.
+    /// Returns the selected queues' counts for each interval that ended within the last `span_ms`,
+    /// oldest first.
     pub fn points(&self, of: Selection<'_>, now_ms: u64, span_ms: u64) -> Vec<Point> {
         let queues = of.among(&self.queues, |stats| &stats.queue);
         let mut ready: u64 = queues.iter().map(|stats| stats.ready).sum();
@@ -207,38 +210,38 @@ mod tests {
         }
     }
 
-    fn seen(history: &StatsHistory, of: Selection<'_>) -> Vec<[u64; 4]> {
+    fn point_rows(history: &StatsHistory, of: Selection<'_>) -> Vec<[u64; 4]> {
         let points = history.points(of, history.at_ms.unwrap(), KEPT_MS).into_iter();
         points.map(|point| [point.ago_ms, point.pushed, point.done, point.ready]).collect()
     }
 
     #[test]
-    fn steps_are_told_for_one_queue_for_a_prefix_and_for_all() {
+    fn history_can_be_read_for_one_queue_a_prefix_or_all_queues() {
         let mut history = StatsHistory::default();
         history.add(0, vec![queue("a/1", 5, 0), queue("b", 7, 0)]);
         history.add(10, vec![queue("a/1", 8, 1), queue("b", 7, 0)]);
         history.add(20, vec![queue("a/1", 8, 8), queue("a/2", 2, 0)]);
-        assert_eq!(seen(&history, ALL), [[10, 3, 1, 14], [0, 2, 7, 2]]);
+        assert_eq!(point_rows(&history, ALL), [[10, 3, 1, 14], [0, 2, 7, 2]]);
         let prefixes = ["a/".to_owned()];
         let deleted = Name::parse("queue", "b").unwrap();
         let within = Selection::Within(Some(&prefixes));
-        assert_eq!(seen(&history, within), [[10, 3, 1, 7], [0, 2, 7, 2]]);
-        assert_eq!(seen(&history, Selection::One(&deleted)), [[10, 0, 0, 7], [0, 0, 0, 0]]);
+        assert_eq!(point_rows(&history, within), [[10, 3, 1, 7], [0, 2, 7, 2]]);
+        assert_eq!(point_rows(&history, Selection::One(&deleted)), [[10, 0, 0, 7], [0, 0, 0, 0]]);
     }
 
     #[test]
-    fn the_time_in_which_counts_failed_stays_a_gap() {
+    fn interval_with_a_failed_sample_is_omitted_from_the_history() {
         let mut history = StatsHistory::default();
         history.add(0, vec![queue("a", 0, 0)]);
         history.add(10, vec![queue("a", 1, 0)]);
         history.miss();
         history.add(50, vec![queue("a", 9, 0)]);
         history.add(60, vec![queue("a", 9, 2)]);
-        assert_eq!(seen(&history, ALL), [[50, 1, 0, 1], [0, 0, 2, 7]]);
+        assert_eq!(point_rows(&history, ALL), [[50, 1, 0, 1], [0, 0, 2, 7]]);
     }
 
     #[test]
-    fn many_queues_are_counted_less_often_but_an_election_delays_no_count() {
+    fn sampling_pause_grows_with_sample_time_and_is_capped_by_queue_count() {
         assert_eq!(pause_ms(10_000, 10), 5_000);
         assert_eq!(pause_ms(10_000, 700), 14_000);
         assert_eq!(pause_ms(10_000, 9_000), 50_000);
@@ -246,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_bounded_in_time_and_in_size() {
+    fn history_is_bounded_by_age_and_size() {
         let mut history = StatsHistory::default();
         for minute in 0..100 {
             history.add(minute * 60_000, vec![queue("a", minute, 0), queue("idle", 1, 0)]);

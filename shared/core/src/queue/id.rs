@@ -14,10 +14,10 @@ pub const ID_MAX: usize = 128;
 /// Id of a job: 1 to 128 bytes of UTF-8 without control characters or white space.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JobId {
-    /// The first bytes, filled with zeros, which orders as the text does. A search among a million
-    /// ids compares these, and need not fetch each text from memory.
+    /// The first eight bytes, padded with zeros, so that they sort like the text. A search among a
+    /// million ids compares these, and avoids loading each text from memory.
     head: u64,
-    /// Shared, because a queue has each id in several indexes.
+    /// The text is shared, because a queue stores each id in several indexes.
     text: Arc<str>,
 }
 
@@ -27,10 +27,10 @@ impl JobId {
     /// # Errors
     /// `InvalidArgument` with the violated rule.
     pub fn parse(text: &str) -> Result<Self, Fault> {
-        Self::check(text).map(|()| Self::of(text.into()))
+        Self::check(text).map(|()| Self::from_text(text.into()))
     }
 
-    fn of(text: Arc<str>) -> Self {
+    fn from_text(text: Arc<str>) -> Self {
         let mut head = [0; 8];
         for (place, byte) in head.iter_mut().zip(text.bytes()) {
             *place = byte;
@@ -57,9 +57,9 @@ impl JobId {
         Ok(())
     }
 
-    /// An id from 128 random bits: 32 hexadecimal digits.
+    /// Creates an id from 128 random bits, formatted as 32 hexadecimal digits.
     pub fn random(bits: u128) -> Self {
-        Self::of(format!("{bits:032x}").into())
+        Self::from_text(format!("{bits:032x}").into())
     }
 
     /// Returns the id as a string.
@@ -67,15 +67,16 @@ impl JobId {
         &self.text
     }
 
-    /// 16 bytes that represent the id in a store: the bits of a random id, or a hash of any other.
+    /// Returns the 16 bytes that represent the id in a store: the bits of a random id, or a hash of
+    /// any other id.
     pub fn bits(&self) -> u128 {
         self.random_bits().unwrap_or_else(|| xxhash_rust::xxh3::xxh3_128(self.text.as_bytes()))
     }
 
-    /// The bits from which [`Self::random`] makes this id, if any.
+    /// Returns the bits that [`Self::random`] would format as this id, if there are any.
     pub(super) fn random_bits(&self) -> Option<u128> {
         let digits = <&[u8; 32]>::try_from(self.text.as_bytes()).ok()?;
-        // Without a branch for each digit: the processor could not guess any of them.
+        // Avoid branching on each digit, because the CPU cannot predict random digits.
         let mut bits = 0;
         let mut is_hex = true;
         for digit in digits {
@@ -123,11 +124,11 @@ impl fmt::Display for JobId {
     }
 }
 
-/// One delivery of a job, as text `ID:TOKEN`. After its lease is lost it stays stale, because the
-/// tokens of a queue increase and are never reused.
+/// Identifies one delivery of a job, written as `ID:TOKEN`. Once its lease is lost, a receipt stays
+/// stale, because the tokens of a queue increase and are never reused.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Receipt {
-    /// The job.
+    /// The id of the delivered job.
     pub id: JobId,
     /// The fencing token of the delivery.
     pub token: u64,
@@ -161,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_32_small_hexadecimal_digits_are_their_own_bits() {
+    fn only_ids_of_32_lowercase_hex_digits_count_as_random() {
         for bits in [0, 0x0123_4567_89ab_cdef_fedc_ba98_7654_3210, u128::MAX] {
             assert_eq!(JobId::random(bits).bits(), bits);
         }
@@ -172,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_and_receipts_come_back_as_they_were() {
+    fn receipts_round_trip_as_text_and_invalid_ones_are_rejected() {
         for text in ["a", "order:17", "übung", &"x".repeat(128)] {
             let receipt = Receipt { id: JobId::parse(text).unwrap(), token: u64::MAX };
             assert_eq!(Receipt::parse(&receipt.to_string()), Ok(receipt));
@@ -191,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_random_id_is_its_bits_and_any_other_is_hashed() {
+    fn bits_returns_the_value_of_random_ids_and_hashes_other_ids() {
         let bits = 0x0123_4567_89ab_cdef_0123_4567_89ab_cdef;
         assert_eq!(JobId::random(bits).bits(), bits);
         let upper = JobId::parse(&format!("{bits:032X}")).unwrap();

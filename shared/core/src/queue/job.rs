@@ -273,7 +273,7 @@ mod tests {
     use super::*;
     use crate::queue::{JobOptions, Submission};
 
-    fn plain() -> NewJob {
+    fn plain_job() -> NewJob {
         NewJob {
             id: JobId::random(7),
             payload: vec![0; 200],
@@ -287,19 +287,19 @@ mod tests {
     }
 
     #[test]
-    fn a_successor_counts_with_the_memory_of_its_headers() {
+    fn memory_charge_includes_the_headers_of_a_successor() {
         let headers = (0..1_000).map(|name| (format!("{name}"), "v".to_owned())).collect();
-        let job = NewJob { headers, ..plain() };
+        let job = NewJob { headers, ..plain_job() };
         let state = JobState::Ready { order: 1 };
         let alone = Job::new(job.clone(), 1, state.clone(), None);
         let successor = Some(Arc::new(Submission { job, options: JobOptions::default() }));
         let extra = Box::new(Extra { successor, ..Extra::default() });
-        assert!(Job::new(plain(), 1, state, Some(extra)).charge() > alone.charge());
+        assert!(Job::new(plain_job(), 1, state, Some(extra)).charge() > alone.charge());
     }
 
     #[test]
-    fn a_job_that_waits_has_one_small_record() {
-        let job = Job::new(plain(), 1, JobState::Ready { order: 1 }, None);
+    fn undelivered_job_stays_small_and_allocates_no_rare_fields() {
+        let job = Job::new(plain_job(), 1, JobState::Ready { order: 1 }, None);
         let read: Job = postcard::from_bytes(&postcard::to_allocvec(&job).unwrap()).unwrap();
         assert!(job.rare.0.is_none() && read.rare.0.is_none());
         assert_eq!((&read, job.charge(), size_of::<Job>()), (&job, 480, 96));

@@ -1,5 +1,5 @@
-//! The jobs of a queue by number. The dead letters are kept aside: so to remove all others takes no longer than
-//! to remove one, however many there are of either.
+//! The jobs of a queue, keyed by number. Dead letters are stored separately, so that a purge can
+//! remove all other jobs in constant time.
 
 use std::fmt;
 use std::ops::Bound;
@@ -12,7 +12,7 @@ use super::state::{Job, JobNo, JobState};
 use super::texts::SharedTexts;
 use crate::collections::tree::{Slot, Tree};
 
-/// All jobs. Stored as one map, in order of their numbers.
+/// All jobs of a queue. They are serialized as a single map, ordered by job number.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Jobs {
     live: Tree<JobNo, Job, Job>,
@@ -53,7 +53,8 @@ impl Jobs {
         self.live.get(&no).or_else(|| self.dead.get(&no))
     }
 
-    /// A job, to be changed. [`Self::settle`] follows if it became a dead letter, or is no longer one.
+    /// Returns a job for modification. If the change turns the job into a dead letter or back, the
+    /// caller must then call [`Self::move_to_matching_tree`].
     pub(super) fn get_mut(&mut self, no: JobNo) -> Option<&mut Job> {
         if self.dead.contains_key(&no) { self.dead.get_mut(&no) } else { self.live.get_mut(&no) }
     }
@@ -70,19 +71,19 @@ impl Jobs {
         self.live.remove(&no).or_else(|| self.dead.remove(&no))
     }
 
-    /// Puts a job that was changed where it belongs.
-    pub(super) fn settle(&mut self, no: JobNo) {
+    /// Moves a modified job to the tree of live jobs or of dead letters, according to its state.
+    pub(super) fn move_to_matching_tree(&mut self, no: JobNo) {
         if let Some(job) = self.remove(no) {
             self.insert(no, job);
         }
     }
 
-    /// Takes out all but the dead letters.
+    /// Removes and returns all jobs except the dead letters.
     pub(super) fn take_live(&mut self) -> Self {
         Self { live: std::mem::take(&mut self.live), dead: Tree::default() }
     }
 
-    /// The jobs from a number on, in order.
+    /// Iterates over the jobs in order of their numbers, starting at `from`.
     pub(super) fn range_from(&self, from: Bound<JobNo>) -> impl Iterator<Item = (&JobNo, &Job)> {
         let mut live = self.live.range_from(from.as_ref()).peekable();
         let mut dead = self.dead.range_from(from.as_ref()).peekable();
@@ -97,7 +98,7 @@ impl Jobs {
         self.range_from(Bound::Unbounded)
     }
 
-    /// The highest number.
+    /// Returns the highest job number.
     pub(super) fn last(&self) -> Option<JobNo> {
         let last = |jobs: &Tree<JobNo, Job, Job>| jobs.last_key_value().map(|(no, _)| *no);
         last(&self.live).max(last(&self.dead))
@@ -114,7 +115,8 @@ impl Jobs {
         self.live.values_mut().chain(self.dead.values_mut())
     }
 
-    /// Nothing was changed since one was copied from the other: of the dead letters, and of all others.
+    /// Returns whether the dead letters, and whether the live jobs, still share their storage with
+    /// `other`.
     #[cfg(test)]
     pub(super) fn is_shared_with(&self, other: &Self) -> (bool, bool) {
         (self.dead.is_shared_with(&other.dead), self.live.is_shared_with(&other.live))

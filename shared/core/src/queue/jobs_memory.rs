@@ -1,4 +1,5 @@
-//! Tracks the memory of a queue's jobs or dead letters, and which of them can give some up.
+//! Tracks the memory of a queue's jobs or dead letters, and which of them can be trimmed or
+//! deleted.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,7 @@ pub(super) struct JobsMemory {
     pub(super) dropped: Selection<(u64, JobNo)>,
 }
 
-/// Some jobs, and the bytes that they can free.
+/// A set of jobs, and the bytes that trimming or deleting them would free.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Selection<K> {
     pub(super) jobs: BTreeSet<K>,

@@ -8,13 +8,13 @@ pub const DEDUP_MS: u64 = 120_000;
 /// Limits of one queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
-    /// Maximum number of ready, delayed and leased jobs; 0: no limit.
+    /// Maximum number of ready, delayed and leased jobs, or 0 for no limit.
     pub max_jobs: u64,
     /// What a push to a full queue does.
     pub overflow: Overflow,
-    /// Maximum number of jobs leased at the same time; 0: no limit.
+    /// Maximum number of jobs leased at the same time, or 0 for no limit.
     pub max_in_flight: u32,
-    /// Maximum deliveries per second, on average; 0: no limit.
+    /// Maximum average number of deliveries per second, or 0 for no limit.
     pub rate_per_s: u32,
     /// Maximum burst of deliveries after a pause; at least 1 if there is a rate.
     pub burst: u32,
@@ -23,8 +23,10 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The burst if `rate` is set without one: the deliveries of a tenth of a second, unless another one was
-    /// chosen. Without a burst, what becomes due while a pop is on its way would be lost.
+    /// Returns the burst to use when `rate` is set without one: a tenth of the rate, unless a
+    /// custom burst was set.
+    ///
+    /// Without a burst, the allowance that accrues while a pop is in flight would be lost.
     #[doc(hidden)]
     pub const fn burst_with(&self, rate: Option<u32>) -> u32 {
         match rate {

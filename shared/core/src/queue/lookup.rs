@@ -1,4 +1,4 @@
-//! The queries that show all about jobs.
+//! The queries that return the full details of jobs and queues.
 
 use super::due::{Clock, instant_of};
 use super::ends::generation_key;
@@ -12,7 +12,7 @@ use super::{
 
 /// Maximum number of jobs on one page of a scan.
 pub(super) const SCAN_PAGE: usize = 250;
-/// A page ends with the job that reaches this size, so that it fits into a frame.
+/// A page ends with the job that takes it to this many bytes, so that the page fits into a frame.
 pub(super) const SCAN_BYTES: usize = BATCH_BYTES_MAX / 3;
 
 impl Queue {
@@ -52,7 +52,7 @@ impl Queue {
         end.map_or(JobLookup::Unknown, |end| end.to_lookup(time.0))
     }
 
-    /// The cursor is the number of jobs before the page.
+    /// Returns one page of the jobs in `state`. The cursor is the number of jobs before the page.
     pub(super) fn scan(
         &self,
         time: (u64, Clock),
@@ -62,7 +62,7 @@ impl Queue {
     ) -> QueryResult {
         let skip = cursor.try_into().map_or(0, u64::from_be_bytes);
         let skipped = usize::try_from(skip).unwrap_or(usize::MAX);
-        let (numbers, all) = self.numbers(state, skipped, SCAN_PAGE, time.1);
+        let (numbers, all) = self.job_numbers_in_state(state, skipped, SCAN_PAGE, time.1);
         let mut items = Vec::new();
         let mut bytes = 0;
         for job in numbers.iter().filter_map(|no| self.jobs.get(*no)) {
@@ -111,7 +111,7 @@ impl StoredEnd {
 }
 
 impl JobEnd {
-    /// Of a job of which only the id is remembered.
+    /// The final state of a job whose id is all that the queue remembers.
     pub(super) const REMEMBERED: Self =
         Self { is_cancelled: false, result: None, ago_ms: None, kept_ms: None };
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::check::check;
 use super::due::Clock;
-use super::execute::of_no_queue;
+use super::execute::outcome_for_missing_queue;
 use super::memory::Ledger;
 use super::reply_cache::{ReplyCache, Slice};
 use super::state::{JobNo, Queue};
@@ -24,9 +24,9 @@ const ENTRY_BUDGET: usize = 10_000;
 /// A command for a queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
-    /// The queue.
+    /// The queue that the command applies to.
     pub queue: Name,
-    /// The command.
+    /// The command to execute.
     pub command: Command,
 }
 
@@ -42,16 +42,16 @@ pub struct Batch {
 pub struct Applied {
     /// One outcome per request, in the same order.
     pub outcomes: Vec<Outcome>,
-    /// Queues with jobs for waiting pops.
+    /// The queues that may now have jobs for waiting pops.
     pub woken: BTreeSet<Name>,
-    /// Statistics of the jobs.
+    /// Counts of the job events in this batch.
     pub happened: JobEventCounts,
-    /// Removed data. Freeing the memory of a million jobs takes a while, so drop this where nobody
-    /// waits.
+    /// The data that the batch removed. Freeing a million jobs takes a while, so drop this where it
+    /// blocks no request.
     pub dropped: Vec<Dropped>,
 }
 
-/// Removed data.
+/// Jobs or cached replies that were removed from the state, but are not freed yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dropped(Garbage);
 
@@ -62,7 +62,7 @@ enum Garbage {
 }
 
 impl Dropped {
-    /// How many jobs or answers.
+    /// Returns the number of removed records, such as jobs and cached replies.
     pub fn records(&self) -> usize {
         match &self.0 {
             Garbage::Jobs(queue) => {
@@ -83,22 +83,22 @@ pub struct QueueMachine {
     /// The last token over all queues, so that a queue that is deleted and created again does not
     /// reuse tokens.
     pub(super) token: u64,
-    /// When each queue has work to do without a command.
+    /// The next time at which each queue has work to do without a command.
     pub(super) due: Deadlines,
-    /// When the first schedule of each queue needs attention, in milliseconds since 1970.
+    /// When the earliest schedule of each queue must be processed, in milliseconds since 1970.
     pub(super) alarms: Deadlines,
-    /// The queues with jobs that are due at an instant.
+    /// The queues that have jobs with an absolute due time.
     pub(super) with_instants: BTreeSet<Name>,
-    /// The time of day. Since format 3.
+    /// The wall clock. Since format 3.
     pub(super) clock: Clock,
-    /// Recent answers. Since format 2.
+    /// Recent replies, for retried requests. Since format 2.
     pub(super) answers: ReplyCache,
     pub(super) ledger: Ledger,
     /// The active format, which determines the rules.
     pub(super) format: Format,
 }
 
-/// A time for some of the queues.
+/// At most one deadline per queue, indexed by time and by queue name.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Deadlines {
     by_time: BTreeSet<(u64, Name)>,
@@ -125,7 +125,7 @@ impl Deadlines {
 /// The context for applying one log entry.
 struct Entry {
     applied: Applied,
-    /// What is left of [`ENTRY_BUDGET`].
+    /// The unused part of [`ENTRY_BUDGET`].
     budget: usize,
     /// The number of commands, each of which uses or removes at most one spare queue.
     commands: usize,
@@ -139,13 +139,13 @@ pub(super) struct Step<'a> {
     pub(super) now_ms: u64,
     pub(super) clock: Clock,
     pub(super) token: &'a mut u64,
-    /// What is left of [`ENTRY_BUDGET`].
+    /// The unused part of [`ENTRY_BUDGET`].
     budget: &'a mut usize,
     /// Set if waiting pops may get jobs.
     pub(super) woken: bool,
-    /// Jobs that returned to the head, and must be put in order.
+    /// Jobs that were requeued at the head, and whose original order must still be restored.
     pub(super) heads: Vec<JobNo>,
-    /// Removed data.
+    /// The data that the command removed, to be freed later.
     pub(super) dropped: Vec<Queue>,
     /// Number of jobs that moved to the dead letters because their time to live expired.
     pub(super) outlived: u64,
@@ -176,12 +176,12 @@ impl<'a> Step<'a> {
 }
 
 impl QueueMachine {
-    /// A machine without queues, with the rules of the latest format.
+    /// Creates a machine without queues, which uses the rules of the latest format.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The active format.
+    /// Returns the active format.
     pub fn format(&self) -> Format {
         self.format
     }
@@ -191,17 +191,17 @@ impl QueueMachine {
         self.format = format;
     }
 
-    /// Continues the tokens above the base of the origin. Repeating this changes nothing.
+    /// Raises the token counter to at least the base of `origin`. This is idempotent.
     pub fn begin(&mut self, origin: Origin) {
         self.token = self.token.max(origin.base);
     }
 
-    /// Number of jobs in all queues, with the dead letters.
+    /// Returns the number of jobs in all queues, including dead letters.
     pub fn jobs(&self) -> usize {
         self.queues.values().map(|queue| queue.jobs.len()).sum()
     }
 
-    /// Time of the last entry.
+    /// Returns the time of the last applied entry.
     pub fn now_ms(&self) -> u64 {
         self.now_ms
     }
@@ -210,12 +210,12 @@ impl QueueMachine {
         self.queues.get(name)
     }
 
-    /// Index of the last entry.
+    /// Returns the index of the last applied entry.
     pub fn index(&self) -> u64 {
         self.index
     }
 
-    /// Approximate size of its snapshot.
+    /// Returns the approximate size of a snapshot, in bytes.
     pub fn weight(&self) -> u64 {
         let of = |queue: &Queue| {
             let known = queue.jobs.len() * 150 + queue.done.len() * 40 + queue.pops.len() * 50;
@@ -226,27 +226,30 @@ impl QueueMachine {
         self.queues.values().map(of).fold(0, u64::saturating_add)
     }
 
-    /// When an empty batch would have an effect: a lease ends, or a job is due or expires.
+    /// Returns when an empty batch would next have an effect, for example because a lease ends or a
+    /// job is due or expires.
     pub fn next_deadline(&self) -> Option<u64> {
         self.due.by_time.first().map(|(at, _)| *at)
     }
 
-    /// When the first schedule of all queues needs attention, in milliseconds since 1970.
+    /// Returns when the earliest schedule of any queue must be processed, in milliseconds since
+    /// 1970.
     pub fn next_alarm(&self) -> Option<u64> {
         self.alarms().next().map(|(at, _)| at)
     }
 
-    /// The same for each queue that has one, the earliest first.
+    /// Iterates over the queues that have a pending schedule, each with the time at which its
+    /// earliest schedule must be processed, earliest first.
     pub fn alarms(&self) -> impl Iterator<Item = (u64, &Name)> {
         self.alarms.by_time.iter().map(|(at, name)| (*at, name))
     }
 
-    /// Whether jobs are due at an instant, so that the machine must know the time of day.
+    /// Returns whether any job has an absolute due time, so that the machine needs the wall clock.
     pub fn has_instants(&self) -> bool {
         !self.with_instants.is_empty()
     }
 
-    /// The offset of the last [`Command::SetClock`]; 0 before the first one.
+    /// Returns the offset of the last [`Command::SetClock`], or 0 before the first one.
     pub fn clock_offset_ms(&self) -> i64 {
         self.clock.offset_ms
     }
@@ -263,14 +266,14 @@ impl QueueMachine {
         entry.applied.dropped.extend(forgotten.map(|answers| Dropped(Garbage::Answers(answers))));
         self.sweep_due(&mut entry);
         for request in &batch.requests {
-            let outcome = self.answer(&request.queue, &request.command.current(), &mut entry);
+            let outcome = self.execute_or_replay(&request.queue, &request.command.current(), &mut entry);
             entry.applied.outcomes.push(outcome);
         }
         entry.applied
     }
 
-    /// The stored answer if the request was made before, or else the outcome.
-    fn answer(&mut self, queue: &Name, command: &Command, entry: &mut Entry) -> Outcome {
+    /// Executes a command, or returns its cached reply if the request is a retry.
+    fn execute_or_replay(&mut self, queue: &Name, command: &Command, entry: &mut Entry) -> Outcome {
         let Command::Once { key, command } = command else {
             return self.execute_command(queue, command, entry);
         };
@@ -280,7 +283,7 @@ impl QueueMachine {
         let known = self.answers.get(self.now_ms, *key);
         let outcome = match (known, &**command) {
             (Some(Outcome::Pushed(before)), Command::Enqueue(push)) => {
-                let outcome = self.push_the_rest(queue, push, before.clone(), entry);
+                let outcome = self.push_remaining_jobs(queue, push, before.clone(), entry);
                 if outcome == Outcome::Pushed(before) {
                     // A stored reply expires on schedule, however often it is repeated.
                     return outcome;
@@ -294,8 +297,8 @@ impl QueueMachine {
         outcome
     }
 
-    /// Pushes the jobs again that were not created by the first execution of the same request.
-    fn push_the_rest(
+    /// Retries the jobs of a push that its first execution did not accept.
+    fn push_remaining_jobs(
         &mut self,
         queue: &Name,
         push: &super::Push,
@@ -324,7 +327,7 @@ impl QueueMachine {
             let names: Vec<Name> = due.take(left).map(|(_, name)| name.clone()).collect();
             let part = left / names.len().max(1);
             for name in &names {
-                left = left.saturating_sub(self.sweep_one(name, part, entry));
+                left = left.saturating_sub(self.sweep_queue(name, part, entry));
             }
         }
         while left > 0 {
@@ -334,12 +337,12 @@ impl QueueMachine {
             if due > self.now_ms {
                 return;
             }
-            left = left.saturating_sub(self.sweep_one(&name, left, entry));
+            left = left.saturating_sub(self.sweep_queue(&name, left, entry));
         }
     }
 
-    /// The same for one queue. Returns the number of processed jobs, at least 1.
-    fn sweep_one(&mut self, name: &Name, most: usize, entry: &mut Entry) -> usize {
+    /// Sweeps up to `most` jobs of one queue. Returns the number of processed jobs, but at least 1.
+    fn sweep_queue(&mut self, name: &Name, most: usize, entry: &mut Entry) -> usize {
         let mut done = 0;
         if let Some(queue) = self.queues.get_mut(name) {
             let mut step = Step::new(
@@ -359,7 +362,7 @@ impl QueueMachine {
                 entry.applied.woken.insert(name.clone());
             }
         }
-        self.reschedule(name);
+        self.update_deadlines_and_memory(name);
         done.max(1)
     }
 
@@ -369,11 +372,11 @@ impl QueueMachine {
         }
         if let Command::SetClock { offset_ms } = command {
             self.clock.offset_ms = *offset_ms;
-            self.with_instants.clone().iter().for_each(|name| self.reschedule(name));
+            self.with_instants.clone().iter().for_each(|name| self.update_deadlines_and_memory(name));
             return Outcome::Set;
         }
         if !self.queues.contains_key(name)
-            && let Some(outcome) = self.without_queue(command, entry)
+            && let Some(outcome) = self.handle_missing_queue(command, entry)
         {
             return outcome;
         }
@@ -401,22 +404,23 @@ impl QueueMachine {
         {
             spare.insert((queue.used_ms, name.clone()));
         }
-        self.reschedule(name);
+        self.update_deadlines_and_memory(name);
         outcome
     }
 
-    /// The outcome of a command for a missing queue, if that is not to be created.
-    fn without_queue(&mut self, command: &Command, entry: &mut Entry) -> Option<Outcome> {
-        let outcome = of_no_queue(command);
+    /// Returns the outcome of a command on a missing queue, or `None` if the queue must be created.
+    fn handle_missing_queue(&mut self, command: &Command, entry: &mut Entry) -> Option<Outcome> {
+        let outcome = outcome_for_missing_queue(command);
         let may_go_on = self.queues.len() < QUEUES_MAX
             || self.format.has(Rule::ForgetSpareQueues)
                 && (outcome.is_some() || self.forget_spare_queue(entry));
-        // May be remembered in the state: nodes of two versions must write the same.
+        // This message may be stored in the state, so all versions must produce the same text.
         let refusal = || Outcome::LimitReached(format!("there are {QUEUES_MAX} queues already"));
         if may_go_on { outcome } else { Some(refusal()) }
     }
 
-    /// Removes a queue that has nothing but counters, the one that was not used for longest.
+    /// Removes the least recently used queue that holds nothing but counters. Returns whether there
+    /// was one.
     fn forget_spare_queue(&mut self, entry: &mut Entry) -> bool {
         let spare = entry.spare_queues.get_or_insert_with(|| {
             let spare = self.queues.iter().filter(|(_, queue)| queue.is_spare(self.now_ms));
@@ -433,7 +437,7 @@ impl QueueMachine {
     }
 
     /// Updates the queue's next deadlines and its recorded memory usage.
-    fn reschedule(&mut self, name: &Name) {
+    fn update_deadlines_and_memory(&mut self, name: &Name) {
         let queue = self.queues.get(name);
         self.ledger.update(name, queue.map(Queue::charge));
         let of_jobs = queue.and_then(|queue| queue.next_due(self.clock));
@@ -447,7 +451,7 @@ impl QueueMachine {
         }
     }
 
-    /// Restores the data that is not stored.
+    /// Rebuilds the indexes and other derived data, which snapshots do not contain.
     pub(super) fn rebuild(&mut self) {
         (self.due, self.alarms, self.with_instants, self.ledger) = Default::default();
         for queue in self.queues.values_mut() {
@@ -455,7 +459,7 @@ impl QueueMachine {
         }
         let names: Vec<Name> = self.queues.keys().cloned().collect();
         for name in &names {
-            self.reschedule(name);
+            self.update_deadlines_and_memory(name);
         }
     }
 }

@@ -5,8 +5,8 @@
 //!
 //! # Time
 //! All times are in milliseconds of the store's own clock: cluster time with Raft, Redis `TIME`
-//! with Redis. Clients send durations. Only a job that is pushed for an instant, and a schedule, need the
-//! time of day: that of Redis, or the last [`Command::SetClock`].
+//! with Redis. Clients send durations. Only schedules and jobs with an absolute due time (an
+//! *instant*) need the wall clock, which comes from Redis or from the last [`Command::SetClock`].
 //!
 //! # States of a job
 //! A job exists from its push until it is acknowledged or removed. It is always in exactly one
@@ -46,9 +46,10 @@
 //!   before it is executed, at most [`SWEEP_MAX`] at a time, oldest first (at the same time, the
 //!   smaller token first).
 //! - **ttl**: a ready or delayed job whose time to live is over moves to the dead letters (cause
-//!   "expired …") instead of being delivered; a leased one when its delivery fails or is released.
-//!   Since format 3 also if more are over than one sweep takes: a pop ends at such a job, and if it
-//!   has no other, says to ask again at once.
+//!   "expired …") instead of being delivered. A leased job does so when its delivery fails or is
+//!   released. Since format 3, this also holds if more jobs have expired than one sweep processes:
+//!   a pop stops at an expired job and, if it found no other, tells the client to retry
+//!   immediately.
 //! - **Dead letters** keep payload, errors and cause. They are removed by a redrive (attempts,
 //!   errors and ttl start again, at the tail) or by `PurgeDead`, and since format 2 when they are
 //!   older than [`DEAD_MS`] or there are more than [`DEAD_MAX`].
@@ -56,18 +57,21 @@
 //!   **Delete** removes the queue with all its data.
 //!
 //! # Rules since format 3
-//! - **If it exists**: see [`IfExists`]. A job that is replaced counts as purged. A successor is added
-//!   when its predecessor is done, cancelled or dead, even to a full queue, and in place of the dead
-//!   letter.
+//! - **If it exists**: see [`IfExists`]. A job that is replaced counts as purged. A successor is
+//!   added when its predecessor is done, cancelled or dead, even if the queue is full. It replaces
+//!   the predecessor's dead letter.
 //! - **Groups**: see `groups.rs`. A job that gets a slot becomes ready at the tail of its priority.
-//! - **Cancel** and **time limit**: the lease is no longer extended, but it is not cut short, for its
-//!   consumer believes in it. A cancelled job is removed when the lease ends, but for an ack. A cancel
-//!   removes the successor too, and a later `Submit` of the id becomes one.
-//! - **Ends**: that a job was acknowledged or cancelled is kept with its result for the retention of
-//!   the job or else of the queue; without both, for [`DEFAULT_RETENTION_MS`] if there is a result or
-//!   it was cancelled. A new job with the id removes that.
-//! - **Acks** can be repeated for 16 s, whatever the dedup window is.
-//! - **Queues**: at [`QUEUES_MAX`], one that has nothing but counters makes room for a new one.
+//! - **Cancel** and **time limit**: the lease can no longer be extended. It is not cut short,
+//!   because the consumer relies on it. A cancelled job is removed when its lease ends, unless it
+//!   is acknowledged first. A cancel also removes the successor, and a later `Submit` with the same
+//!   id becomes the new successor.
+//! - **Final states**: whether a job was acknowledged or cancelled is stored with its result, for
+//!   the job's retention or else the queue's. If neither is set, it is stored for
+//!   [`DEFAULT_RETENTION_MS`], provided that there is a result or the job was cancelled. A new job
+//!   with the same id removes the final state.
+//! - **Acks** can be retried for 16 s, regardless of the dedup window.
+//! - **Queues**: at [`QUEUES_MAX`], a queue that holds nothing but counters is removed to make room
+//!   for a new one.
 //!
 //! # Rules since format 4
 //! - **Generations**: an awaited push assigns its job a generation, which is inherited by any job
@@ -173,7 +177,7 @@ pub use partition::{PARTITIONS, partition_of};
 pub(crate) use query::{JOBS_PAGE, QUEUES_PAGE};
 pub use ring::{Assignment, BEAT_LIFE_MS, Heartbeat};
 pub use settings::{DEFAULT_RETENTION_MS, Rate, Settings, SqsSettings};
-pub(crate) use settle::{EXPIRED, kept_error};
+pub(crate) use settle::{EXPIRED, truncate_error};
 pub use snapshot::{SNAPSHOT_VERSION, Snapshot};
 pub use trim::Trim;
 pub use view::{JobEventCounts, Stats, Totals};
@@ -201,15 +205,16 @@ pub const POP_MEMORY_MS: u64 = 60_000;
 pub const DELAY_MAX_MS: u64 = 30 * DAY_MS;
 /// Maximum delay and ttl of a [`Submission`]: ten years.
 pub const LONG_DELAY_MAX_MS: u64 = 3_653 * DAY_MS;
-/// The last instant, in milliseconds since 1970: the end of the year 9999.
+/// The latest allowed instant, in milliseconds since 1970: the end of the year 9999.
 pub const INSTANT_MAX_MS: u64 = 253_402_300_799_999;
 /// Maximum size of a result.
 pub const RESULT_MAX: usize = 64 * 1024;
-/// Maximum number of ended jobs that a queue keeps; further ones replace those that expire first.
+/// Maximum number of final states that a queue stores. Beyond it, those that expire first are
+/// evicted.
 pub const ENDS_MAX: usize = 100_000;
-/// Maximum size of a report of progress.
+/// Maximum size of a progress report.
 pub const PROGRESS_MAX: usize = 1_024;
-/// Maximum number of names of fences in a queue.
+/// Maximum number of distinct fence names in a queue.
 pub const FENCES_MAX: usize = 1_000;
 /// Maximum number of schedules of a queue.
 pub const SCHEDULES_MAX: usize = 1_000;
@@ -227,7 +232,7 @@ pub const ERROR_MAX: usize = 1_024;
 pub const ERRORS_KEPT: usize = 5;
 /// Maximum size of a payload in the result of a peek.
 pub const PEEK_BYTES: usize = 4_096;
-/// Maximum number of dead letters of a queue; further ones replace the oldest. Since format 2.
+/// Maximum number of dead letters in a queue. Beyond it, the oldest are deleted. Since format 2.
 pub const DEAD_MAX: usize = 100_000;
 /// Maximum age of a dead letter: 180 days. Since format 2.
 pub const DEAD_MS: u64 = 180 * DAY_MS;
@@ -236,16 +241,17 @@ pub static SWEEP_MAX: TunableLimit = TunableLimit::new("queue: sweep", 1, 1_000)
 /// Maximum number of queues.
 pub const QUEUES_MAX: usize = 10_000;
 
-/// A delay with jitter: three quarters of it, plus up to half of it depending on job and attempt,
-/// so that jobs that failed together are not retried together. It uses only integer operations that
-/// have the same results in Lua.
+/// Applies jitter to a delay, so that jobs that failed together are not retried together.
+///
+/// The result is three quarters of the delay, plus up to half of it depending on the job and the
+/// attempt. Only integer operations that give the same results in Lua are used.
 pub fn jitter(pause_ms: u64, id: &JobId, attempt: u32) -> u64 {
     let salt = u64::try_from(id.bits() & 0xffff).unwrap_or(0);
     let part = (salt + u64::from(attempt) * 7_919) % 1_000;
     pause_ms - pause_ms / 4 + pause_ms / 2 * part / 1_000
 }
 
-/// The delay after the n-th failed delivery.
+/// Returns the delay before the retry that follows failed delivery number `attempt`.
 pub fn backoff_ms(backoff: Backoff, id: &JobId, attempt: u32) -> u64 {
     let doubled = attempt.saturating_sub(1).min(32);
     let pause = backoff.base_ms.saturating_mul(1 << doubled).min(backoff.max_ms);

@@ -32,7 +32,8 @@ pub enum Outcome {
         /// False if the change is not possible in that state.
         is_changed: bool,
     },
-    /// Outcome of `SwapSchedule`; false: the record had another stamp, and nothing was changed.
+    /// Outcome of `SwapSchedule`. False means that the record had another stamp, and nothing
+    /// changed.
     Swapped(bool),
     /// Outcome of a push of one job that the caller will wait for.
     #[doc(hidden)]
@@ -54,7 +55,7 @@ impl Outcome {
         (Self::Pushed(vec![pushed]), generation)
     }
 
-    /// Turns an outcome without an effect into an error.
+    /// Converts an `Invalid` or `LimitReached` outcome to an error.
     ///
     /// # Errors
     /// `InvalidArgument` or `LimitReached`.
@@ -75,7 +76,7 @@ impl Outcome {
         }
     }
 
-    /// The reason, if it refuses the command or a part of it: the metrics count it under that.
+    /// Returns the error code for the metrics, if the command or a part of it was refused.
     #[doc(hidden)]
     pub fn refusal(&self) -> Option<Code> {
         match self {
@@ -128,21 +129,21 @@ impl Outcome {
     }
 }
 
-/// The job events that an outcome shows. The store reports the others.
+/// The job events that can be counted from an outcome. The store reports all other events.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct JobCounts {
-    /// Added to the queue.
+    /// Jobs added to the queue.
     pub pushed: usize,
-    /// Pushed again with the same id.
+    /// Jobs that were pushed with an id already in use.
     pub duplicate: usize,
-    /// Refused because the queue was full.
+    /// Jobs refused, for example because the queue was full.
     pub refused: usize,
-    /// Delivered to a consumer.
+    /// Jobs delivered to a consumer.
     pub delivered: usize,
-    /// Failed or released, and to be delivered again.
+    /// Jobs that failed or were released, and will be delivered again.
     pub returned: usize,
-    /// Settled after the lease was lost.
+    /// Receipts that were used after their lease was lost.
     pub stale: usize,
 }
 
@@ -198,7 +199,7 @@ pub enum State {
 }
 
 impl State {
-    /// The name in JSON, tables and arguments.
+    /// Returns the state's name in JSON, tables and arguments.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Ready => "ready",
@@ -232,7 +233,7 @@ impl Popped {
         }
         let each = super::ERRORS_BYTES_MAX / errors().count().max(1);
         for error in self.jobs.iter_mut().filter_map(|job| job.last_error.as_mut()) {
-            error.truncate(super::settle::beginning(error, each).len());
+            error.truncate(super::settle::truncate_at_char_boundary(error, each).len());
         }
     }
 }
@@ -249,7 +250,7 @@ pub struct Delivery {
     pub priority: u8,
     /// Number of this delivery, from 1.
     pub attempt: u32,
-    /// Maximum number of deliveries; 0: no limit.
+    /// Maximum number of deliveries, or 0 for no limit.
     pub max_attempts: u32,
     /// Time until the lease ends.
     pub lease_ms: u64,
@@ -261,7 +262,7 @@ pub struct Delivery {
     pub last_error: Option<String>,
 }
 
-/// The result for a receipt.
+/// The result of a command for one receipt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Settled {
     /// The command was executed, now or earlier.

@@ -6,7 +6,7 @@ use crate::protocol::name::Name;
 /// the partition.
 pub const PARTITIONS: u16 = 256;
 
-/// The partition of a queue: the low 8 bits of xxh3 of its name.
+/// Returns the partition of a queue: the low 8 bits of the xxh3 hash of its name.
 pub fn partition_of(queue: &Name) -> u8 {
     let [.., low] = xxhash_rust::xxh3::xxh3_64(queue.as_str().as_bytes()).to_be_bytes();
     low

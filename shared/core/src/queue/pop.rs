@@ -30,13 +30,13 @@ impl Queue {
         if let Some(before) = self.pops.get_mut(&options.request) {
             before.claimed = true;
             let before = before.clone();
-            return self.again(step, &before);
+            return self.replay_pop(step, &before);
         }
         if self.paused.is_some() {
             return Popped { paused: self.paused.clone(), ..Popped::default() };
         }
         self.readmit(step);
-        let allowed = self.allowed(step.now_ms).min(u64::from(options.max));
+        let allowed = self.allowed_deliveries(step.now_ms).min(u64::from(options.max));
         let mut popped = Popped::default();
         let mut taken = Vec::new();
         let mut bytes = 0;
@@ -50,15 +50,15 @@ impl Queue {
             let no = *no;
             let is_over = self.jobs.get(no).is_some_and(|job| job.rare.expires_ms <= step.now_ms);
             if is_over && step.format.has(Rule::StrictJobTtl) {
-                // The sweep has not removed it yet: `next_try` tells the client to retry
-                // immediately.
+                // The job has expired, but the sweep has not removed it yet. `retry_after_ms` tells
+                // the client to retry immediately.
                 break;
             }
             let size = self.jobs.get(no).map_or(0, |job| job.reply_bytes(step.format));
             if !taken.is_empty() && bytes + size > BATCH_BYTES_MAX {
                 break;
             }
-            if self.gives_way(step, no) {
+            if self.wait_if_slot_lost(step, no) {
                 set_aside += 1;
                 continue;
             }
@@ -71,10 +71,10 @@ impl Queue {
         }
         if taken.is_empty() {
             let is_finished = set_aside < SWEEP_MAX.get() && self.extra.readmission.is_none();
-            popped.next_ms = if is_finished { self.next_try(step) } else { Some(0) };
+            popped.next_ms = if is_finished { self.retry_after_ms(step) } else { Some(0) };
             return popped;
         }
-        self.spend(u64::try_from(taken.len()).unwrap_or(0));
+        self.consume_rate_tokens(u64::try_from(taken.len()).unwrap_or(0));
         if options.ack {
             for (no, token) in taken {
                 self.finish(step, no, token, None);
@@ -124,8 +124,8 @@ impl Queue {
         }
     }
 
-    /// The part of an earlier answer that is still valid.
-    fn again(&self, step: &Step<'_>, before: &StoredPop) -> Popped {
+    /// Returns the jobs of an earlier pop that are still leased with the same tokens.
+    fn replay_pop(&self, step: &Step<'_>, before: &StoredPop) -> Popped {
         let jobs = before.jobs.iter().filter_map(|(no, token)| {
             let job = self.jobs.get(*no)?;
             let until_ms = job.leased_until(*token)?;
@@ -181,15 +181,15 @@ impl Queue {
         Some((self.jobs.get(no)?.delivery(token, lease_ms, step.now_ms), token))
     }
 
-    /// Number of deliveries that the limits allow now.
-    fn allowed(&mut self, now: u64) -> u64 {
+    /// Returns the number of deliveries that the limits allow now.
+    fn allowed_deliveries(&mut self, now: u64) -> u64 {
         let mut allowed = u64::MAX;
         if self.limits.max_in_flight > 0 {
             let leased = u64::try_from(self.order.leases.len()).unwrap_or(u64::MAX);
             allowed = u64::from(self.limits.max_in_flight).saturating_sub(leased);
         }
         if let Some(rate) = self.rate() {
-            self.bucket.fill(now, rate, &self.limits);
+            self.bucket.refill(now, rate, &self.limits);
             allowed = allowed.min(self.bucket.level / rate.per_ms.max(1));
         }
         allowed
@@ -199,15 +199,15 @@ impl Queue {
         Settings::rate(self.extra.settings.as_ref(), &self.limits)
     }
 
-    fn spend(&mut self, deliveries: u64) {
+    fn consume_rate_tokens(&mut self, deliveries: u64) {
         if let Some(rate) = self.rate() {
             let cost = deliveries.saturating_mul(rate.per_ms);
             self.bucket.level = self.bucket.level.saturating_sub(cost);
         }
     }
 
-    /// When another pop may get a job without a new push.
-    fn next_try(&self, step: &Step<'_>) -> Option<u64> {
+    /// Returns the time until another pop may get a job without a new push.
+    fn retry_after_ms(&self, step: &Step<'_>) -> Option<u64> {
         // If the bucket allows a delivery, another limit holds back the jobs: wait until a lease
         // ends.
         let level = self.bucket.level;
@@ -223,7 +223,7 @@ impl Bucket {
         Self { level: u64::from(limits.burst.max(1)).saturating_mul(rate.per_ms), at_ms: now }
     }
 
-    fn fill(&mut self, now: u64, rate: Rate, limits: &Limits) {
+    fn refill(&mut self, now: u64, rate: Rate, limits: &Limits) {
         let came = now.saturating_sub(self.at_ms).saturating_mul(u64::from(rate.jobs));
         let full = Self::full(now, rate, limits);
         *self = Self { level: self.level.saturating_add(came).min(full.level), ..full };
@@ -231,7 +231,7 @@ impl Bucket {
 }
 
 impl Job {
-    /// When the lease with this token ends, if it is the current one.
+    /// Returns the end of the job's lease, if `token` identifies its current lease.
     pub(super) fn leased_until(&self, token: u64) -> Option<u64> {
         let JobState::Leased { token: now, until_ms } = self.state else {
             return None;

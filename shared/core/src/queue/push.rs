@@ -60,13 +60,13 @@ impl Queue {
         let extra = leased.and_then(|no| self.jobs.get(no)?.extra.as_ref());
         if extra.is_some_and(|extra| extra.is_cancelled && extra.successor.is_none()) {
             let options = JobOptions { if_exists: IfExists::Again, ..new.options.clone() };
-            return self.push_beside(step, found, &new.job, &options, carried);
+            return self.push_job(step, found, &new.job, &options, carried);
         }
-        self.push_beside(step, found, &new.job, &new.options, carried)
+        self.push_job(step, found, &new.job, &new.options, carried)
     }
 
-    /// Pushes a job; `found` is the one that has its id.
-    fn push_beside(
+    /// Pushes one job. `found` is the existing job with the same id, if any.
+    fn push_job(
         &mut self,
         step: &mut Step<'_>,
         found: Option<JobNo>,
@@ -74,7 +74,7 @@ impl Queue {
         options: &JobOptions,
         mut carried: Carried,
     ) -> Pushed {
-        if let Some(refusal) = options.fence.as_ref().and_then(|fence| self.pass(fence)) {
+        if let Some(refusal) = options.fence.as_ref().and_then(|fence| self.check_and_record_fence(fence)) {
             self.totals.refused += 1;
             return refusal;
         }
@@ -85,34 +85,35 @@ impl Queue {
                 return Pushed::Duplicate { state };
             }
             (Some(State::Leased), _) | (Some(State::Ready | State::Delayed), IfExists::Again) => {
-                return self.follow(step, job, options);
+                return self.set_successor(step, job, options);
             }
             (Some(State::Ready | State::Delayed), IfExists::Replace) => false,
             (Some(State::Dead | State::Done) | None, _) => {
                 options.history.as_ref().is_none_or(|past| past.cause.is_none())
             }
         };
-        if needs_room && !self.find_room(step) {
+        if needs_room && !self.ensure_capacity(step) {
             self.totals.refused += 1;
-            return Pushed::Refused(full_text(&self.limits.max_jobs.to_string()));
+            return Pushed::Refused(queue_full_message(&self.limits.max_jobs.to_string()));
         }
         let old = state.and_then(|_| self.order.find(&job.id));
         if let Some(no) = old {
             carried.generation = self.jobs.get(no).map_or(0, Job::generation);
             self.discard(step, no, Exit::Replaced);
         } else if state.is_some() {
-            self.forget_done(step.now_ms, &job.id);
+            self.free_acked_id(step.now_ms, &job.id);
         }
         self.insert_job(step, job, options, carried);
         if old.is_some() { Pushed::Replaced } else { Pushed::Created }
     }
 
-    /// Takes note of a fencing token; or the refusal.
-    fn pass(&mut self, fence: &Fence) -> Option<Pushed> {
+    /// Records a fencing token. Returns a refusal instead if the token is stale, or if the queue
+    /// has too many fences.
+    fn check_and_record_fence(&mut self, fence: &Fence) -> Option<Pushed> {
         let fences = &mut self.extra.fences;
         match fences.get(&fence.name) {
             Some(largest) if *largest > fence.token => Some(Pushed::StaleFence(*largest)),
-            None if fences.len() >= FENCES_MAX => Some(Pushed::Refused(fences_text())),
+            None if fences.len() >= FENCES_MAX => Some(Pushed::Refused(too_many_fences_message())),
             Some(_) | None => {
                 fences.insert(fence.name.clone(), fence.token);
                 None
@@ -120,11 +121,11 @@ impl Queue {
         }
     }
 
-    /// Keeps a job until the one that has its id has ended.
-    fn follow(&mut self, step: &Step<'_>, job: &NewJob, options: &JobOptions) -> Pushed {
+    /// Stores a job as the successor of the existing job with the same id.
+    fn set_successor(&mut self, step: &Step<'_>, job: &NewJob, options: &JobOptions) -> Pushed {
         let replaces =
             options.if_exists == IfExists::Replace && step.format.has(Rule::SupersededJobs);
-        let job = options.filled(job, None);
+        let job = options.apply_to_job(job, None);
         let options = JobOptions {
             if_exists: IfExists::Again,
             fence: None,
@@ -146,17 +147,18 @@ impl Queue {
         Pushed::Follows
     }
 
-    /// Whether the queue can take another job, after it has dropped some if it may.
-    fn find_room(&mut self, step: &mut Step<'_>) -> bool {
+    /// Returns whether the queue can accept another job, dropping old jobs first if its overflow
+    /// policy allows it.
+    fn ensure_capacity(&mut self, step: &mut Step<'_>) -> bool {
         let is_full =
-            |queue: &Self| queue.limits.max_jobs > 0 && queue.live() >= queue.limits.max_jobs;
+            |queue: &Self| queue.limits.max_jobs > 0 && queue.live_job_count() >= queue.limits.max_jobs;
         if !is_full(self) {
             return true;
         }
-        let has_dropped = self.make_room(step);
+        let has_dropped = self.drop_oldest_job(step);
         if has_dropped && step.format.has(Rule::ShrinkToLimit) && is_full(self) {
-            // A limit that was lowered is reached step by step.
-            self.make_room(step);
+            // If the limit was lowered, drop one extra job per push to approach it gradually.
+            self.drop_oldest_job(step);
         }
         has_dropped
     }
@@ -175,8 +177,8 @@ impl Queue {
             self.detach_final_state_from_id(job.id.bits());
         }
         let due_ms = self.stored_due(step.time(), job.delay_ms, options.at_ms);
-        let new = options.filled(job, self.extra.settings.as_ref());
-        let no = self.add(step.now_ms, due_ms, new, Extra::of(options));
+        let new = options.apply_to_job(job, self.extra.settings.as_ref());
+        let no = self.add(step.now_ms, due_ms, new, Extra::from_options(options));
         if carried.generation > 0 {
             self.change(no, |job| job.extra_mut().generation = carried.generation);
         }
@@ -220,8 +222,8 @@ impl Queue {
         }
     }
 
-    /// The state of the job with this id; `None`: it does not exist. Ids that are remembered longer
-    /// than required are ignored.
+    /// Returns the state of the job with this id, or `None` if it does not exist. A remembered id
+    /// is ignored once its dedup window has ended.
     fn state_of(&self, found: Option<JobNo>, id: &super::JobId, now: u64) -> Option<State> {
         match found.and_then(|no| self.jobs.get(no)) {
             Some(job) => Some(job.state.state()),
@@ -233,7 +235,7 @@ impl Queue {
 
     /// Frees capacity by moving one job to the dead letters, if the overflow policy allows it.
     /// Picks the next job of the lowest priority, or an older one that waits for its group.
-    fn make_room(&mut self, step: &mut Step<'_>) -> bool {
+    fn drop_oldest_job(&mut self, step: &mut Step<'_>) -> bool {
         if self.limits.overflow == Overflow::Reject {
             return false;
         }
@@ -260,14 +262,14 @@ impl Queue {
         let since_ms = step.now_ms;
         self.change(no, |job| job.state = JobState::Dead { since_ms, cause: cause.into() });
         if step.format.has(Rule::TrimDeadLetters) {
-            self.forget_letters(step);
+            self.evict_old_dead_letters(step);
         }
-        self.after_death(step, no);
+        self.after_dead_lettering(step, no);
     }
 
     /// Removes the oldest dead letters if there are too many or they are too old: two for each new
     /// one, so that a queue with far too many is reduced gradually.
-    fn forget_letters(&mut self, step: &Step<'_>) {
+    fn evict_old_dead_letters(&mut self, step: &Step<'_>) {
         for _ in 0..2 {
             let Some((&(since, no), ())) = self.order.dead.first() else {
                 return;
@@ -282,13 +284,13 @@ impl Queue {
     }
 }
 
-/// The reason for a refused push, in both stores.
-pub(super) fn full_text(limit: &str) -> String {
+/// Returns the message with which both stores refuse a push to a full queue.
+pub(super) fn queue_full_message(limit: &str) -> String {
     let jobs = if limit == "1" { "job" } else { "jobs" };
     format!("the queue is full: {limit} {jobs}")
 }
 
-/// The same for a fence with one name too many.
-pub(super) fn fences_text() -> String {
+/// Returns the message with which both stores refuse a push that would exceed `FENCES_MAX`.
+pub(super) fn too_many_fences_message() -> String {
     format!("the queue has fences of {FENCES_MAX} names already")
 }

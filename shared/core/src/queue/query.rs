@@ -6,20 +6,20 @@ use super::audit::Audit;
 use super::due::Clock;
 use super::machine::QueueMachine;
 use super::state::{Job, JobNo, JobState, Queue};
-use super::view::fitting;
+use super::view::take_fitting_jobs;
 use super::{BATCH_MAX, JobLookup, JobView, PEEK_BYTES, Query, QueryResult, State, Stats};
 use crate::protocol::name::Name;
 
 /// Maximum number of queues on one page.
 pub(crate) const QUEUES_PAGE: u32 = 1_000;
-/// Maximum number of jobs on one page: with the start of their payloads they fit into a frame.
+/// Maximum number of jobs on one page, chosen so that their payload prefixes fit into a frame.
 pub(crate) const JOBS_PAGE: u32 = 100;
 
 pub(super) fn count(len: usize) -> u64 {
     u64::try_from(len).unwrap_or(u64::MAX)
 }
 
-fn page(limit: u32, most: u32) -> usize {
+fn page_size(limit: u32, most: u32) -> usize {
     usize::try_from(limit.clamp(1, most)).unwrap_or(1)
 }
 
@@ -31,13 +31,13 @@ impl QueueMachine {
         let found = query.queue().and_then(|queue| self.queues.get(queue));
         match query {
             Query::Queues { prefix, after, limit } => {
-                self.list(now, prefix, after.as_ref(), *limit)
+                self.list_queues(now, prefix, after.as_ref(), *limit)
             }
             Query::Stats { queue } => {
                 QueryResult::Stats(found.map(|found| found.stats(queue, now)))
             }
             Query::Peek { state, skip, limit, .. } => {
-                let limit = page(*limit, JOBS_PAGE);
+                let limit = page_size(*limit, JOBS_PAGE);
                 let peeked = found.map(|found| found.peek(*state, *skip, limit, time));
                 let (items, more) = peeked.unwrap_or_default();
                 QueryResult::Jobs { items, more }
@@ -89,13 +89,13 @@ impl QueueMachine {
         }
     }
 
-    /// Number of ready jobs in a queue.
+    /// Returns the number of ready jobs in a queue.
     pub fn ready(&self, queue: &Name) -> usize {
         self.queues.get(queue).map_or(0, |found| found.order.ready.len())
     }
 
-    fn list(&self, now: u64, prefix: &str, after: Option<&Name>, limit: u32) -> QueryResult {
-        let limit = page(limit, QUEUES_PAGE);
+    fn list_queues(&self, now: u64, prefix: &str, after: Option<&Name>, limit: u32) -> QueryResult {
+        let limit = page_size(limit, QUEUES_PAGE);
         let from = match after.map(Name::as_str) {
             Some(after) if after >= prefix => Bound::Excluded(after),
             Some(_) | None => Bound::Included(prefix),
@@ -117,7 +117,7 @@ impl Queue {
             delayed: count(order.delayed.len() + order.waiting.len()),
             leased: count(order.leases.len()),
             dead: count(order.dead.len()),
-            oldest_ms: self.oldest().map(|pushed| now.saturating_sub(pushed)),
+            oldest_ms: self.oldest_ready_push_ms().map(|pushed| now.saturating_sub(pushed)),
             bytes: order.bytes(),
             paused: self.paused.clone(),
             limits: self.limits.clone(),
@@ -125,8 +125,8 @@ impl Queue {
         }
     }
 
-    /// When the oldest ready job was pushed: the minimum over the first job of each priority.
-    fn oldest(&self) -> Option<u64> {
+    /// Returns when the oldest ready job was pushed, considering the first job of each priority.
+    fn oldest_ready_push_ms(&self) -> Option<u64> {
         let ready = &self.order.ready;
         let mut first = ready.first();
         let mut oldest = None;
@@ -138,8 +138,8 @@ impl Queue {
         oldest
     }
 
-    /// The numbers of some jobs in a state, and how many are in it.
-    pub(super) fn numbers(
+    /// Returns one page of the numbers of the jobs in `state`, and the total count of such jobs.
+    pub(super) fn job_numbers_in_state(
         &self,
         state: State,
         skip: usize,
@@ -176,10 +176,10 @@ impl Queue {
         time: (u64, Clock),
     ) -> (Vec<JobView>, bool) {
         let skip = usize::try_from(skip).unwrap_or(usize::MAX);
-        let (numbers, all) = self.numbers(state, skip, limit, time.1);
+        let (numbers, all) = self.job_numbers_in_state(state, skip, limit, time.1);
         let more = all > skip.saturating_add(numbers.len());
         let views = numbers.iter().filter_map(|no| self.jobs.get(*no)).map(|job| job.view(time));
-        fitting(views, more)
+        take_fitting_jobs(views, more)
     }
 }
 

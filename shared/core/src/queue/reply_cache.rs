@@ -1,4 +1,4 @@
-//! Recent answers, for clients that repeat a request because the answer was lost.
+//! Caches recent replies, for clients that retry a request because its reply was lost.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,11 @@ use crate::collections::tree::Tree;
 use crate::compat::format::{Format, Rule};
 use crate::limits::memory::allocated;
 
-/// An answer is stored until the end of the following time slice: for 8 to 16 s. After that,
+/// A reply is cached until the end of the following time slice, which is 8 to 16 s. By then,
 /// clients have given up, or were told that the outcome is unknown.
 pub(super) const SLICE_MS: u64 = 8_192;
 
-/// Answers by time slice and key, with the time when they were given.
+/// Cached replies by time slice and request key, each with the time at which it was produced.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(from = "BTreeMap<u64, Slice>")]
 pub(super) struct ReplyCache {
@@ -47,11 +47,12 @@ fn memory(outcome: &Outcome) -> u64 {
     }
 }
 
-/// The answers of one slice of time.
+/// The cached replies of one time slice.
 pub(super) type Slice = Tree<u128, (u64, Outcome)>;
 
 impl ReplyCache {
-    /// Takes out what is over: of a busy cluster hundreds of thousands at once.
+    /// Removes and returns the expired time slices. In a busy cluster, they hold hundreds of
+    /// thousands of replies.
     pub(super) fn forget(&mut self, now: u64) -> impl Iterator<Item = Slice> {
         let first = (now / SLICE_MS).saturating_sub(1);
         self.memory.retain(|slice, _| *slice >= first);
@@ -71,8 +72,8 @@ impl ReplyCache {
         *all -= before.map_or(0, |(_, outcome)| memory(&outcome));
     }
 
-    /// The answer to a request. The last one counts, because a repetition may have added jobs that
-    /// were refused at first.
+    /// Returns the cached reply to a request. The newest reply wins, because a retry may have added
+    /// jobs that were refused at first.
     pub(super) fn get(&self, now: u64, key: u128) -> Option<Outcome> {
         let (at, outcome) = self.slices.values().rev().find_map(|slice| slice.get(&key))?;
         let mut outcome = outcome.clone();
@@ -82,7 +83,7 @@ impl ReplyCache {
         Some(outcome)
     }
 
-    /// Stores an answer if the command had an effect. Otherwise executing it again does no harm.
+    /// Caches a reply if the command had an effect. Otherwise executing it again does no harm.
     pub(super) fn keep(&mut self, now: u64, key: u128, outcome: &Outcome, format: Format) {
         let has_effect = match outcome {
             Outcome::Pushed(jobs) => jobs.iter().any(Pushed::is_accepted),

@@ -53,12 +53,12 @@ impl Assignment {
         Self { owners }
     }
 
-    /// The node in charge of a partition.
+    /// Returns the node in charge of a partition.
     pub fn owner(&self, partition: u8) -> Option<&Name> {
         self.owners.get(&partition)
     }
 
-    /// Number of partitions that a node is in charge of.
+    /// Returns the number of partitions that a node is in charge of.
     pub fn load(&self, node: &Name) -> u16 {
         let count = self.owners.values().filter(|owner| *owner == node).count();
         u16::try_from(count).unwrap_or(u16::MAX)
@@ -72,28 +72,29 @@ fn weight(node: &Name, partition: u8) -> u64 {
 /// A node's heartbeat in the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// NODE_ID.
+    /// The node's `NODE_ID`.
     pub node: Name,
-    /// Number of the node's start.
+    /// Distinguishes this run of the node from its other runs.
     pub incarnation: u64,
-    /// Its address for other nodes.
+    /// The address at which other nodes reach this node.
     pub address: String,
     /// Age of the heartbeat, by the store's clock.
     pub age_ms: u64,
 }
 
-/// A node with an older heartbeat counts as dead.
+/// A node counts as dead once its last heartbeat is older than this.
 pub const BEAT_LIFE_MS: u64 = 3_000;
 
 impl Heartbeat {
-    /// Whether the heartbeat is recent enough.
+    /// Returns whether the heartbeat is recent enough for its node to count as alive.
     pub fn is_live(&self) -> bool {
         self.age_ms <= BEAT_LIFE_MS
     }
 
-    /// Whether another process uses the name of this node: a live node with the same name and
-    /// another start at another address. At the same address it must be an earlier process that has
-    /// ended, because only one can listen there.
+    /// Returns whether this heartbeat shows that another live process uses the name `node`.
+    ///
+    /// That process has a different incarnation and a different address. A heartbeat with the same
+    /// address must come from an earlier process that has ended, because only one can listen there.
     pub fn forbids(&self, node: &Name, incarnation: u64, address: &str) -> bool {
         let other = self.incarnation != incarnation && self.address != address;
         self.node == *node && other && self.is_live()
@@ -123,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_comes_or_goes_moves_little_beside_its_own() {
+    fn adding_a_node_moves_few_partitions_beyond_its_own_share() {
         for count in 2..=12 {
             let fewer = Assignment::of(&nodes(count));
             let more = Assignment::of(&nodes(count + 1));
@@ -133,9 +134,9 @@ mod tests {
         }
     }
 
-    /// For ever: nodes of two versions in one ring must agree.
+    /// The assignment must never change, because nodes of different versions must agree on it.
     #[test]
-    fn golden() {
+    fn partition_assignment_matches_golden_values() {
         let three = Assignment::of(&nodes(3));
         let text: String =
             (0..48).map(|p| three.owner(p).unwrap().as_str().chars().last().unwrap()).collect();
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_process_of_one_name_is_told_from_a_restart() {
+    fn duplicate_node_name_is_distinguished_from_a_restart() {
         let node = Name::parse("node", "n").unwrap();
         let beat = |age_ms| Heartbeat {
             node: node.clone(),

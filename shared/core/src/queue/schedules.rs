@@ -1,4 +1,4 @@
-//! The records of schedules: compare-and-swap, together with a push.
+//! Stores schedule records, and updates them by compare-and-swap, atomically with a push.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -13,14 +13,14 @@ use crate::limits::memory::allocated;
 
 /// Maximum number of schedules on one page.
 pub(super) const SCHEDULES_PAGE: usize = 100;
-/// A page ends with the schedule that reaches this size.
+/// A page ends with the schedule that takes it to this many bytes.
 pub(super) const SCHEDULES_PAGE_BYTES: usize = BATCH_BYTES_MAX / 3;
 
-/// Why the job of a schedule was not pushed, in both stores.
+/// The message with which both stores refuse the job of a schedule.
 pub(super) const NO_ROOM: &str = "the queue is full";
 
-/// Why a schedule was not added, in both stores.
-pub(super) fn too_many_text() -> String {
+/// Returns the message with which both stores refuse a schedule beyond `SCHEDULES_MAX`.
+pub(super) fn too_many_schedules_message() -> String {
     format!("the queue has {SCHEDULES_MAX} schedules already")
 }
 
@@ -47,7 +47,7 @@ impl Queue {
             return Outcome::Swapped(false);
         }
         if stamp.is_none() && self.extra.schedules.len() >= SCHEDULES_MAX {
-            return Outcome::LimitReached(too_many_text());
+            return Outcome::LimitReached(too_many_schedules_message());
         }
         let pushed = job.map(|one| self.submit(step, &one, false));
         if let Some(Pushed::Refused(_) | Pushed::StaleFence(_)) = pushed {
@@ -67,7 +67,7 @@ impl Queue {
         Outcome::Swapped(true)
     }
 
-    /// When the first schedule needs attention.
+    /// Returns when the queue's earliest schedule must be processed.
     pub(super) fn alarm(&self) -> Option<u64> {
         self.order.alarms.first().map(|(at, _)| *at)
     }
@@ -75,19 +75,19 @@ impl Queue {
     pub(super) fn schedules(&self, filter: &ScheduleFilter) -> QueryResult {
         let all = &self.extra.schedules;
         match filter {
-            ScheduleFilter::Named(name) => page(all.get_key_value(name).into_iter()),
+            ScheduleFilter::Named(name) => build_page(all.get_key_value(name).into_iter()),
             ScheduleFilter::After(name) => {
-                page(all.range_from(name.as_ref().map_or(Bound::Unbounded, Bound::Excluded)))
+                build_page(all.range_from(name.as_ref().map_or(Bound::Unbounded, Bound::Excluded)))
             }
             ScheduleFilter::DueBy(by) => {
                 let due = self.order.alarms.iter().take_while(|(at, _)| at <= by);
-                page(due.filter_map(|(_, name)| all.get_key_value(name)))
+                build_page(due.filter_map(|(_, name)| all.get_key_value(name)))
             }
         }
     }
 }
 
-fn page<'a>(all: impl Iterator<Item = (&'a JobId, &'a Arc<StoredSchedule>)>) -> QueryResult {
+fn build_page<'a>(all: impl Iterator<Item = (&'a JobId, &'a Arc<StoredSchedule>)>) -> QueryResult {
     let mut items = Vec::new();
     let mut bytes = 0;
     for (name, stored) in all {
@@ -108,7 +108,7 @@ mod tests {
     use crate::raft::LogPosition;
 
     #[test]
-    fn a_schedule_counts_with_its_payload() {
+    fn memory_usage_includes_schedule_payloads() {
         let mut machine = QueueMachine::new();
         let mut after = |command| {
             let requests = vec![Request { queue: Name::parse("queue", "q").unwrap(), command }];

@@ -1,10 +1,10 @@
-//! Settings of a queue that came with format 3: its defaults, and further limits.
+//! The queue settings that format 3 added: defaults for jobs, and further limits.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Backoff, DEFAULT_LEASE_MS, Limits};
 
-/// How long a result, or that a job was cancelled, is kept if neither job nor queue say: an hour.
+/// How long a result or a cancellation is kept if neither the job nor the queue sets a retention.
 pub const DEFAULT_RETENTION_MS: u64 = 3_600_000;
 
 /// Settings of one queue. A queue that has them exists even while it is empty.
@@ -60,13 +60,13 @@ impl Rate {
 }
 
 impl Settings {
-    /// The lease of a pop that asks for `wanted`; 0: for the default.
+    /// Returns the lease duration for a pop that requests `wanted`, where 0 selects the default.
     pub(super) fn lease_ms(settings: Option<&Self>, wanted: u64) -> u64 {
         let default = || settings.and_then(|all| all.lease_ms).unwrap_or(DEFAULT_LEASE_MS);
         if wanted > 0 { wanted } else { default() }
     }
 
-    /// The rate that is in force.
+    /// Returns the effective rate limit, if the queue has one.
     pub(crate) fn rate(settings: Option<&Self>, limits: &Limits) -> Option<Rate> {
         let whole = Rate { jobs: limits.rate_per_s, per_ms: 1_000 };
         settings.and_then(|all| all.rate).or((whole.jobs > 0).then_some(whole))

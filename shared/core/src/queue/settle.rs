@@ -19,25 +19,27 @@ impl Queue {
         mut one: impl FnMut(&mut Self, &mut Step<'_>, &Receipt) -> Settled,
     ) -> Outcome {
         let settled = receipts.iter().map(|receipt| one(self, step, receipt)).collect();
-        self.in_order(step);
+        self.restore_head_order(step);
         Outcome::Settled(settled)
     }
 
-    /// The job that is leased with this receipt.
-    fn leased(&self, receipt: &Receipt) -> Option<JobNo> {
+    /// Returns the job that is currently leased with this receipt.
+    fn find_leased_job(&self, receipt: &Receipt) -> Option<JobNo> {
         let no = self.order.find(&receipt.id)?;
         self.jobs.get(no)?.leased_until(receipt.token).map(|_| no)
     }
 
-    /// The same, if its consumer may go on: it was not cancelled, and is within its time limit.
-    fn renewable(&self, now: u64, receipt: &Receipt) -> Option<JobNo> {
-        let no = self.leased(receipt)?;
+    /// Returns the job that is leased with this receipt, unless it was cancelled or has reached its
+    /// time limit.
+    fn find_renewable_job(&self, now: u64, receipt: &Receipt) -> Option<JobNo> {
+        let no = self.find_leased_job(receipt)?;
         let job = self.jobs.get(no)?;
         (!job.is_cancelled() && job.exceeded_limit(now).is_none()).then_some(no)
     }
 
-    /// The answer for a receipt without a lease: the earlier one if the same command is repeated.
-    fn not_leased(
+    /// Handles a receipt that has no current lease. A retry of the command that ended the lease
+    /// succeeds again, and any other use is stale.
+    fn settle_without_lease(
         &mut self,
         step: &mut Step<'_>,
         receipt: &Receipt,
@@ -57,13 +59,13 @@ impl Queue {
         receipt: &Receipt,
         result: Option<&JobResult>,
     ) -> Settled {
-        let Some(no) = self.leased(receipt) else {
+        let Some(no) = self.find_leased_job(receipt) else {
             self.free_slot_if_job_was_purged(step, receipt);
             return if self.was_acked(receipt) { Settled::Done } else { Settled::Stale };
         };
         self.remember_receipt(step, receipt);
         self.finish(step, no, receipt.token, result);
-        // This frees a place in `max_in_flight`.
+        // The ack frees capacity under `max_in_flight`, so a waiting pop may get a job.
         step.woken |= self.limits.max_in_flight > 0;
         Settled::Done
     }
@@ -80,13 +82,13 @@ impl Queue {
         self.totals.acked += 1;
         if self.limits.dedup_ms > 0 {
             let until = step.now_ms.saturating_add(self.limits.dedup_ms);
-            self.remember_done(&job.id, token, until);
+            self.remember_acked_id(&job.id, token, until);
         }
         self.after_exit(step, job, Exit::Done(result));
     }
 
-    /// Removes a job whose lease ends, if it was cancelled.
-    fn ends_cancelled(&mut self, step: &mut Step<'_>, no: JobNo) -> bool {
+    /// Removes a job whose lease is ending if it was cancelled. Returns whether it was.
+    fn discard_if_cancelled(&mut self, step: &mut Step<'_>, no: JobNo) -> bool {
         let is_cancelled = self.jobs.get(no).is_some_and(Job::is_cancelled);
         if is_cancelled {
             step.woken |= self.limits.max_in_flight > 0;
@@ -102,14 +104,14 @@ impl Queue {
         delay_ms: Option<u64>,
         error: &str,
     ) -> Settled {
-        let Some(no) = self.leased(receipt) else {
-            return self.not_leased(step, receipt, SettleKind::Nacked);
+        let Some(no) = self.find_leased_job(receipt) else {
+            return self.settle_without_lease(step, receipt, SettleKind::Nacked);
         };
-        self.ended(no, receipt.token, SettleKind::Nacked);
+        self.record_lease_end(no, receipt.token, SettleKind::Nacked);
         let pause = delay_ms.or_else(|| {
             self.jobs.get(no).map(|job| backoff_ms(job.rare.backoff, &job.id, job.rare.attempts))
         });
-        self.failed(step, no, error, pause.unwrap_or(0))
+        self.fail_delivery(step, no, error, pause.unwrap_or(0))
     }
 
     pub(super) fn reject(
@@ -118,15 +120,15 @@ impl Queue {
         receipt: &Receipt,
         error: &str,
     ) -> Settled {
-        let Some(no) = self.leased(receipt) else {
-            return self.not_leased(step, receipt, SettleKind::Rejected);
+        let Some(no) = self.find_leased_job(receipt) else {
+            return self.settle_without_lease(step, receipt, SettleKind::Rejected);
         };
-        if self.ends_cancelled(step, no) {
+        if self.discard_if_cancelled(step, no) {
             return Settled::Done;
         }
-        self.ended(no, receipt.token, SettleKind::Rejected);
+        self.record_lease_end(no, receipt.token, SettleKind::Rejected);
         self.totals.failed += 1;
-        self.change(no, |job| job.note(error));
+        self.change(no, |job| job.record_error(error));
         self.dead_letter(step, no, "rejected".to_owned());
         step.woken |= self.limits.max_in_flight > 0;
         Settled::Dead
@@ -139,25 +141,25 @@ impl Queue {
         pause: u64,
         note: &str,
     ) -> Settled {
-        let Some(no) = self.leased(receipt) else {
-            return self.not_leased(step, receipt, SettleKind::Released);
+        let Some(no) = self.find_leased_job(receipt) else {
+            return self.settle_without_lease(step, receipt, SettleKind::Released);
         };
-        self.ended(no, receipt.token, SettleKind::Released);
+        self.record_lease_end(no, receipt.token, SettleKind::Released);
         if !note.is_empty() {
-            self.change(no, |job| job.note(note));
+            self.change(no, |job| job.record_error(note));
         }
         self.give_up_lease(step, no, pause)
     }
 
     /// Ends a lease without counting the delivery.
     pub(super) fn give_up_lease(&mut self, step: &mut Step<'_>, no: JobNo, pause: u64) -> Settled {
-        if self.ends_cancelled(step, no) {
+        if self.discard_if_cancelled(step, no) {
             return Settled::Done;
         }
         self.change(no, |job| job.rare.attempts = job.rare.attempts.saturating_sub(1));
         step.woken |= self.limits.max_in_flight > 0;
         if self.jobs.get(no).is_some_and(|job| job.rare.expires_ms <= step.now_ms) {
-            self.outlived(step, no);
+            self.dead_letter_expired_job(step, no);
             return Settled::Dead;
         }
         self.requeue(step, no, pause);
@@ -170,7 +172,7 @@ impl Queue {
         receipt: &Receipt,
         lease_ms: u64,
     ) -> Settled {
-        let Some(no) = self.renewable(step.now_ms, receipt) else {
+        let Some(no) = self.find_renewable_job(step.now_ms, receipt) else {
             return Settled::Stale;
         };
         let until_ms = step.now_ms.saturating_add(lease_ms);
@@ -180,32 +182,32 @@ impl Queue {
     }
 
     pub(super) fn progress(&mut self, step: &Step<'_>, receipt: &Receipt, text: &str) -> Settled {
-        let Some(no) = self.renewable(step.now_ms, receipt) else {
+        let Some(no) = self.find_renewable_job(step.now_ms, receipt) else {
             return Settled::Stale;
         };
         self.change(no, |job| job.extra_mut().progress = Some(text.to_owned()));
         Settled::Done
     }
 
-    fn ended(&mut self, no: JobNo, token: u64, how: SettleKind) {
+    fn record_lease_end(&mut self, no: JobNo, token: u64, how: SettleKind) {
         if let Some(job) = self.jobs.get_mut(no) {
             job.rare.ended = Some((token, how));
         }
     }
 
     /// Handles a failed delivery: a retry after a delay, or the dead letters.
-    fn failed(&mut self, step: &mut Step<'_>, no: JobNo, error: &str, pause: u64) -> Settled {
-        if self.ends_cancelled(step, no) {
+    fn fail_delivery(&mut self, step: &mut Step<'_>, no: JobNo, error: &str, pause: u64) -> Settled {
+        if self.discard_if_cancelled(step, no) {
             return Settled::Done;
         }
         self.totals.failed += 1;
         step.woken |= self.limits.max_in_flight > 0;
-        self.change(no, |job| job.note(error));
+        self.change(no, |job| job.record_error(error));
         let Some(job) = self.jobs.get(no) else {
             return Settled::Stale;
         };
         if job.rare.expires_ms <= step.now_ms {
-            self.outlived(step, no);
+            self.dead_letter_expired_job(step, no);
             return Settled::Dead;
         }
         if job.max_attempts > 0 && job.rare.attempts >= job.max_attempts {
@@ -225,7 +227,7 @@ impl Queue {
             return self.discard(step, no, Exit::Cancelled);
         }
         if pause == 0 {
-            self.back_to_head(step, no);
+            self.requeue_at_head(step, no);
         } else {
             let due_ms = step.now_ms.saturating_add(pause);
             self.change(no, |job| job.state = JobState::Delayed { due_ms, head: true });
@@ -233,24 +235,24 @@ impl Queue {
         self.admit_after_requeue(step, no);
     }
 
-    pub(super) fn back_to_head(&mut self, step: &mut Step<'_>, no: JobNo) {
-        let state = self.ready_at(End::Head);
+    pub(super) fn requeue_at_head(&mut self, step: &mut Step<'_>, no: JobNo) {
+        let state = self.next_ready_state(End::Head);
         self.change(no, |job| job.state = state);
         step.heads.push(no);
         step.woken = true;
     }
 
-    /// A job that is due goes to the tail, or waits for its group.
+    /// Makes a due job ready at the tail of its priority, unless it must wait for its group.
     pub(super) fn make_ready(&mut self, step: &mut Step<'_>, no: JobNo) {
         step.woken = true;
         if self.join_group(step, no) {
-            let state = self.ready_at(End::Tail);
+            let state = self.next_ready_state(End::Tail);
             self.change(no, |job| job.state = state);
         }
     }
 
-    /// Puts jobs that returned to the head together in their original order.
-    fn in_order(&mut self, step: &mut Step<'_>) {
+    /// Restores the original order of the jobs that were requeued at the head together.
+    fn restore_head_order(&mut self, step: &mut Step<'_>) {
         let heads = std::mem::take(&mut step.heads);
         // Every job must leave its position before others take it.
         let leave = |queue: &mut Self, no: JobNo| {
@@ -274,14 +276,14 @@ impl Queue {
         for end in [
             Self::end_lease,
             Self::end_purged_lease,
-            Self::end_life,
+            Self::expire_job,
             Self::end_delay,
-            Self::end_retention,
+            Self::expire_final_state,
         ] {
             while count < most && end(self, step) {
                 count += 1;
             }
-            self.in_order(step);
+            self.restore_head_order(step);
         }
         step.charge(count);
         self.remove_expired_acked_ids(step, most);
@@ -300,32 +302,32 @@ impl Queue {
         let Some(job) = self.jobs.get(no) else {
             return false;
         };
-        // A part of the state, as the next reason is: nodes of two versions must write the same.
+        // The error is stored in the state, so all versions must produce the same text.
         let who = job.rare.consumer.as_ref().map_or_else(String::new, |name| format!(" of {name}"));
         let error = match job.exceeded_limit(until) {
             Some(limit) => crate::compat::released_texts::time_limit_message(limit),
             None => format!("the lease{who} ran out"),
         };
         if job.rare.ended.is_none() && step.format.has(Rule::RememberExpiredLease) {
-            self.ended(no, token, SettleKind::Expired);
+            self.record_lease_end(no, token, SettleKind::Expired);
         }
-        self.failed(step, no, &error, 0);
+        self.fail_delivery(step, no, &error, 0);
         true
     }
 
-    fn end_life(&mut self, step: &mut Step<'_>) -> bool {
+    fn expire_job(&mut self, step: &mut Step<'_>) -> bool {
         let Some((until, no)) = self.order.expiries.first().copied() else {
             return false;
         };
         if until > step.now_ms {
             return false;
         }
-        self.outlived(step, no);
+        self.dead_letter_expired_job(step, no);
         true
     }
 
     /// Moves a job to the dead letters because its time to live is over.
-    fn outlived(&mut self, step: &mut Step<'_>, no: JobNo) {
+    fn dead_letter_expired_job(&mut self, step: &mut Step<'_>, no: JobNo) {
         step.outlived += 1;
         self.dead_letter(step, no, EXPIRED.to_owned());
     }
@@ -342,7 +344,7 @@ impl Queue {
             Some(JobState::Delayed { head: true, .. })
         );
         if head && !step.format.has(Rule::RetriesJoinTail) {
-            self.back_to_head(step, no);
+            self.requeue_at_head(step, no);
         } else {
             self.make_ready(step, no);
         }
@@ -350,13 +352,13 @@ impl Queue {
     }
 }
 
-/// The part of an error message that is stored.
-pub(crate) fn kept_error(error: &str) -> &str {
-    beginning(error, ERROR_MAX)
+/// Truncates an error message to the length that is stored.
+pub(crate) fn truncate_error(error: &str) -> &str {
+    truncate_at_char_boundary(error, ERROR_MAX)
 }
 
-/// The start of a text, at most this many bytes, without cutting a character.
-pub(super) fn beginning(text: &str, most: usize) -> &str {
+/// Returns the longest prefix of `text` that has at most `most` bytes and splits no character.
+pub(super) fn truncate_at_char_boundary(text: &str, most: usize) -> &str {
     let mut end = text.len().min(most);
     while !text.is_char_boundary(end) {
         end -= 1;
@@ -365,10 +367,10 @@ pub(super) fn beginning(text: &str, most: usize) -> &str {
 }
 
 impl Job {
-    /// Stores an error message.
-    pub(super) fn note(&mut self, error: &str) {
+    /// Appends an error message to the job's errors, dropping the oldest one if there are too many.
+    pub(super) fn record_error(&mut self, error: &str) {
         let dropped = usize::from(self.rare.errors.len() >= ERRORS_KEPT);
         let earlier = self.rare.errors.iter().skip(dropped).cloned();
-        self.rare.errors = earlier.chain([Arc::new(kept_error(error).to_owned())]).collect();
+        self.rare.errors = earlier.chain([Arc::new(truncate_error(error).to_owned())]).collect();
     }
 }

@@ -53,7 +53,7 @@ impl Serialize for Snapshot {
             parts.serialize_element(answers)?;
         }
         if *version == 3 {
-            parts.serialize_element(&(clock.offset_ms, Additions::of(queues)))?;
+            parts.serialize_element(&(clock.offset_ms, Additions::collect(queues)))?;
         } else if *version > 3 {
             let extras: Vec<_> = queues.values().map(|queue| &queue.extra).collect();
             let appendices = collect_optional_fields(queues).map_err(ser::Error::custom)?;
@@ -65,13 +65,13 @@ impl Serialize for Snapshot {
 
 impl<'de> Deserialize<'de> for Snapshot {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_tuple(5, Parts)
+        from.deserialize_tuple(5, SnapshotVisitor)
     }
 }
 
-struct Parts;
+struct SnapshotVisitor;
 
-impl<'de> Visitor<'de> for Parts {
+impl<'de> Visitor<'de> for SnapshotVisitor {
     type Value = Snapshot;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -85,7 +85,8 @@ impl<'de> Visitor<'de> for Parts {
         let mut queues: BTreeMap<Name, Queue> = parts.next_element()?.ok_or_else(|| missing(2))?;
         let mut answers = ReplyCache::default();
         let mut clock = Clock::default();
-        // Later versions cannot be read. They are refused by their number.
+        // Skip the rest of a snapshot with an unknown version. `restore` rejects it by that
+        // version.
         if let 2..=4 = version {
             answers = parts.next_element()?.ok_or_else(|| missing(3))?;
         }
@@ -130,7 +131,8 @@ fn restore_optional_fields(
 }
 
 impl QueueMachine {
-    /// The current state, to be encoded while the machine continues to run.
+    /// Returns a snapshot of the current state, which can be encoded while the machine keeps
+    /// running.
     pub fn frozen(&self) -> Snapshot {
         let queues = self.queues.iter().map(|(name, queue)| (name.clone(), queue.frozen()));
         Snapshot {
@@ -144,8 +146,8 @@ impl QueueMachine {
         }
     }
 
-    /// A snapshot for a backup at cluster time `now_ms`: the time since the last entry counts as
-    /// elapsed.
+    /// Returns a snapshot for a backup at cluster time `now_ms`. The time since the last entry
+    /// counts as elapsed.
     pub fn backup(&self, now_ms: u64) -> Snapshot {
         Snapshot { now_ms: self.now_ms.max(now_ms), ..self.frozen() }
     }
@@ -176,8 +178,8 @@ impl QueueMachine {
         Ok(machine)
     }
 
-    /// A copy without queues, which is cheap: all that [`restore_backup`](Self::restore_backup)
-    /// needs.
+    /// Returns a cheap copy without the queues, which is all that
+    /// [`restore_backup`](Self::restore_backup) needs.
     #[must_use]
     pub fn outline(&self) -> Self {
         let Self { now_ms, index, token, format, clock, .. } = *self;
@@ -204,12 +206,13 @@ impl QueueMachine {
             .hint("see `dsctl cluster upgrade`"));
         }
         if self.format.has(Rule::RestoreKeepsTimeLeft) {
-            backup.move_to(self.now_ms);
+            backup.shift_to_time(self.now_ms);
         }
-        // An instant stays what it is, and the time of day is that of this cluster.
+        // Absolute due times are not shifted, so they must be interpreted with this cluster's
+        // clock.
         backup.clock = self.clock;
         let mut machine = Self::restore(backup)?;
-        machine.check_sound()?;
+        machine.check_consistency()?;
         let restore = Restore { format: self.format, clock: floor, gap: RESTORE_GAP };
         machine.token = restore.after_both(machine.token, self.token);
         machine.index = self.index;
@@ -220,7 +223,7 @@ impl QueueMachine {
 
 impl Snapshot {
     /// Sets the time to `now_ms`, and keeps the remaining time of leases, delays and lifetimes.
-    fn move_to(&mut self, now_ms: u64) {
+    fn shift_to_time(&mut self, now_ms: u64) {
         let moved = moved(std::mem::replace(&mut self.now_ms, now_ms), now_ms);
         self.queues.values_mut().for_each(|queue| queue.move_times(moved));
         self.answers.move_times(moved);
@@ -229,7 +232,7 @@ impl Snapshot {
 
 impl QueueMachine {
     /// Checks that every queue is in a valid state, as far as commands depend on it.
-    fn check_sound(&self) -> Result<(), Fault> {
+    fn check_consistency(&self) -> Result<(), Fault> {
         let wrong = |what: String| {
             Fault::new(Code::Internal, format!("the queue snapshot is inconsistent: {what}"))
                 .hint("use another snapshot: this one was changed, or made by a faulty node")
@@ -237,7 +240,7 @@ impl QueueMachine {
         if self.token > COUNTED_MAX {
             return Err(wrong(format!("token {} was never issued", self.token)));
         }
-        let bad = self.queues.iter().find_map(|(name, one)| Some((name, one.wrong(self.token)?)));
+        let bad = self.queues.iter().find_map(|(name, one)| Some((name, one.find_inconsistency(self.token)?)));
         bad.map_or(Ok(()), |(name, what)| Err(wrong(format!("queue {name} has {what}"))))
     }
 }
@@ -270,8 +273,8 @@ impl Queue {
         self.paused_ms = self.paused_ms.map(moved);
     }
 
-    /// What is wrong with the queue, if anything.
-    fn wrong(&self, last_token: u64) -> Option<&'static str> {
+    /// Describes the first inconsistency in the queue's state, if there is one.
+    fn find_inconsistency(&self, last_token: u64) -> Option<&'static str> {
         let Totals { pushed, duplicates, refused, delivered, acked, .. } = self.totals;
         let Totals { failed, expired, died, redriven, purged, .. } = self.totals;
         let counters = [pushed, duplicates, refused, delivered, acked, self.next_no]
@@ -296,7 +299,7 @@ impl Queue {
         }
         if counters.max() > Some(COUNTED_MAX) {
             Some("a counter that is too high")
-        } else if self.order.names() != self.jobs.len() {
+        } else if self.order.distinct_id_count() != self.jobs.len() {
             Some("two jobs with the same id")
         } else if self.order.ready.len() != ready {
             Some("two jobs at the same position")
@@ -310,8 +313,9 @@ impl Queue {
 
 #[cfg(test)]
 impl Snapshot {
-    /// Whether nothing of a queue was changed between the two: of its dead letters, and of all others.
-    pub(super) fn shares(&self, other: &Self, queue: &Name) -> (bool, bool) {
+    /// Returns whether the queue's dead letters, and whether its live jobs, share their storage
+    /// with those in `other`.
+    pub(super) fn shares_jobs_with(&self, other: &Self, queue: &Name) -> (bool, bool) {
         match (self.queues.get(queue), other.queues.get(queue)) {
             (Some(one), Some(other)) => one.jobs.is_shared_with(&other.jobs),
             _ => (false, false),
@@ -339,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_copied_to_freeze_a_state() {
+    fn taking_a_snapshot_copies_no_jobs() {
         let queue = Name::parse("queue", "q").unwrap();
         let command = Command::Push { jobs: (0..500).map(NewJob::numbered).collect() };
         let mut machine = QueueMachine::new();

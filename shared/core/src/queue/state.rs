@@ -26,13 +26,13 @@ use crate::protocol::name::Name;
 /// The number of a job in its queue, in order of the pushes.
 pub(super) type JobNo = u64;
 
-/// The stored answer of a pop.
+/// The stored reply to a pop.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Record)]
 #[record(stored)]
 pub(super) struct StoredPop {
     pub(super) until_ms: u64,
     pub(super) jobs: Vec<(JobNo, u64)>,
-    /// It was repeated, so the client has the jobs.
+    /// Whether the pop was retried, in which case the client is assumed to have the jobs.
     pub(super) claimed: bool,
     /// Whether the reply is past its normal expiry, and valid only while one of its jobs is leased.
     #[serde(skip)]
@@ -40,7 +40,7 @@ pub(super) struct StoredPop {
     pub(super) is_overdue: bool,
 }
 
-/// Token bucket for the delivery rate, in which a delivery costs the milliseconds of the rate.
+/// The token bucket for the delivery rate. Each delivery costs `Rate::per_ms` units.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Bucket {
     pub(super) level: u64,
@@ -62,9 +62,9 @@ pub(super) struct Queue {
     /// The next positions at the tail and at the head.
     pub(super) tail: i64,
     pub(super) head: i64,
-    /// When it was last changed.
+    /// When a command last used the queue.
     pub(super) used_ms: u64,
-    /// Since format 3; a snapshot has it at its end.
+    /// The fields added in format 3, which a snapshot stores after all queues.
     #[serde(skip)]
     pub(super) extra: QueueExtra,
     /// Leases of purged jobs that still hold a group slot, keyed by token.
@@ -100,29 +100,29 @@ pub(super) struct Queue {
 /// Indexes that are derived from the jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Indexes {
-    /// By rank (0 for the highest priority) and position.
+    /// Ready jobs by rank (0 for the highest priority) and position.
     pub(super) ready: RankMap<(u8, i64), JobNo>,
-    /// By the time at which they are due.
+    /// Delayed jobs by due time.
     pub(super) delayed: RankMap<(u64, JobNo), ()>,
     /// Jobs that are waiting for a slot in their group.
     pub(super) waiting: RankMap<JobNo, ()>,
-    /// By end of the lease and token.
+    /// Leased jobs by lease expiry and token.
     pub(super) leases: RankMap<(u64, u64, JobNo), ()>,
     /// Expiry times of ready and delayed jobs.
     pub(super) expiries: BTreeSet<(u64, JobNo)>,
-    /// All that are not dead letters.
+    /// All jobs except the dead letters.
     pub(super) live: JobsById,
-    /// By the time at which they died.
+    /// Dead letters by the time at which they died.
     pub(super) dead: RankMap<(u64, JobNo), ()>,
     pub(super) letters: JobsById,
     pub(super) done: RankMap<(u64, DoneId), ()>,
     pub(super) done_memory: u64,
     pub(super) pops: BTreeSet<(u64, u128)>,
     pub(super) groups: Groups,
-    /// The ends of jobs by when they are forgotten, and the bytes of their results.
+    /// The keys of the stored final states, by the end of their retention.
     pub(super) ends: BTreeSet<(u64, u128)>,
     pub(super) result_bytes: u64,
-    /// The schedules by when they need attention.
+    /// Schedules by the time at which they must next be processed.
     pub(super) alarms: BTreeSet<(u64, JobId)>,
     pub(super) schedule_memory: u64,
 }
@@ -146,40 +146,40 @@ pub(super) fn rank(priority: u8) -> u8 {
     PRIORITY_MAX - priority.min(PRIORITY_MAX)
 }
 
-fn length(bytes: &[u8]) -> u64 {
+fn byte_count(bytes: &[u8]) -> u64 {
     u64::try_from(bytes.len()).unwrap_or(u64::MAX)
 }
 
 impl JobsById {
     fn add(&mut self, no: JobNo, job: &Job) {
         self.ids.insert(job.id.clone(), no);
-        self.bytes += length(&job.payload);
+        self.bytes += byte_count(&job.payload);
     }
 
     fn remove(&mut self, job: &Job) {
         self.ids.remove(&job.id);
-        self.bytes -= length(&job.payload);
+        self.bytes -= byte_count(&job.payload);
     }
 }
 
 impl Indexes {
-    /// The number of the job of that id.
+    /// Returns the number of the job with this id.
     pub(super) fn find(&self, id: &JobId) -> Option<JobNo> {
         self.live.ids.get(id).or_else(|| self.letters.ids.get(id)).copied()
     }
 
-    /// How many ids there are.
-    pub(super) fn names(&self) -> usize {
+    /// Returns the number of distinct ids among the live jobs and dead letters.
+    pub(super) fn distinct_id_count(&self) -> usize {
         let [live, letters] = [&self.live.ids, &self.letters.ids];
         live.len() + letters.keys().filter(|id| !live.contains_key(id)).count()
     }
 
-    /// Bytes of all payloads.
+    /// Returns the total size of all payloads.
     pub(super) fn bytes(&self) -> u64 {
         self.live.bytes + self.letters.bytes
     }
 
-    fn of(&mut self, job: &Job) -> &mut JobsById {
+    fn id_index_for(&mut self, job: &Job) -> &mut JobsById {
         if job.is_dead() { &mut self.letters } else { &mut self.live }
     }
 
@@ -203,7 +203,7 @@ impl Indexes {
             self.expiries.insert((job.rare.expires_ms, no));
         }
         self.groups.enter(no, job);
-        self.of(job).memory.add(no, job);
+        self.id_index_for(job).memory.add(no, job);
     }
 
     pub(super) fn leave(&mut self, no: JobNo, job: &Job) {
@@ -228,7 +228,7 @@ impl Indexes {
             self.expiries.remove(&(job.rare.expires_ms, no));
         }
         self.groups.leave(no, job);
-        self.of(job).memory.remove(no, job);
+        self.id_index_for(job).memory.remove(no, job);
     }
 }
 
@@ -243,7 +243,8 @@ impl Job {
 }
 
 impl Queue {
-    /// The current state without copying it, to be serialized while the queue continues to run.
+    /// Returns a copy-on-write snapshot without indexes, which can be serialized while the queue
+    /// keeps running.
     pub(super) fn frozen(&self) -> Self {
         Self {
             jobs: self.jobs.clone(),
@@ -259,11 +260,11 @@ impl Queue {
         }
     }
 
-    /// Restores the indexes.
+    /// Rebuilds the indexes from the stored state.
     pub(super) fn rebuild(&mut self) {
         let mut order = Indexes::default();
         for (no, job) in self.jobs.iter() {
-            order.of(job).add(*no, job);
+            order.id_index_for(job).add(*no, job);
             order.enter(*no, job);
         }
         let done = self.done.iter().map(|(id, done)| (done.until_ms, id.clone()));
@@ -286,12 +287,13 @@ impl Queue {
         self.order = order;
     }
 
-    /// The job with this id.
+    /// Returns the job with this id.
     pub(super) fn job(&self, id: &JobId) -> Option<&Job> {
         self.jobs.get(self.order.find(id)?)
     }
 
-    /// Adds a new job, which is ready or [due then](Self::stored_due).
+    /// Adds a new job. It is delayed if `due_ms`, a [stored due time](Self::stored_due), is set,
+    /// and ready otherwise.
     pub(super) fn add(
         &mut self,
         now: u64,
@@ -303,7 +305,7 @@ impl Queue {
         self.next_no += 1;
         let state = match due_ms {
             Some(due_ms) => JobState::Delayed { due_ms, head: false },
-            None => self.ready_at(End::Tail),
+            None => self.next_ready_state(End::Tail),
         };
         let job = Job::new(new, now, state, extra);
         self.order.live.add(no, &job);
@@ -312,8 +314,8 @@ impl Queue {
         no
     }
 
-    /// The next position at this end.
-    pub(super) fn ready_at(&mut self, end: End) -> JobState {
+    /// Allocates the next position at the head or tail, and returns a ready state with it.
+    pub(super) fn next_ready_state(&mut self, end: End) -> JobState {
         let order = match end {
             End::Head => {
                 self.head -= 1;
@@ -335,14 +337,14 @@ impl Queue {
         let was_dead = job.is_dead();
         self.order.leave(no, job);
         change(job);
-        self.order.of(job).memory.texts.share(job);
+        self.order.id_index_for(job).memory.texts.share(job);
         self.order.enter(no, job);
         if job.is_dead() != was_dead {
             let Indexes { live, letters, .. } = &mut self.order;
             let (from, to) = if was_dead { (letters, live) } else { (live, letters) };
             from.remove(job);
             to.add(no, job);
-            self.jobs.settle(no);
+            self.jobs.move_to_matching_tree(no);
         }
     }
 
@@ -350,12 +352,12 @@ impl Queue {
     pub(super) fn remove(&mut self, no: JobNo) -> Option<Job> {
         let job = self.jobs.remove(no)?;
         self.order.leave(no, &job);
-        self.order.of(&job).remove(&job);
+        self.order.id_index_for(&job).remove(&job);
         Some(job)
     }
 
     /// Remembers the id of an acknowledged job.
-    pub(super) fn remember_done(&mut self, id: &JobId, token: u64, until_ms: u64) {
+    pub(super) fn remember_acked_id(&mut self, id: &JobId, token: u64, until_ms: u64) {
         let id = DoneId::from(id);
         match self.done.insert(id.clone(), AckedId { token, until_ms }) {
             Some(before) => drop(self.order.done.remove(&(before.until_ms, id.clone()))),
@@ -383,12 +385,12 @@ impl Queue {
         }
     }
 
-    /// Number of jobs that count for `max_jobs`.
-    pub(super) fn live(&self) -> u64 {
+    /// Returns the number of jobs that count toward `max_jobs`.
+    pub(super) fn live_job_count(&self) -> u64 {
         u64::try_from(self.jobs.len() - self.order.dead.len()).unwrap_or(u64::MAX)
     }
 
-    /// When a lease ends, or a job is due or expires.
+    /// Returns the next time at which a lease ends, or a job is due or expires.
     pub(super) fn next_due(&self, clock: Clock) -> Option<u64> {
         let order = &self.order;
         let lease = order.leases.first().map(|((at, ..), ())| *at);

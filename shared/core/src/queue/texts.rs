@@ -98,8 +98,8 @@ impl SharedTexts {
     }
 }
 
-/// Long and earlier errors are charged to each job instead, so that they get trimmed: a snapshot
-/// has a copy for each job.
+/// Returns the job's last error if it is short enough to be shared. Long and earlier errors are
+/// charged to each job instead, so that they get trimmed, because a snapshot has a copy per job.
 fn shared_error(job: &Job) -> Option<&Arc<String>> {
     job.rare.errors.last().filter(|error| error.len() <= SHORT_ERROR_BYTES)
 }
@@ -109,7 +109,8 @@ fn shared_messages(job: &Job) -> impl Iterator<Item = &Arc<String>> {
     shared_error(job).into_iter().chain(cause)
 }
 
-/// Leased jobs are left out, so that a delivery that succeeds never needs the table.
+/// Returns the job's consumer, unless the job is leased. A successful delivery therefore never
+/// touches the table.
 fn shared_consumer(job: &Job) -> Option<&Name> {
     job.rare.consumer.as_ref().filter(|_| !job.is_leased())
 }

@@ -98,7 +98,7 @@ impl Extra {
 }
 
 /// Shortens an error, but keeps its summary line, by which dead letters are selected.
-fn shortened(error: &str) -> String {
+fn shorten_error(error: &str) -> String {
     let first_line = error.find('\n').filter(|end| error.as_bytes().get(end + 1) == Some(&b'\n'));
     let summary = first_line.map(|end| end + 2).filter(|bytes| *bytes <= SUMMARY_BYTES);
     abridged_after(error, summary.unwrap_or(0), SHORT_ERROR_BYTES)
@@ -118,7 +118,7 @@ impl Queue {
             Trim::Errors { .. } if step.format.has(Rule::TrimKeepsSummary) => {
                 let most = trim.batch();
                 let of_progress = self.trim_progress(trim.batch());
-                count(of_progress) + self.trim_errors(most - of_progress, shortened)
+                count(of_progress) + self.trim_errors(most - of_progress, shorten_error)
             }
             Trim::Errors { .. } => {
                 self.trim_errors(trim.batch(), |error| abridged(error, SHORT_ERROR_BYTES))
@@ -141,7 +141,7 @@ impl Queue {
         let least = candidates.clone().filter_map(|key| worth(&key)).min();
         let keys: Vec<u128> = candidates.filter(|key| worth(key) == least).take(most).collect();
         for key in &keys {
-            self.forget_end(*key);
+            self.remove_final_state(*key);
         }
         self.discarded.results += count(keys.len());
         count(keys.len())

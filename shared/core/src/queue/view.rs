@@ -31,7 +31,7 @@ pub struct Stats {
     pub totals: Totals,
 }
 
-/// Changes of jobs in one call, by commands or by expiry.
+/// Counts of the job events that commands or expiry caused in one batch or script call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct JobEventCounts {
     /// Acknowledged jobs, including those of a pop with `ack`.
@@ -40,13 +40,13 @@ pub struct JobEventCounts {
     pub expired: u64,
     /// Jobs that moved to the dead letters.
     pub died: u64,
-    /// Those of them whose time to live was over.
+    /// Jobs that moved to the dead letters because their TTL expired. `died` includes them.
     pub outlived: u64,
 }
 
 impl JobEventCounts {
-    /// The difference between two readings of the counters; nothing if they were reset. The
-    /// counters do not include the number of jobs that `outlived` their time to live.
+    /// Returns the difference between two readings of the counters, or zeros if they were reset.
+    /// `outlived` is passed separately, because the counters do not track expired TTLs.
     pub(super) fn between(before: &Totals, after: &Totals, outlived: u64) -> Self {
         Self {
             acked: after.acked.saturating_sub(before.acked),
@@ -64,8 +64,8 @@ impl JobEventCounts {
     }
 }
 
-/// As many jobs as fit into one answer, at least one, and whether more follow.
-pub(super) fn fitting(jobs: impl Iterator<Item = JobView>, mut more: bool) -> (Vec<JobView>, bool) {
+/// Returns as many jobs as fit into one reply, but at least one, and whether more follow.
+pub(super) fn take_fitting_jobs(jobs: impl Iterator<Item = JobView>, mut more: bool) -> (Vec<JobView>, bool) {
     let mut items = Vec::new();
     let mut bytes = 0;
     for job in jobs {
@@ -81,7 +81,7 @@ pub(super) fn fitting(jobs: impl Iterator<Item = JobView>, mut more: bool) -> (V
 }
 
 impl JobView {
-    /// Approximate size in an answer.
+    /// Returns the approximate size of this view in a reply.
     pub(super) fn size(&self) -> usize {
         let texts = self.errors.iter().chain(&self.cause).map(|text| text.len() + 4);
         let headers = self.headers.iter().map(|(name, value)| name.len() + value.len() + 8);

@@ -14,7 +14,7 @@ fn name(text: &str) -> Name {
     Name::parse("queue", text).unwrap()
 }
 
-/// A machine, and what the leader does around each command.
+/// A queue machine, with the memory checks and trimming that a leader runs around each command.
 #[derive(Default)]
 struct Leader {
     machine: QueueMachine,
@@ -56,7 +56,7 @@ impl Leader {
         is_admitted
     }
 
-    fn fill(&mut self, queue: &str, is_follow_up: bool) -> u64 {
+    fn push_until_refused(&mut self, queue: &str, is_follow_up: bool) -> u64 {
         (0..100_000).find(|_| !self.push(queue, is_follow_up)).expect("a refusal")
     }
 
@@ -86,16 +86,16 @@ fn reject(receipt: Receipt, error: String) -> Vec<Command> {
 }
 
 #[test]
-fn the_reserve_for_a_failure_costs_a_small_task_less_than_a_tenth() {
+fn failure_reserve_reduces_capacity_for_small_jobs_by_under_a_tenth() {
     const WITHOUT_RESERVE: u64 = 416;
-    let count = Leader::default().fill("tasks", false);
+    let count = Leader::default().push_until_refused("tasks", false);
     assert!(count > LIMIT / WITHOUT_RESERVE * 9 / 10, "{count}");
 }
 
 #[test]
-fn equal_failures_add_nothing_and_share_their_texts_after_a_snapshot() {
+fn identical_errors_are_stored_once_before_and_after_a_snapshot() {
     let mut leader = Leader::default();
-    leader.fill("tasks", false);
+    leader.push_until_refused("tasks", false);
     let before = leader.memory("tasks").bytes.jobs;
     leader.deliver_all("tasks", |receipt| reject(receipt, "x".repeat(200)));
     let after = leader.memory("tasks").bytes;
@@ -112,11 +112,11 @@ fn equal_failures_add_nothing_and_share_their_texts_after_a_snapshot() {
 }
 
 #[test]
-fn distinct_failures_stay_bounded_and_spare_other_queues_in_both_formats() {
+fn distinct_errors_use_bounded_memory_and_leave_room_for_other_queues() {
     for format in [Format(5), Format::LATEST] {
         let mut leader = Leader::default();
         leader.machine.set_format(format);
-        leader.fill("tasks", false);
+        leader.push_until_refused("tasks", false);
         leader.deliver_all("tasks", |receipt| {
             let error = format!("KeyError: {}{}", receipt.id, "x".repeat(900));
             reject(receipt, error)
@@ -124,14 +124,14 @@ fn distinct_failures_stay_bounded_and_spare_other_queues_in_both_formats() {
         let used = leader.machine.memory();
         assert!(!BUDGET.is_far_over_limit(used), "{used}");
         assert!(BUDGET.keeps_errors(&leader.machine, &name("other")));
-        assert!(leader.fill("other", false) > 400);
+        assert!(leader.push_until_refused("other", false) > 400);
     }
 }
 
 #[test]
 fn the_progress_of_failed_jobs_is_trimmed() {
     let mut leader = Leader::default();
-    leader.fill("tasks", false);
+    leader.push_until_refused("tasks", false);
     leader.deliver_all("tasks", |receipt| {
         let progress = Command::Progress { receipt: receipt.clone(), text: "half".to_owned() };
         [vec![progress], reject(receipt, String::new())].concat()
@@ -141,27 +141,27 @@ fn the_progress_of_failed_jobs_is_trimmed() {
 }
 
 #[test]
-fn follow_ups_and_other_queues_do_not_take_each_others_room() {
+fn follow_up_pushes_and_other_queues_have_separate_memory_reserves() {
     let mut leader = Leader::default();
-    leader.fill("first", false);
+    leader.push_until_refused("first", false);
     let mut fanned_out = Leader { machine: leader.machine.clone(), ..leader };
     let mut flooded = leader;
-    assert!(fanned_out.fill("first", true) > 1_000);
-    assert!(fanned_out.fill("other", false) > 400);
+    assert!(fanned_out.push_until_refused("first", true) > 1_000);
+    assert!(fanned_out.push_until_refused("other", false) > 400);
     for other in ["b", "c", "d"] {
-        flooded.fill(other, false);
+        flooded.push_until_refused(other, false);
     }
-    assert!(flooded.fill("first", true) > 400);
+    assert!(flooded.push_until_refused("first", true) > 400);
 }
 
 #[test]
-fn a_small_queue_keeps_its_deletable_dead_letters_beside_a_full_one() {
+fn small_queue_keeps_its_dead_letters_when_another_queue_fills_memory() {
     let mut leader = Leader::default();
     let change = SettingsChange { deletes_dead_letters: Some(true), ..SettingsChange::default() };
     leader.run("small", Command::Adjust(Box::new(change)));
     (0..100).for_each(|_| assert!(leader.push("small", false)));
     leader.deliver_all("small", |receipt| reject(receipt, String::new()));
-    leader.fill("large", false);
+    leader.push_until_refused("large", false);
     assert_eq!(leader.memory("small").deletable_count, 100);
 }
 
@@ -170,7 +170,7 @@ fn dead_letters_are_deleted_only_for_a_push_that_needs_their_room() {
     let mut leader = Leader::default();
     let change = SettingsChange { deletes_dead_letters: Some(true), ..SettingsChange::default() };
     leader.run("tasks", Command::Adjust(Box::new(change)));
-    leader.fill("tasks", false);
+    leader.push_until_refused("tasks", false);
     leader.deliver_all("tasks", |receipt| {
         let error = format!("KeyError: {}", receipt.id);
         reject(receipt, error)
@@ -182,7 +182,7 @@ fn dead_letters_are_deleted_only_for_a_push_that_needs_their_room() {
 }
 
 #[test]
-fn progress_is_not_history_until_the_format_can_trim_it() {
+fn job_progress_counts_as_trimmable_only_after_format_5() {
     let mut leader = Leader::default();
     leader.machine.set_format(Format(5));
     assert!(leader.push("tasks", false));
@@ -201,7 +201,7 @@ fn dropped_jobs_are_deleted_only_once_the_format_allows_it() {
     leader.machine.set_format(Format(5));
     let limits = Limits { max_jobs: 10, overflow: Overflow::DropOldest, ..Limits::default() };
     leader.run("latest", Command::Limit { limits });
-    leader.fill("latest", false);
+    leader.push_until_refused("latest", false);
     assert_eq!(leader.memory("latest").deleted_for_memory, 0);
     leader.machine.set_format(Format::LATEST);
     assert!((0..2_000).all(|_| leader.push("latest", false)));

@@ -1,4 +1,4 @@
-//! Results of the queries that came with format 3.
+//! Results of the queries that were added in format 3.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Changes of one job that is named by its id.
+//! The changes that can be made to a single job, identified by its id.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! A job as it is pushed.
+//! The wire format of a new job.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,13 +15,13 @@ pub struct NewJob {
     pub payload: Vec<u8>,
     /// 0 to 9; jobs with 9 are delivered first.
     pub priority: u8,
-    /// Delay before the first delivery; 0: none.
+    /// Delay before the first delivery, or 0 for no delay.
     pub delay_ms: u64,
-    /// Maximum number of deliveries, after which the job moves to the dead letters; 0: no limit.
+    /// Maximum number of deliveries, after which the job becomes a dead letter. 0 means no limit.
     pub max_attempts: u32,
     /// Delays before retries.
     pub backoff: Backoff,
-    /// Time after the push at which an unfinished job moves to the dead letters; 0: never.
+    /// Time after the push at which an unfinished job becomes a dead letter. 0 means never.
     pub ttl_ms: u64,
     /// Headers for the consumer.
     pub headers: Vec<(String, String)>,
@@ -30,7 +30,7 @@ pub struct NewJob {
 /// Delays before retries: doubled each time, with a jitter of up to a quarter in both directions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backoff {
-    /// Delay after the first failure; 0: none.
+    /// Delay after the first failure, or 0 for no delay.
     pub base_ms: u64,
     /// Maximum delay.
     pub max_ms: u64,
@@ -58,7 +58,7 @@ impl NewJob {
         }
     }
 
-    /// Approximate size in a log entry.
+    /// Returns the approximate size of the job in a log entry.
     pub fn size(&self) -> usize {
         let headers: usize = self.headers.iter().map(|(n, v)| n.len() + v.len() + 4).sum();
         self.payload.len() + headers + self.id.as_str().len() + 64

@@ -117,7 +117,7 @@ pub enum Query {
 }
 
 impl Query {
-    /// The description of the query.
+    /// Returns the query's name, required right, retry rule and first format.
     #[inline]
     #[doc(hidden)]
     pub const fn spec(&self) -> Spec {
@@ -129,7 +129,7 @@ impl Query {
             Self::Stats { .. } => read("queue stats", Format::FIRST),
             Self::Peek { .. } => read("queue peek", Format::FIRST),
             Self::Job { .. } => read("queue job", Format::FIRST),
-            // It looks at every job.
+            // An audit is slow because it checks every job.
             Self::Audit { .. } => read("queue audit", Format::FIRST).slow(),
             Self::Lookup { .. } => read("queue job show", Rule::JobQueries.since()),
             Self::Scan { .. } => read("queue scan", Rule::JobQueries.since()),
@@ -182,23 +182,23 @@ impl Query {
 pub enum QueryResult {
     /// Result of `Queues`.
     Queues {
-        /// One page.
+        /// One page of queues.
         items: Vec<Stats>,
         /// Whether more pages follow.
         more: bool,
     },
-    /// Result of `Stats`; `None`: the queue does not exist.
+    /// Result of `Stats`, or `None` if the queue does not exist.
     Stats(Option<Stats>),
     /// Result of `Peek`.
     Jobs {
-        /// One page.
+        /// One page of jobs.
         items: Vec<JobView>,
         /// Whether more pages follow.
         more: bool,
     },
-    /// Result of `Job`; `None`: the job does not exist.
+    /// Result of `Job`, or `None` if the job does not exist.
     Job(Option<JobView>),
-    /// Result of `Audit`: the differences as text; empty if there are none.
+    /// Result of `Audit`: a description of each inconsistency that was found.
     Audit(Vec<String>),
     /// Result of `Lookup`.
     Lookup(JobLookup),
@@ -206,12 +206,12 @@ pub enum QueryResult {
     Scan {
         /// One page of jobs. It may be empty even if more pages follow.
         items: Vec<JobDetails>,
-        /// The cursor of the next page; `None`: this is the last one.
+        /// The cursor of the next page, or `None` on the last page.
         next: Option<Vec<u8>>,
     },
-    /// Result of `Successor`; `None`: there is none.
+    /// Result of `Successor`, or `None` if the job has no successor.
     Successor(Option<Box<Submission>>),
-    /// Result of `Details`; `None`: the queue does not exist.
+    /// Result of `Details`, or `None` if the queue does not exist.
     Details(Option<QueueDetails>),
     /// Result of `Schedules`.
     Schedules {
@@ -226,7 +226,7 @@ pub enum QueryResult {
     /// Result of `Fetch`.
     #[doc(hidden)]
     Fetched(Fetched),
-    /// Result of `Facts`; `None`: the queue does not exist.
+    /// Result of `Facts`, or `None` if the queue does not exist.
     #[doc(hidden)]
     Facts(Option<Box<QueueFacts>>),
     /// Result of `Memory`, in the order in which the queues were requested.
@@ -245,12 +245,12 @@ pub struct JobView {
     pub priority: u8,
     /// Number of deliveries so far.
     pub attempts: u32,
-    /// Maximum number of deliveries; 0: no limit.
+    /// Maximum number of deliveries, or 0 for no limit.
     pub max_attempts: u32,
     /// Time since the push.
     pub age_ms: u64,
-    /// Delayed: time until it is due, 0 if it waits for its group; leased: time until the lease
-    /// ends; dead: time since it moved to the dead letters.
+    /// For a delayed job, the time until it is due (0 if it waits for its group). For a leased job,
+    /// the time until the lease ends. For a dead letter, the time since it became one.
     pub time_ms: u64,
     /// The current or last consumer.
     pub consumer: Option<Name>,
@@ -260,7 +260,7 @@ pub struct JobView {
     pub cause: Option<String>,
     /// The job's headers.
     pub headers: Vec<(String, String)>,
-    /// The start of its payload, at most [`PEEK_BYTES`](crate::queue::PEEK_BYTES) bytes.
+    /// The start of the job's payload, at most [`PEEK_BYTES`](crate::queue::PEEK_BYTES) bytes.
     #[serde(with = "crate::queue::bytes")]
     pub payload: Vec<u8>,
     /// Size of the whole payload.

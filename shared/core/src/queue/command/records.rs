@@ -172,7 +172,7 @@ impl Push {
         rest
     }
 
-    /// Approximate size in a log entry.
+    /// Returns the approximate size of the push in a log entry.
     pub(super) fn size(&self) -> usize {
         let size = |item: &PushItem| {
             let one = &item.submission;

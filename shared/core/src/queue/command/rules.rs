@@ -1,4 +1,5 @@
-//! What clients and nodes know of a command: its description, its size, and how it is repeated.
+//! The properties of each command that clients and nodes need: its [`Spec`], its size, and whether
+//! it can be retried.
 
 use std::time::Duration;
 
@@ -42,7 +43,7 @@ impl JobChange {
     }
 }
 
-/// The jobs that a command is about.
+/// The jobs that a command refers to.
 enum Items<'a> {
     /// The number of new jobs in a push.
     Jobs(usize),
@@ -50,15 +51,15 @@ enum Items<'a> {
     Receipts(&'a [Receipt]),
     /// Deliveries whose jobs go back into the queue, unless they move to the dead letters.
     Returned(&'a [Receipt]),
-    /// At most so many jobs: those with these ids or, without ids, the next ones.
+    /// A maximum number of jobs, and the ids to select. Without ids, the next jobs are selected.
     UpTo(u32, &'a [JobId]),
-    /// It has no list and no maximum.
+    /// The command has neither a list of jobs nor a maximum.
     None,
 }
 
 // A new command needs an arm in each match of this block, and in `check.rs`.
 impl Command {
-    /// The description of the command.
+    /// Returns the command's name, required right, retry rule and first format.
     #[inline]
     #[doc(hidden)]
     pub fn spec(&self) -> Spec {
@@ -72,13 +73,15 @@ impl Command {
             Self::Enqueue(all) => push_spec(all.submissions(), all.first_format()),
             Self::Push { .. } => push_spec([], FIRST),
             Self::Submit { jobs } => push_spec(jobs, Rule::JobOptions.since()),
-            // With a shorter lease it is forgotten earlier, but then its jobs have returned.
+            // A pop with a shorter lease is forgotten earlier, but its jobs have been requeued by
+            // then.
             Self::Pop { ack, lease_ms, .. } => {
                 let known = if *ack { WITHIN_ONCE } else { Idempotency::for_ms(POP_MEMORY_MS) };
                 let since = if *lease_ms == 0 { Rule::QueueSettings.since() } else { FIRST };
                 Spec::new("queue pop", Writer, Pop, known, since)
             }
-            // These refer to one delivery, and receipts are never reused.
+            // These commands are idempotent, because each receipt identifies one delivery and is
+            // never reused.
             Self::Finish(ack) => {
                 settle("queue ack", ack.since()).prioritized_if_small(ack.optional_fields_size())
             }
@@ -102,7 +105,7 @@ impl Command {
             Self::PurgeDead { .. } => {
                 Spec::new("queue dlq purge", Admin, Manage, NotIdempotent, FIRST)
             }
-            // Refused if a client sends it.
+            // Nodes refuse this command if a client sends it.
             Self::Once { .. } => {
                 Spec::new("queue once", Admin, Manage, WITHIN_ONCE, Rule::Once.since()).unaudited()
             }
@@ -117,7 +120,7 @@ impl Command {
             Self::ClearFence { .. } => {
                 management_spec(Rule::QueueFences, "queue clear-fence", Admin, WITHIN_ONCE)
             }
-            // Refused if a client sends them.
+            // Nodes refuse these commands if a client sends them.
             Self::SwapSchedule(_) => internal(Rule::Schedules, "queue swap"),
             Self::SetClock { .. } => internal(Rule::QueueClock, "queue clock"),
             Self::Trim(trim) => internal(trim.rule(), "queue trim").with_release_priority(),
@@ -154,7 +157,7 @@ impl Command {
         }
     }
 
-    /// Whether only nodes may send it.
+    /// Returns whether only nodes may send this command.
     #[doc(hidden)]
     pub const fn is_internal(&self) -> bool {
         matches!(
@@ -193,7 +196,7 @@ impl Command {
             Self::Enqueue(push) if push.since() > Format::FIRST => {
                 Some(Self::push(push.submissions().cloned().collect()))
             }
-            Self::Enqueue(push) if push.submissions().all(Submission::fits_a_push) => {
+            Self::Enqueue(push) if push.submissions().all(Submission::fits_basic_push) => {
                 Some(Self::basic_push(push.submissions().map(|one| one.job.clone()).collect()))
             }
             Self::Pop { request, max, lease_ms: 0, ack, consumer } => {
@@ -218,7 +221,7 @@ impl Command {
         Some(command)
     }
 
-    /// Whether it needs the time of day.
+    /// Returns whether the command has an absolute due time, and so needs the wall clock.
     #[doc(hidden)]
     pub fn names_an_instant(&self) -> bool {
         let has_instant = |one: &Submission| one.options.at_ms.is_some();
@@ -229,7 +232,7 @@ impl Command {
             )
     }
 
-    /// The jobs that it is about, and its text.
+    /// Returns the jobs that the command refers to, and its text, such as an error or a reason.
     #[inline]
     const fn contents(&self) -> (Items<'_>, &str) {
         match self {
@@ -279,9 +282,10 @@ impl Command {
         }
     }
 
-    /// Passes the parts that distinguish this command from others with the same request id. Returns
-    /// false if the command can be repeated without [`Command::Once`]; one that is [`WITHIN_ONCE`] or
-    /// not idempotent cannot.
+    /// Calls `part` with each field that distinguishes this command from others with the same
+    /// request id. Returns whether a retry needs [`Command::Once`].
+    ///
+    /// Commands that are [`WITHIN_ONCE`] or not idempotent always need it.
     fn fingerprint(&self, part: &mut impl FnMut(&[u8])) -> bool {
         match self {
             Self::Enqueue(push) => push.fingerprint(part),
@@ -296,12 +300,13 @@ impl Command {
             Self::Purge => part(b"purge"),
             Self::Delete => part(b"delete"),
             Self::Pop { max, ack: true, .. } => part(&max.to_be_bytes()),
-            // A late retry of these would overwrite a newer setting.
+            // A late retry of these commands would overwrite a newer setting.
             Self::Pause { reason } | Self::Suspend(Suspend { reason, .. }) => {
                 [&b"pause"[..], reason.as_bytes()].into_iter().for_each(part);
             }
             Self::Resume => part(b"resume"),
-            // Clients fill in the limits that they leave as they are, so a repetition may have others.
+            // The limits are not hashed. Clients fill in the current values of those that they do
+            // not change, so a retry may carry different values.
             Self::Limit { .. } => part(b"limit"),
             Self::Configure { .. } => part(b"configure"),
             Self::Adjust(change) => part(format!("{change:?}").as_bytes()),
@@ -347,16 +352,17 @@ impl Command {
         Self::Once { key: hash.digest128(), command: Box::new(self) }
     }
 
-    /// The command, without [`Command::Once`].
+    /// Returns the command without its [`Command::Once`] wrapper, if it has one.
     #[doc(hidden)]
     pub fn plain(&self) -> &Self {
         if let Self::Once { command, .. } = self { command } else { self }
     }
 
-    /// How long after its execution a node can send it again without a second effect.
+    /// Returns how long after the command's execution a node can resend it without a second effect.
     #[doc(hidden)]
     pub fn known_for(&self) -> Duration {
-        // Clients do not retry these, but nodes do, inside `Once`.
+        // Clients do not retry the commands that `may_repeat` excludes, but nodes do, inside
+        // `Once`.
         if self.may_repeat() { self.spec().idempotency.window() } else { WITHIN_ONCE.window() }
     }
 
@@ -384,7 +390,7 @@ impl Command {
         usize::try_from(max).unwrap_or(usize::MAX)
     }
 
-    /// Approximate size in a log entry.
+    /// Returns the approximate size of the command in a log entry.
     pub fn size(&self) -> usize {
         let (items, text) = self.contents();
         let listed: usize = match items {
@@ -414,7 +420,7 @@ impl Command {
         }
     }
 
-    /// Whether a receipt that it settles puts the job back into the queue.
+    /// Returns whether the command can put leased jobs back into the queue by their receipts.
     pub(in crate::queue) const fn returns_jobs(&self) -> bool {
         matches!(self.contents().0, Items::Returned(_))
     }

@@ -1,12 +1,12 @@
-//! Schedules as the stores know them: small records that are changed by compare-and-swap. What a
-//! definition means is decided above the stores, once for both.
+//! The stored form of schedules: small records that are updated by compare-and-swap. The stores do
+//! not interpret a definition, so that both can share the scheduling logic.
 
 use serde::{Deserialize, Serialize};
 
 use super::Submission;
 use crate::queue::JobId;
 
-/// The record of a schedule.
+/// The stored record of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredSchedule {
     /// Identifies this version of the record. The writer picks it at random, so a schedule that was
@@ -27,9 +27,9 @@ pub struct ScheduleSwap {
     pub name: JobId,
     /// The stamp that the stored record must have, or `None` if the record must not exist.
     pub expected: Option<u64>,
-    /// The new record; `None` deletes it.
+    /// The new record, or `None` to delete the schedule.
     pub new: Option<StoredSchedule>,
-    /// The job. If the queue refuses it, the outcome is `LimitReached`.
+    /// The job to push, if any. If the queue refuses it, the outcome is `LimitReached`.
     pub job: Option<Submission>,
 }
 

@@ -1,4 +1,4 @@
-//! A job as it is pushed since format 3: with what it leaves to the queue, and what it asks of it.
+//! A new job together with its options, as pushed since format 3.
 
 use serde::{Deserialize, Serialize};
 
@@ -89,12 +89,12 @@ impl From<NewJob> for Submission {
 }
 
 impl JobOptions {
-    /// Whether the queue may treat the job like any other, once it has filled in its defaults.
+    /// Returns whether these options require nothing of the queue except filling in its defaults.
     pub(crate) const fn is_plain(&self) -> bool {
-        self.at_ms.is_none() && self.is_plain_but_for_its_time()
+        self.at_ms.is_none() && self.is_plain_except_for_due_time()
     }
 
-    const fn is_plain_but_for_its_time(&self) -> bool {
+    const fn is_plain_except_for_due_time(&self) -> bool {
         matches!(self.if_exists, IfExists::Keep | IfExists::Refuse)
             && self.group.is_none()
             && self.timeout_ms == 0
@@ -103,7 +103,8 @@ impl JobOptions {
             && self.history.is_none()
     }
 
-    /// The headers that tell the consumer of these options. They replace those of the same names.
+    /// Returns `given` plus the headers that report the group and the time limit to the consumer.
+    /// These replace any given headers with the same names.
     pub(crate) fn headers(&self, given: &[(String, String)]) -> Vec<(String, String)> {
         let group = self.group.as_ref().map(|group| (GROUP_HEADER, group.to_string()));
         let timeout = (self.timeout_ms > 0).then(|| (TIMEOUT_HEADER, self.timeout_ms.to_string()));
@@ -115,8 +116,9 @@ impl JobOptions {
         headers
     }
 
-    /// The job as the queue stores it, with these settings.
-    pub(crate) fn filled(&self, job: &NewJob, settings: Option<&Settings>) -> NewJob {
+    /// Returns the job as the queue stores it, with the option headers and the defaults from
+    /// `settings`.
+    pub(crate) fn apply_to_job(&self, job: &NewJob, settings: Option<&Settings>) -> NewJob {
         let attempts = settings.and_then(|all| all.max_attempts).filter(|_| self.default_attempts);
         let backoff = settings.and_then(|all| all.backoff).filter(|_| self.default_backoff);
         NewJob {
@@ -131,7 +133,7 @@ impl JobOptions {
 }
 
 impl Submission {
-    /// Approximate size in a log entry.
+    /// Returns the approximate size of the submission in a log entry.
     pub fn size(&self) -> usize {
         let JobOptions { group, fence, history, .. } = &self.options;
         let names = group.iter().chain(fence.iter().filter_map(|fence| fence.name.as_ref()));
@@ -142,17 +144,17 @@ impl Submission {
         self.job.size() + names.map(|name| name.as_str().len() * 2).sum::<usize>() + past + 16
     }
 
-    /// Whether a `Push` of the job does the same in a queue without defaults, but for an instant,
-    /// which it knows only as a delay.
-    pub(super) const fn fits_a_push(&self) -> bool {
-        self.options.is_plain_but_for_its_time()
+    /// Returns whether a format 1 `Push` would have the same effect in a queue without defaults. An
+    /// absolute due time is allowed, although `Push` can express it only as a delay.
+    pub(super) const fn fits_basic_push(&self) -> bool {
+        self.options.is_plain_except_for_due_time()
             && self.job.delay_ms <= DELAY_MAX_MS
             && self.job.ttl_ms <= DELAY_MAX_MS
     }
 
     pub(super) fn fingerprint(&self, part: &mut impl FnMut(&[u8])) {
         let options = &self.options;
-        // The delay that stands in for an instant shrinks with each repetition.
+        // Prefer the absolute due time, because the fallback delay shrinks with each retry.
         self.job.fingerprint_at(options.at_ms.unwrap_or(self.job.delay_ms), part);
         if !options.is_plain() {
             part(format!("{options:?}").as_bytes());

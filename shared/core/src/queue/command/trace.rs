@@ -13,7 +13,8 @@ pub const TRACEPARENT_HEADER: &str = "traceparent";
 /// The HTTP header and the job header with the data of tracing vendors.
 pub const TRACESTATE_HEADER: &str = "tracestate";
 
-/// The length of a `tracestate` that the standard asks everybody to pass on. A longer one is dropped.
+/// The `tracestate` length that the standard requires systems to propagate. Longer values are
+/// dropped.
 const STATE_BYTES_MAX: usize = 512;
 
 /// A valid trace context.
@@ -21,7 +22,7 @@ const STATE_BYTES_MAX: usize = 512;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TraceContext {
     parent: String,
-    /// Empty if there is none.
+    /// The value of `tracestate`, or empty if there is none.
     state: String,
 }
 
@@ -112,7 +113,7 @@ mod tests {
 
     const TRACE: &str = "0123456789abcdef0123456789abcdef";
 
-    fn traced(jobs: Vec<NewJob>, span: u64) -> Command {
+    fn traced_push(jobs: Vec<NewJob>, span: u64) -> Command {
         let mut command = Command::basic_push(jobs);
         let trace = TraceContext::parse(&format!("00-{TRACE}-{span:016x}-01"), "a=b").unwrap();
         command.set_trace(&trace);
@@ -127,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_parent_is_ignored() {
+    fn invalid_traceparent_is_ignored() {
         let is_valid = |parent: &str| TraceContext::parse(parent, "").is_some();
         assert!(is_valid(&format!("01-{TRACE}-00000000000000a1-01-more")));
         for bad in [
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retry_in_another_span_is_the_same_request() {
+    fn trace_context_does_not_change_the_request_key() {
         let key = |command: Command| {
             let Command::Once { key, .. } = command.once(&Name::parse("queue", "q").unwrap(), 7)
             else {
@@ -152,12 +153,12 @@ mod tests {
             key
         };
         let job = || vec![NewJob::numbered(1)];
-        assert_eq!(key(traced(job(), 1)), key(traced(job(), 2)));
-        assert_eq!(key(traced(job(), 1)), key(Command::basic_push(job())));
+        assert_eq!(key(traced_push(job(), 1)), key(traced_push(job(), 2)));
+        assert_eq!(key(traced_push(job(), 1)), key(Command::basic_push(job())));
     }
 
     #[test]
-    fn a_trace_replaces_no_header_and_exceeds_no_limit() {
+    fn trace_headers_are_skipped_if_already_present_or_over_a_size_limit() {
         let with_header = |number, name: &str, bytes| NewJob {
             headers: vec![(name.to_owned(), "x".repeat(bytes))],
             ..NewJob::numbered(number)
@@ -167,17 +168,17 @@ mod tests {
             with_header(2, TRACEPARENT_HEADER, 55),
             with_header(3, "a", HEADERS_MAX - 1),
         ];
-        assert_eq!(header_counts(traced(jobs, 1)), [2, 1, 1]);
+        assert_eq!(header_counts(traced_push(jobs, 1)), [2, 1, 1]);
         let large = |number| NewJob {
             payload: vec![0; BATCH_BYTES_MAX / 2 - 50],
             ..NewJob::numbered(number)
         };
-        assert_eq!(header_counts(traced(vec![large(1), large(2)], 1)), [2, 0]);
+        assert_eq!(header_counts(traced_push(vec![large(1), large(2)], 1)), [2, 0]);
     }
 
     #[test]
-    fn an_earlier_format_drops_only_the_trace() {
-        let mut traced = traced(vec![NewJob::numbered(1)], 1);
+    fn converting_a_push_to_format_5_drops_only_the_trace() {
+        let mut traced = traced_push(vec![NewJob::numbered(1)], 1);
         let mut plain = Command::basic_push(vec![NewJob::numbered(1)]);
         traced.mark_push_from_running_job();
         plain.mark_push_from_running_job();

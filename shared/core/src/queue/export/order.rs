@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_keeps_its_order_without_disturbing_that_of_a_priority() {
+    fn export_preserves_both_group_order_and_delivery_order() {
         let jobs = [
             ("a1", State::Delayed, 0, None),
             ("a2", State::Ready, 0, Some(2)),
@@ -170,13 +170,13 @@ mod tests {
     }
 
     #[test]
-    fn where_both_cannot_be_kept_the_group_wins() {
+    fn group_order_wins_when_it_conflicts_with_delivery_order() {
         let jobs = [("a1", State::Ready, 0, Some(2)), ("a2", State::Ready, 0, Some(1))];
         assert_eq!(order(&jobs), "a1 a2");
     }
 
     #[test]
-    fn a_position_that_was_hidden_follows_from_the_push() {
+    fn jobs_with_unknown_positions_fall_back_to_push_order() {
         let ready = |text, position| (text, State::Ready, 0, position);
         let jobs =
             [ready("_1", Some(1)), ready("_2", None), ready("_3", Some(2)), ready("_4", None)];

@@ -1,4 +1,4 @@
-//! Carries out commands in as many calls of the script as it takes.
+//! Executes commands over as many script calls as they need.
 
 use std::borrow::Cow;
 
@@ -10,15 +10,15 @@ use crate::queue::reply_cache::SLICE_MS;
 use crate::queue::{Ack, Command, Outcome};
 use crate::redis::{Call, Reply};
 
-/// Commands in progress: send [`call`](Self::call), and [`read`](Self::read) its reply, as long as
-/// that says `again`.
+/// Tracks commands across script calls. Send [`call`](Self::call) and pass the reply to
+/// [`read`](Self::read), for as long as the result has `again` set.
 #[derive(Debug)]
 pub struct Calls<'a> {
     format: Format,
     queue: &'a Name,
     left: Cow<'a, [Command]>,
     outcomes: Vec<Outcome>,
-    /// `None` before the first reply.
+    /// The partial outcome of the first remaining command, or `None` before the first reply.
     begun: Option<PartialOutcome>,
     woken: bool,
     full: bool,
@@ -26,7 +26,7 @@ pub struct Calls<'a> {
 }
 
 impl<'a> Calls<'a> {
-    /// Commands for a queue, while that format is active.
+    /// Prepares `commands` for execution on `queue` under the active `format`.
     pub fn new(format: Format, queue: &'a Name, commands: &'a [Command]) -> Self {
         let left = Command::upgrade_legacy_commands(commands);
         let outcomes = Vec::new();
@@ -49,19 +49,21 @@ impl<'a> Calls<'a> {
         Self { deadline_ms, ..self }
     }
 
-    /// The next call of [`COMMANDS`](super::COMMANDS); `now_ms` is for tests with their own clock.
+    /// Returns the next call of [`COMMANDS`](super::COMMANDS). Tests can set the clock with
+    /// `now_ms`.
     pub fn call(&self, now_ms: Option<u64>) -> Call {
         let resumed = self.begun.as_ref().map(|begun| begun.pushed.len());
         encode_at(self.format, self.queue, &self.left, resumed, now_ms, self.deadline_ms)
     }
 
-    /// Whether a part of the commands was carried out.
+    /// Returns whether any of the commands has been executed, fully or in part.
     pub fn has_begun(&self) -> bool {
         !self.outcomes.is_empty()
             || self.begun.as_ref().is_some_and(|begun| *begun != PartialOutcome::default())
     }
 
-    /// Reads the reply. The last one has the outcomes of all commands, the others have none.
+    /// Decodes the reply to a call. Only the result of the last call has outcomes, and it has those
+    /// of all commands.
     ///
     /// # Errors
     /// Same as [`decode`](super::decode()).
@@ -86,7 +88,7 @@ impl<'a> Calls<'a> {
                     begun.moved += some;
                 }
                 (_, outcome) => {
-                    self.outcomes.push(std::mem::take(&mut begun).joined(command, outcome));
+                    self.outcomes.push(std::mem::take(&mut begun).merge_with_rest(command, outcome));
                     finished += 1;
                 }
             }
@@ -102,8 +104,8 @@ impl<'a> Calls<'a> {
     }
 }
 
-/// A push or an ack without its first jobs. A push keeps its key: the script remembers all pieces as
-/// one answer.
+/// Returns a push or an ack without its first `count` jobs. A push keeps its key, because the
+/// script caches the replies of all its parts as one.
 fn without_jobs(command: &Command, count: usize) -> Command {
     if let Command::Once { key, command } = command {
         Command::Once { key: *key, command: Box::new(without_jobs(command, count)) }
@@ -117,17 +119,17 @@ fn without_jobs(command: &Command, count: usize) -> Command {
     }
 }
 
-/// The answers that a queue has in Redis for repeated requests. A call without commands frees
-/// those that are over; Redis itself does so only much later.
+/// Tracks when a queue's cached replies in Redis expire. A call without commands frees the expired
+/// ones, which Redis itself would do only much later.
 #[derive(Debug, Default)]
 pub struct StoredAnswers {
-    /// The first and the last slice of time that may have some.
+    /// The first and last time slices that may hold cached replies.
     slices: Option<(u64, u64)>,
 }
 
 impl StoredAnswers {
-    /// Notes a call, which had no commands (`checked`) or has `kept` answers. Returns the time until
-    /// a call without commands is due.
+    /// Records a call, and returns the time until the next cleanup call is due. `checked` means
+    /// that the call had no commands, and `kept` that it cached replies.
     pub fn next_check_ms(&mut self, done: &ScriptResult, checked: bool, kept: bool) -> Option<u64> {
         let present = done.now_ms / SLICE_MS;
         if kept {

@@ -7,30 +7,30 @@ use crate::queue::{BATCH_BYTES_MAX, BATCH_MAX, Command, check};
 /// pushes before pops, and all commands of a kind together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// Push.
+    /// A push.
     Push,
-    /// Ack.
+    /// An ack that has no result and is not late.
     Ack,
-    /// Nack, reject, release, extend.
+    /// A nack, reject, release, postponement or lease extension.
     Settle,
     /// Any other command, executed alone.
     Single,
-    /// Pop.
+    /// A pop.
     Pop,
 }
 
-/// A group of commands: their positions.
+/// A group of adjacent commands that the script executes together, identified by their positions.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Run {
     pub(super) kind: Kind,
-    /// Its commands have keys under which their answers are stored.
+    /// Whether the commands have keys under which their replies are cached.
     pub(super) once: bool,
     is_follow_up: bool,
     pub(super) places: Vec<usize>,
 }
 
-/// The groups of the valid commands, in order.
-pub(super) fn runs(commands: &[Command]) -> Vec<Run> {
+/// Groups the valid commands into runs, preserving their order.
+pub(super) fn group_into_runs(commands: &[Command]) -> Vec<Run> {
     let mut all: Vec<Run> = Vec::new();
     let (mut size, mut bytes) = (0, 0);
     for (place, command) in commands.iter().enumerate() {
@@ -62,7 +62,7 @@ pub(super) fn runs(commands: &[Command]) -> Vec<Run> {
 }
 
 impl Kind {
-    /// The kind of a command.
+    /// Returns the kind of `command`.
     pub fn of(command: &Command) -> Self {
         operation(command).kind
     }

@@ -1,10 +1,10 @@
 //! Decodes the reply of the script into outcomes.
 
 use super::PARTITION_QUEUES_MAX;
-use super::coalesce::{Kind, Run, runs};
+use super::coalesce::{Kind, Run, group_into_runs};
 use super::record::{DeliveryHistory, Record};
-use crate::queue::push::{fences_text, full_text};
-use crate::queue::schedules::{NO_ROOM, too_many_text};
+use crate::queue::push::{too_many_fences_message, queue_full_message};
+use crate::queue::schedules::{NO_ROOM, too_many_schedules_message};
 use crate::queue::{
     Command, Delivery, JobEventCounts, Outcome, Popped, Pushed, Receipt, Settled, State, check,
 };
@@ -16,26 +16,26 @@ const NO_MEMORY: &str = "Redis is out of memory";
 /// The result of a call of the command script.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScriptResult {
-    /// One outcome per command, in the same order; see `again`.
+    /// One outcome per command, in order. The list may be incomplete if `again` is set.
     pub outcomes: Vec<Outcome>,
     /// Number of ready jobs now.
     pub ready: u64,
-    /// Milliseconds from `now_ms` until a lease ends or a job is due; 0: immediately, because there
-    /// was more to do than fits into one call. `None`: nothing is pending.
+    /// Milliseconds from `now_ms` until a lease ends or a job is due, or `None` if nothing is
+    /// pending. This is 0 if the call left work undone.
     pub next_due_ms: Option<u64>,
-    /// When the first schedule of the queue needs attention, in milliseconds since 1970.
+    /// When the queue's earliest schedule must be processed, in milliseconds since 1970.
     pub alarm_ms: Option<u64>,
-    /// Waiting pops may get jobs.
+    /// Whether waiting pops may now get jobs.
     pub woken: bool,
     /// The time of the call.
     pub now_ms: u64,
-    /// Statistics of the jobs.
+    /// Counts of the job events in this call.
     pub happened: JobEventCounts,
     /// Redis is full: commands that add jobs were refused with `LimitReached`. The others were
     /// executed.
     pub full: bool,
-    /// The call has had enough to do, and left commands to the next one. They have no outcome; the
-    /// last outcome may be that of only the first jobs of its command.
+    /// Whether the call reached its work limit and left commands for the next call. Those have no
+    /// outcome, and the last outcome may cover only the first jobs of its command.
     pub again: bool,
 }
 
@@ -47,7 +47,8 @@ pub fn decode(commands: &[Command], reply: Reply) -> Result<ScriptResult, String
     decode_piece(&Command::upgrade_legacy_commands(commands), reply).map(|(done, _)| done)
 }
 
-/// The same, and the rest of the last command with an outcome, if it has left dead letters to move.
+/// Like `decode`, but also returns the remainder of the last answered command, if that command
+/// still has dead letters to move.
 pub(super) fn decode_piece(
     commands: &[Command],
     reply: Reply,
@@ -55,16 +56,16 @@ pub(super) fn decode_piece(
     let [now, woken, ready, due, answers, happened, alarm] = reply.array()?;
     let [acked, expired, died, outlived] = happened.array()?;
     let now_ms = now.count()?;
-    let mut outcomes: Vec<Outcome> = commands.iter().map(refused).collect();
+    let mut outcomes: Vec<Outcome> = commands.iter().map(validation_outcome).collect();
     let mut set = |place: usize, outcome: Outcome| {
         if let Some(old) = outcomes.get_mut(place) {
             *old = outcome;
         }
     };
-    let runs = runs(commands);
+    let runs = group_into_runs(commands);
     let mut full = false;
     let mut rest = None;
-    // The number of outcomes, if commands are left.
+    // The number of answered commands, if the call did not answer all of them.
     let mut ends = None;
     if answers == Reply::Bytes(b"full".to_vec()) {
         let text = format!("the limit of {PARTITION_QUEUES_MAX} queues in a partition is reached");
@@ -82,12 +83,12 @@ pub(super) fn decode_piece(
         }
         ends = runs.get(answers.len()).and_then(|run| run.places.first().copied());
         for (run, answer) in runs.iter().zip(answers) {
-            let (answer, left) = piece(run, commands, answer)?;
-            let of_run = outcomes_of(run, commands, answer, now_ms)?;
+            let (answer, left) = split_off_remainder(run, commands, answer)?;
+            let of_run = decode_run(run, commands, answer, now_ms)?;
             full |= of_run
                 .iter()
                 .any(|one| matches!(one, Outcome::LimitReached(why) if why == NO_MEMORY));
-            let mut cut = cut_at(run, commands, &of_run);
+            let mut cut = answered_command_count(run, commands, &of_run);
             if left.is_some() {
                 (cut, rest) = (run.places.first().map(|place| place + 1), left);
             }
@@ -115,8 +116,9 @@ pub(super) fn decode_piece(
     Ok((done, rest))
 }
 
-/// The outcome of a run, and the follow-up command if dead letters remain to be moved.
-fn piece(run: &Run, commands: &[Command], answer: Reply) -> Read<(Reply, Option<Command>)> {
+/// Splits the reply to a run into its result and, if dead letters remain to be moved, the follow-up
+/// command.
+fn split_off_remainder(run: &Run, commands: &[Command], answer: Reply) -> Read<(Reply, Option<Command>)> {
     if run.kind != Kind::Single || !matches!(answer, Reply::List(_)) {
         return Ok((answer, None));
     }
@@ -124,29 +126,30 @@ fn piece(run: &Run, commands: &[Command], answer: Reply) -> Read<(Reply, Option<
     let through = usize::try_from(through.count()?).unwrap_or(usize::MAX);
     let left = u32::try_from(left.count()?).unwrap_or(u32::MAX);
     let command = run.places.first().and_then(|place| commands.get(*place));
-    Ok((moved, command.and_then(|command| command.rest(through, left))))
+    Ok((moved, command.and_then(|command| command.remaining_command(through, left))))
 }
 
-/// Whether that is the outcome of only the first jobs of a push or an ack.
+/// Returns whether `outcome` covers only the first jobs of a push or an ack.
 pub(super) fn is_partial(command: &Command, outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Pushed(jobs) if jobs.len() < command.items())
         || matches!((command, outcome), (Command::Finish(ack), Outcome::Settled(some)) if some.len() < ack.receipts.len())
 }
 
-/// The number of commands that have an outcome, if the call has ended within this run.
-fn cut_at(run: &Run, commands: &[Command], outcomes: &[Outcome]) -> Option<usize> {
+/// Returns the number of commands that have an outcome, if the call stopped within this run.
+fn answered_command_count(run: &Run, commands: &[Command], outcomes: &[Outcome]) -> Option<usize> {
     let partial = run.places.iter().zip(outcomes).find(|(place, outcome)| {
         commands.get(**place).is_some_and(|command| is_partial(command, outcome))
     });
     partial.map(|(place, _)| place + 1).or_else(|| run.places.get(outcomes.len()).copied())
 }
 
-/// The outcome of a command that was not sent. For the others it is replaced.
-fn refused(command: &Command) -> Outcome {
+/// Returns the outcome of a command that failed validation, and so was not sent. For a valid
+/// command, the result is a placeholder that the caller overwrites.
+fn validation_outcome(command: &Command) -> Outcome {
     Outcome::Invalid(check(command).err().map(|fault| fault.message).unwrap_or_default())
 }
 
-fn outcomes_of(run: &Run, commands: &[Command], answer: Reply, now: u64) -> Read<Vec<Outcome>> {
+fn decode_run(run: &Run, commands: &[Command], answer: Reply, now: u64) -> Read<Vec<Outcome>> {
     let in_run = run.places.iter().filter_map(|place| commands.get(*place)).map(Command::plain);
     match run.kind {
         Kind::Push => {
@@ -158,7 +161,7 @@ fn outcomes_of(run: &Run, commands: &[Command], answer: Reply, now: u64) -> Read
             in_run
                 .map(|command| {
                     let jobs: Vec<u8> = letters.by_ref().take(command.items()).copied().collect();
-                    push(command, &jobs, &limit, &mut larger)
+                    decode_push(command, &jobs, &limit, &mut larger)
                 })
                 .collect()
         }
@@ -171,7 +174,7 @@ fn outcomes_of(run: &Run, commands: &[Command], answer: Reply, now: u64) -> Read
                         .by_ref()
                         .take(command.items())
                         .copied()
-                        .map(settled)
+                        .map(decode_settled)
                         .collect::<Read<_>>()
                 })
                 .map(|list| list.map(Outcome::Settled))
@@ -179,17 +182,17 @@ fn outcomes_of(run: &Run, commands: &[Command], answer: Reply, now: u64) -> Read
         }
         Kind::Pop => {
             let answers = answer.list()?.into_iter();
-            in_run.zip(answers).map(|(command, one)| popped(command, one, now)).collect()
+            in_run.zip(answers).map(|(command, one)| decode_pop(command, one, now)).collect()
         }
         Kind::Single => {
             let count = answer.count()?;
-            in_run.map(|command| single(command, count)).collect()
+            in_run.map(|command| decode_single(command, count)).collect()
         }
     }
 }
 
-/// The outcome of a command of [`Kind::Single`], which the script answers with a number.
-fn single(command: &Command, count: u64) -> Read<Outcome> {
+/// Decodes the outcome of a [`Kind::Single`] command, which the script returns as a number.
+fn decode_single(command: &Command, count: u64) -> Read<Outcome> {
     match command {
         Command::Pause { .. }
         | Command::Suspend(_)
@@ -210,7 +213,7 @@ fn single(command: &Command, count: u64) -> Read<Outcome> {
         Command::SwapSchedule(_) | Command::Fire(_) => Ok(match count {
             0 | 1 => Outcome::Swapped(count == 1),
             2 => Outcome::LimitReached(NO_ROOM.to_owned()),
-            3 => Outcome::LimitReached(too_many_text()),
+            3 => Outcome::LimitReached(too_many_schedules_message()),
             _ => Outcome::LimitReached(NO_MEMORY.to_owned()),
         }),
         Command::Purge
@@ -238,7 +241,7 @@ fn single(command: &Command, count: u64) -> Read<Outcome> {
     }
 }
 
-/// The outcomes of the jobs that were already split off the first remaining command.
+/// The outcomes that earlier calls have returned for the first remaining command.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct PartialOutcome {
     pub(super) pushed: Vec<Pushed>,
@@ -247,8 +250,8 @@ pub(super) struct PartialOutcome {
 }
 
 impl PartialOutcome {
-    /// The outcome of the whole command, from that of the `rest`.
-    pub(super) fn joined(mut self, rest: &Command, outcome: Outcome) -> Outcome {
+    /// Combines this partial outcome with the `outcome` of the `rest` of the command.
+    pub(super) fn merge_with_rest(mut self, rest: &Command, outcome: Outcome) -> Outcome {
         if self == Self::default() {
             return outcome;
         }
@@ -274,14 +277,15 @@ impl PartialOutcome {
     }
 }
 
-/// A push that lacks memory is refused as a whole, unless an earlier attempt has added some of its jobs.
-fn push(
+/// Decodes the outcome of a push. If memory ran out, the whole push is refused, unless some of its
+/// jobs were accepted.
+fn decode_push(
     command: &Command,
     letters: &[u8],
     limit: &str,
     larger: &mut impl Iterator<Item = Reply>,
 ) -> Read<Outcome> {
-    let all = letters.iter().map(|letter| pushed(*letter, limit, larger));
+    let all = letters.iter().map(|letter| decode_pushed_job(*letter, limit, larger));
     let all: Vec<Pushed> = all.collect::<Read<_>>()?;
     let is_whole = letters.len() == command.items();
     let is_awaited =
@@ -302,20 +306,20 @@ fn next_number(numbers: &mut impl Iterator<Item = Reply>) -> Read<u64> {
 
 /// Decodes the result of pushing one job. `larger` yields the fencing tokens that caused refusals,
 /// and the generations of awaited jobs.
-fn pushed(letter: u8, limit: &str, larger: &mut impl Iterator<Item = Reply>) -> Read<Pushed> {
+fn decode_pushed_job(letter: u8, limit: &str, larger: &mut impl Iterator<Item = Reply>) -> Read<Pushed> {
     Ok(match letter {
         b'c' => Pushed::Created,
         b'p' => Pushed::Replaced,
         b'a' => Pushed::Follows,
         b'e' => Pushed::StaleFence(next_number(larger)?),
-        b'n' => Pushed::Refused(fences_text()),
+        b'n' => Pushed::Refused(too_many_fences_message()),
         b'm' => Pushed::Refused(NO_MEMORY.to_owned()),
-        b'f' => Pushed::Refused(full_text(limit)),
-        other => Pushed::Duplicate { state: state(other)? },
+        b'f' => Pushed::Refused(queue_full_message(limit)),
+        other => Pushed::Duplicate { state: decode_state(other)? },
     })
 }
 
-pub(super) fn state(letter: u8) -> Read<State> {
+pub(super) fn decode_state(letter: u8) -> Read<State> {
     Ok(match letter {
         b'r' => State::Ready,
         b'z' => State::Delayed,
@@ -326,7 +330,7 @@ pub(super) fn state(letter: u8) -> Read<State> {
     })
 }
 
-fn settled(letter: u8) -> Read<Settled> {
+fn decode_settled(letter: u8) -> Read<Settled> {
     Ok(match letter {
         b'd' => Settled::Done,
         b'x' => Settled::Dead,
@@ -335,7 +339,7 @@ fn settled(letter: u8) -> Read<Settled> {
     })
 }
 
-fn popped(command: &Command, answer: Reply, now: u64) -> Read<Outcome> {
+fn decode_pop(command: &Command, answer: Reply, now: u64) -> Read<Outcome> {
     let Command::Pop { ack, .. } = command else {
         return Err("the script returned a pop reply for a different command".to_owned());
     };
@@ -352,7 +356,7 @@ fn popped(command: &Command, answer: Reply, now: u64) -> Read<Outcome> {
             let lease_ms = if *ack { 0 } else { next().count()? };
             let jobs = ids.chunks(16).zip(records).zip(history).zip(first..);
             for (((id, record), history), token) in jobs {
-                popped.jobs.push(delivery(id, record, history, token, lease_ms, now)?);
+                popped.jobs.push(decode_delivery(id, record, history, token, lease_ms, now)?);
             }
         }
         "again" => {
@@ -362,7 +366,7 @@ fn popped(command: &Command, answer: Reply, now: u64) -> Read<Outcome> {
                 let [token, id, lease, record, history] = Reply::List(rest).array()?;
                 rest = tail;
                 let token = Bytes(&token.bytes()?).number(8)?;
-                popped.jobs.push(delivery(
+                popped.jobs.push(decode_delivery(
                     &id.bytes()?,
                     record,
                     history,
@@ -377,7 +381,7 @@ fn popped(command: &Command, answer: Reply, now: u64) -> Read<Outcome> {
     Ok(Outcome::Popped(popped))
 }
 
-fn delivery(
+fn decode_delivery(
     id: &[u8],
     record: Reply,
     history: Reply,

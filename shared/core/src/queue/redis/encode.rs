@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use super::coalesce::{Kind, Run, runs};
+use super::coalesce::{Kind, Run, group_into_runs};
 use super::options::{
     encode_push_item, encode_settings_change, is_plain, name_bytes, schedule_bytes, settings_bytes,
 };
 use super::{names_key, partition, queue_key};
 use crate::compat::format::{Format, Rule};
 use crate::protocol::name::Name;
-use crate::queue::by_id::forced_text;
+use crate::queue::by_id::force_release_message;
 use crate::queue::{
     Abandon, Ack, Command, JobChange, JobId, Limits, NewJob, Overflow, Postpone, PushItem, Receipt,
-    ScheduleSwap, Trim, kept_error,
+    ScheduleSwap, Trim, truncate_error,
 };
 use crate::redis::Call;
 use crate::redis::bytes::{put, put_sized};
@@ -22,16 +22,17 @@ use crate::superseded_queue_command;
 /// How the script executes a command.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Operation {
-    /// Its name in the script: `run` in `lua/main.lua` dispatches on it, for most single commands
-    /// through the tables at the ends of `lua/set.lua` and `lua/options.lua`.
+    /// The operation's name in the script. `run` in `lua/main.lua` dispatches on it, for most
+    /// single commands through the tables at the ends of `lua/set.lua` and `lua/options.lua`.
     letter: &'static str,
-    /// The commands with which it can share a run.
+    /// Determines which commands can share a run with this one.
     pub(super) kind: Kind,
-    /// It may take hundreds of calls.
+    /// Whether the command may take hundreds of calls.
     is_long: bool,
 }
 
-/// The operation of a command. [`encode_command`] adds its arguments. The letter `K` is taken too: it has request ids.
+/// Returns the script operation for a command. [`encode_command`] adds its arguments. The letter
+/// `K` is reserved for the keys of `Once` commands.
 pub(super) fn operation(command: &Command) -> Operation {
     let batched = |letter, kind| Operation { letter, kind, is_long: false };
     let single = |letter| batched(letter, Kind::Single);
@@ -68,15 +69,17 @@ pub(super) fn operation(command: &Command) -> Operation {
     }
 }
 
-/// Whether a command may take hundreds of calls, so that others should not wait behind it.
+/// Returns whether a command may take hundreds of calls, so that others should not wait behind it.
 pub fn is_long(command: &Command) -> bool {
     operation(command).is_long
 }
 
-/// The call of [`COMMANDS`](super::COMMANDS) that executes commands in order, in one atomic step.
-/// Without commands it only processes expired leases and due jobs. Adjacent commands of the same
-/// kind cost little more than one. Commands that [`check`](crate::queue::check) refuses are left
-/// out.
+/// Encodes a call of [`COMMANDS`](super::COMMANDS) that executes commands in order, in one atomic
+/// step.
+///
+/// Without commands, the call only processes expired leases and due jobs. Adjacent commands of the
+/// same kind cost little more than one. Commands that [`check`](crate::queue::check) refuses are
+/// left out.
 ///
 /// # Time
 /// Redis's clock is used; `now_ms` is for tests with their own clock.
@@ -94,8 +97,8 @@ pub fn encode(queue: &Name, commands: &[Command], now_ms: Option<u64>) -> Call {
     )
 }
 
-/// Encodes commands for that active format. `resumed`: they are the remainder of an earlier call,
-/// and the first one is a push without that many jobs, which were already answered.
+/// Encodes commands for the active `format`. `resumed` is set if they remain from an earlier call,
+/// and is the number of jobs of the first command's push that were already answered.
 pub(super) fn encode_at(
     format: Format,
     queue: &Name,
@@ -104,8 +107,8 @@ pub(super) fn encode_at(
     now_ms: Option<u64>,
     deadline_ms: Option<u64>,
 ) -> Call {
-    let runs = runs(commands);
-    // Redis refuses only these when it is full.
+    let runs = group_into_runs(commands);
+    // When Redis is full, it refuses only the commands that add jobs or schedules.
     let adds = |one: &Command| {
         Kind::of(one) == Kind::Push || matches!(one, Command::SwapSchedule(_) | Command::Fire(_))
     };
@@ -113,7 +116,7 @@ pub(super) fn encode_at(
     let first = if format.has(Rule::StaleListHeads) { "" } else { "F" };
     let resumed = resumed.map(|jobs| jobs.to_string()).unwrap_or_default();
     let mut how = format!("{brings}{first}{resumed}").into_bytes();
-    for letter in commands.iter().filter_map(|command| part_for(command.plain())) {
+    for letter in commands.iter().filter_map(|command| script_part_letter(command.plain())) {
         if !how.contains(&letter) {
             how.push(letter);
         }
@@ -121,15 +124,16 @@ pub(super) fn encode_at(
     if let Some(deadline_ms) = deadline_ms {
         how.extend(format!("<{deadline_ms}").into_bytes());
     }
-    let mut args = vec![clock(now_ms), queue.as_str().as_bytes().to_vec(), how];
+    let mut args = vec![optional_number(now_ms), queue.as_str().as_bytes().to_vec(), how];
     for run in &runs {
         encode_run(&mut args, commands, run);
     }
     Call { keys: vec![queue_key(queue), names_key(partition(queue))], args }
 }
 
-/// The letter by which the script knows beforehand that it needs the part for this command.
-fn part_for(command: &Command) -> Option<u8> {
+/// Returns the letter that tells the script in advance which of its optional parts this command
+/// needs.
+fn script_part_letter(command: &Command) -> Option<u8> {
     let has_options = matches!(command, Command::Enqueue(push) if !push.jobs.iter().all(is_plain));
     match Kind::of(command) {
         Kind::Pop => Some(b't'),
@@ -139,8 +143,9 @@ fn part_for(command: &Command) -> Option<u8> {
     }
 }
 
-pub(super) fn clock(now_ms: Option<u64>) -> Vec<u8> {
-    now_ms.map(number).unwrap_or_default()
+/// Encodes a number in decimal, or `None` as an empty argument.
+pub(super) fn optional_number(value: Option<u64>) -> Vec<u8> {
+    value.map(number).unwrap_or_default()
 }
 
 pub(super) fn number<T: TryInto<u64>>(value: T) -> Vec<u8> {
@@ -155,7 +160,7 @@ fn encode_run(args: &mut Vec<Vec<u8>>, commands: &[Command], run: &Run) {
     let head = args.len() + 1;
     args.extend(of_run().next().map(|command| operation(command).letter.into()));
     if run.kind != Kind::Single {
-        // The number of items, once it is known.
+        // Reserve an argument for the number of items, which is filled in below.
         args.push(Vec::new());
     }
     let items: usize = of_run().map(|command| encode_command(args, command)).sum();
@@ -173,7 +178,7 @@ fn encode_run(args: &mut Vec<Vec<u8>>, commands: &[Command], run: &Run) {
     }
 }
 
-/// The key of a command that is executed once, and the number of jobs that it adds.
+/// Encodes the key of a `Once` command, followed by its number of items.
 fn key_bytes(command: &Command) -> Vec<u8> {
     let Command::Once { key, command } = command else {
         return Vec::new();
@@ -259,9 +264,9 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
 fn encode_change(args: &mut Vec<Vec<u8>>, id: &JobId, change: &JobChange) {
     let (kind, one, other) = match change {
         JobChange::Cancel => ("c", Vec::new(), Vec::new()),
-        JobChange::Reschedule { delay_ms, at_ms } => ("s", number(*delay_ms), clock(*at_ms)),
+        JobChange::Reschedule { delay_ms, at_ms } => ("s", number(*delay_ms), optional_number(*at_ms)),
         JobChange::ForceRelease { reason, token } => {
-            ("f", kept_error(&forced_text(reason)).into(), eight_bytes(*token))
+            ("f", truncate_error(&force_release_message(reason)).into(), optional_u64_bytes(*token))
         }
     };
     args.extend([id_bytes(id), kind.into(), one, other]);
@@ -270,17 +275,17 @@ fn encode_change(args: &mut Vec<Vec<u8>>, id: &JobId, change: &JobChange) {
 fn encode_swap(args: &mut Vec<Vec<u8>>, swap: &ScheduleSwap, job: Option<PushItem>) {
     let ScheduleSwap { name, expected, new, .. } = swap;
     let new = new.as_ref().map(schedule_bytes).unwrap_or_default();
-    args.extend([name.as_str().into(), eight_bytes(*expected), new, number(job.is_some())]);
+    args.extend([name.as_str().into(), optional_u64_bytes(*expected), new, number(job.is_some())]);
     if let Some(one) = job {
         encode_push_item(args, &one);
     }
 }
 
-fn eight_bytes(number: Option<u64>) -> Vec<u8> {
+fn optional_u64_bytes(number: Option<u64>) -> Vec<u8> {
     number.map(|number| number.to_be_bytes().to_vec()).unwrap_or_default()
 }
 
-/// The JOB of a job with these headers, as every format has it.
+/// Encodes the JOB header (see `lua/common.lua`) with the fields that all formats share.
 pub(super) fn job_head(job: &NewJob, headers: &[(String, String)]) -> Vec<u8> {
     let mut head = id_bytes(&job.id);
     put(&mut head, 4, job.delay_ms);
@@ -323,7 +328,7 @@ fn encode_settle(
     error: &str,
     receipts: &[Receipt],
 ) {
-    args.extend([kind.into(), clock(ms), kept_error(error).into(), number(receipts.len())]);
+    args.extend([kind.into(), optional_number(ms), truncate_error(error).into(), number(receipts.len())]);
     args.extend(receipts.iter().map(receipt_bytes));
 }
 
@@ -355,11 +360,12 @@ pub(super) fn limits_bytes(limits: &Limits) -> Vec<u8> {
 
 // Commands that take several calls are sent in pieces.
 impl Command {
-    /// For a command that moves dead letters: the command for at most `max` more, without the ids that
-    /// were gone `through`, and with the next key. `None` for other commands, or if no id remains.
-    pub(super) fn rest(&self, through: usize, max: u32) -> Option<Self> {
+    /// Returns the remainder of a command that moves dead letters: at most `max` more, without the
+    /// first `through` ids, and with the next key. Returns `None` for other commands, or if no id
+    /// remains.
+    pub(super) fn remaining_command(&self, through: usize, max: u32) -> Option<Self> {
         if let Self::Once { key, command } = self {
-            let command = Box::new(command.rest(through, max)?);
+            let command = Box::new(command.remaining_command(through, max)?);
             return Some(Self::Once { key: key.wrapping_add(1), command });
         }
         let (Self::Redrive { ids: all, .. } | Self::PurgeDead { ids: all, .. }) = self else {
@@ -367,7 +373,7 @@ impl Command {
         };
         let gone: BTreeSet<&JobId> = all.iter().take(through).collect();
         let ids: Vec<JobId> = all.iter().filter(|id| !gone.contains(id)).cloned().collect();
-        // Without ids it would be a command for the oldest.
+        // An empty id list would select the oldest dead letters.
         if ids.is_empty() && !all.is_empty() {
             return None;
         }
@@ -375,8 +381,8 @@ impl Command {
         Some(if redrives { Self::Redrive { ids, max } } else { Self::PurgeDead { ids, max } })
     }
 
-    /// For a command of [`Kind::Settle`]: the same for some of its receipts. `None` for other
-    /// commands, or if there are none.
+    /// Returns a copy of a [`Kind::Settle`] command with only the receipts in the range `some`.
+    /// Returns `None` for other commands, or if the range is empty or out of bounds.
     #[must_use]
     #[doc(hidden)]
     pub fn part(&self, some: Range<usize>) -> Option<Self> {

@@ -1,8 +1,8 @@
 //! Decodes the replies of `lua/lookup.lua`.
 
-use super::decode::state;
-use super::options::{STANDINGS, name, schedule, settings};
-use super::query::{stats, view};
+use super::decode::decode_state;
+use super::options::{STANDINGS, decode_schedule, decode_settings, parse_optional_name};
+use super::query::{decode_job_view, decode_stats};
 use crate::protocol::name::Name;
 use crate::queue::export::{CensusPage, Counted, Exported, Fetched, JobKey};
 use crate::queue::{
@@ -12,19 +12,19 @@ use crate::queue::{
 use crate::redis::bytes::Bytes;
 use crate::redis::reply::{Read, Reply};
 
-fn token(reply: Reply) -> Read<u64> {
+fn decode_token(reply: Reply) -> Read<u64> {
     Bytes(&reply.bytes()?).number(8)
 }
 
-fn text(reply: Reply) -> Read<Option<String>> {
+fn optional_text(reply: Reply) -> Read<Option<String>> {
     reply.option().map(Reply::text).transpose()
 }
 
-fn details(answer: Reply, now: u64) -> Read<JobDetails> {
+fn decode_job_details(answer: Reply, now: u64) -> Read<JobDetails> {
     let [found, held, group, waits, timeout, retention, ttl, at, progress, cancelled, successor] =
         answer.array()?;
-    let (view, backoff, life) = view(found, now)?;
-    let token = held.option().map(token).transpose()?;
+    let (view, backoff, life) = decode_job_view(found, now)?;
+    let token = held.option().map(decode_token).transpose()?;
     Ok(JobDetails {
         view,
         token,
@@ -34,22 +34,22 @@ fn details(answer: Reply, now: u64) -> Read<JobDetails> {
         ttl_ms: ttl.count_or_none()?.unwrap_or(life.ttl_ms),
         ttl_left_ms: (life.expires_ms > 0).then(|| life.expires_ms.saturating_sub(now)),
         at_ms: at.count_or_none()?,
-        group: name(&text(group)?.unwrap_or_default())?,
+        group: parse_optional_name(&optional_text(group)?.unwrap_or_default())?,
         waits_for_group: waits.count()? > 0,
         timeout_ms: timeout.count()?,
         retention_ms: retention.count_or_none()?,
-        progress: text(progress)?,
+        progress: optional_text(progress)?,
         is_cancelled: cancelled.count()? > 0,
         has_successor: successor.count()? > 0,
     })
 }
 
-pub(super) fn lookup(answer: Reply, now: u64) -> Read<JobLookup> {
+pub(super) fn decode_lookup(answer: Reply, now: u64) -> Read<JobLookup> {
     let Some(answer) = answer.option() else {
         return Ok(JobLookup::Unknown);
     };
     let Reply::Bytes(end) = answer else {
-        return Ok(JobLookup::Present(Box::new(details(answer, now)?)));
+        return Ok(JobLookup::Present(Box::new(decode_job_details(answer, now)?)));
     };
     if end.is_empty() {
         return Ok(JobLookup::Ended(JobEnd::REMEMBERED));
@@ -68,9 +68,9 @@ pub(super) fn lookup(answer: Reply, now: u64) -> Read<JobLookup> {
     }))
 }
 
-pub(super) fn scan(answer: Reply, now: u64) -> Read<QueryResult> {
+pub(super) fn decode_scan(answer: Reply, now: u64) -> Read<QueryResult> {
     let [items, next] = answer.array()?;
-    let items = items.list()?.into_iter().map(|one| details(one, now)).collect::<Read<_>>()?;
+    let items = items.list()?.into_iter().map(|one| decode_job_details(one, now)).collect::<Read<_>>()?;
     Ok(QueryResult::Scan { items, next: next.option().map(Reply::bytes).transpose()? })
 }
 
@@ -83,9 +83,9 @@ pub(super) fn decode_census(answer: Reply) -> Read<CensusPage> {
             number: bytes.number(6)?,
             key: JobKey(bytes.take(16)?.to_vec()),
             priority: bytes.narrow(1)?,
-            state: state(bytes.narrow(1)?)?,
+            state: decode_state(bytes.narrow(1)?)?,
             time_ms: bytes.number(8)?,
-            group: name(&bytes.text(1)?)?,
+            group: parse_optional_name(&bytes.text(1)?)?,
         })
     };
     let priority = u8::try_from(priority.count()?).unwrap_or(0);
@@ -102,7 +102,7 @@ pub(super) fn decode_exported_jobs(answer: Reply, now_ms: u64) -> Read<Fetched> 
         let [found, standing, superseded] = job.array()?;
         let standing = STANDINGS.get(usize::try_from(standing.count()?).unwrap_or(usize::MAX));
         Ok(Exported {
-            details: details(found, now_ms)?,
+            details: decode_job_details(found, now_ms)?,
             standing: *standing.ok_or("the script returned an unknown group status")?,
             is_superseded: superseded.count()? > 0,
         })
@@ -111,16 +111,16 @@ pub(super) fn decode_exported_jobs(answer: Reply, now_ms: u64) -> Read<Fetched> 
     Ok(Fetched { now_ms, jobs: jobs.collect::<Read<_>>()? })
 }
 
-pub(super) fn queue_details(answer: Reply) -> Read<QueueDetails> {
+pub(super) fn decode_queue_details(answer: Reply) -> Read<QueueDetails> {
     let [packed, waiting, schedules, pairs] = answer.array()?;
     let mut pairs = pairs.list()?.into_iter();
     let mut fences = Vec::new();
     while let Some((of, largest)) = pairs.next().zip(pairs.next()) {
-        fences.push(Fence { name: name(&of.text()?)?, token: token(largest)? });
+        fences.push(Fence { name: parse_optional_name(&of.text()?)?, token: decode_token(largest)? });
     }
     fences.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(QueueDetails {
-        settings: packed.option().map(|packed| settings(&packed.bytes()?)).transpose()?,
+        settings: packed.option().map(|packed| decode_settings(&packed.bytes()?)).transpose()?,
         waiting_for_group: waiting.count()?,
         schedules: schedules.count()?,
         fences,
@@ -137,20 +137,20 @@ pub(super) fn decode_queue_diagnostics(
     let [warn_after, paused_by, paused_for, has_groups] = notes.array()?;
     let [leased, first_waiting, group, in_group] = places.array()?;
     let [next_due, last_dead, died, oldest_dead] = ends.array()?;
-    let one = |job: Reply| job.option().map(|job| details(job, now)).transpose();
+    let one = |job: Reply| job.option().map(|job| decode_job_details(job, now)).transpose();
     let all =
-        |jobs: Reply| jobs.list()?.into_iter().map(|job| details(job, now)).collect::<Read<_>>();
+        |jobs: Reply| jobs.list()?.into_iter().map(|job| decode_job_details(job, now)).collect::<Read<_>>();
     Ok(Box::new(QueueFacts {
-        stats: stats(queue.clone(), of_stats)?,
-        settings: packed.option().map(|packed| settings(&packed.bytes()?)).transpose()?,
+        stats: decode_stats(queue.clone(), of_stats)?,
+        settings: packed.option().map(|packed| decode_settings(&packed.bytes()?)).transpose()?,
         waiting_for_group: waiting.count()?,
         schedules: schedules.count()?,
         warn_after_ms: warn_after.count_or_none()?,
-        paused_by: name(&text(paused_by)?.unwrap_or_default())?,
+        paused_by: parse_optional_name(&optional_text(paused_by)?.unwrap_or_default())?,
         paused_for_ms: paused_for.count_or_none()?,
         leased: all(leased)?,
         first_waiting: one(first_waiting)?,
-        group: name(&text(group)?.unwrap_or_default())?,
+        group: parse_optional_name(&optional_text(group)?.unwrap_or_default())?,
         in_group: all(in_group)?,
         next_due: one(next_due)?,
         last_dead: one(last_dead)?,
@@ -182,12 +182,12 @@ pub(super) fn decode_memory(answer: Reply) -> Read<QueueMemory> {
     })
 }
 
-pub(super) fn schedules(answer: Reply) -> Read<QueryResult> {
+pub(super) fn decode_schedules(answer: Reply) -> Read<QueryResult> {
     let [more, items] = answer.array()?;
     let one = |item: Reply| {
         let [name, value] = item.array()?;
         let name = JobId::parse(&name.text()?).map_err(|fault| fault.message)?;
-        Ok((name, schedule(&value.bytes()?)?))
+        Ok((name, decode_schedule(&value.bytes()?)?))
     };
     let items = items.list()?.into_iter().map(one).collect::<Read<_>>()?;
     Ok(QueryResult::Schedules { items, more: more.count()? > 0 })

@@ -5,17 +5,17 @@ use crate::queue::{BEAT_LIFE_MS, Heartbeat};
 use crate::redis::Call;
 use crate::redis::reply::{Read, Reply};
 
-/// The member script.
+/// The script that records and lists the heartbeats of nodes.
 pub const MEMBERS: &str =
     concat!(include_str!("../../redis/lua/format.lua"), include_str!("lua/members.lua"));
 
-/// The key with the heartbeats, before format 3; the script derives the later one from it.
+/// The key that holds the heartbeats before format 3. The script derives the newer key from it.
 pub const HEARTBEAT_KEYS: &str = "dsync:members";
 /// After this time without a heartbeat, a node is no longer shown.
 const FORGET_MS: u64 = 60_000;
 
-/// The call with which a node sends a heartbeat, or reports that it leaves. It has no effect if
-/// another process [uses the same name](Heartbeat::forbids).
+/// Encodes the call with which a node sends a heartbeat, or reports that it is leaving. It has no
+/// effect if another process [uses the same name](Heartbeat::forbids).
 pub fn encode_beat(node: &Name, incarnation: u64, address: &str, leaves: bool) -> Call {
     let what = if leaves { "leave" } else { "beat" };
     let args = [
@@ -32,7 +32,7 @@ pub fn encode_beat(node: &Name, incarnation: u64, address: &str, leaves: bool) -
     }
 }
 
-/// The heartbeats of all nodes.
+/// Decodes the heartbeats of all nodes.
 ///
 /// # Errors
 /// A reply that the script never sends; the text is for the log.
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn beats_are_read() {
+    fn heartbeats_are_decoded_and_malformed_replies_are_rejected() {
         let text = |t: &str| Reply::Bytes(t.as_bytes().to_vec());
         let one = Reply::List(vec![text("n"), text("7"), text("a:1"), Reply::Int(5)]);
         let node = Name::parse("node", "n").unwrap();

@@ -2,21 +2,23 @@
 //! scripts. Pure: this module encodes requests and decodes replies, and opens no connections.
 //!
 //! # Consistency
-//! Each call of the script of commands is one atomic step, at one time, of one queue. Whatever node
-//! makes it, the result is as if the machine had been given the same commands at that time; a test
-//! compares the two on random histories. What differs is named here:
-//! - A token is at least the time in microseconds, so that a Redis which lost its last writes gives
-//!   no token twice.
-//! - Time is that of Redis and may go back with its clock: leases and delays are then longer by as
-//!   much, none is shorter.
-//! - A call does a few milliseconds of work, and [`Calls`] asks again for the rest: so a push that
-//!   drops many jobs takes several steps, and a sweep more than in the machine. Of the leases that
-//!   are over it ends the latest first, so that their jobs keep their order.
+//! Each call of the command script is one atomic step on one queue, at a single point in time.
+//! Whichever node makes the call, the result is as if the state machine had executed the same
+//! commands at that time. A test compares the two on random histories. The differences are:
+//! - A token is at least the time in microseconds, so that Redis does not reuse tokens after it has
+//!   lost its last writes.
+//! - Time comes from the Redis clock, which may go backwards. Leases and delays then get longer by
+//!   that amount, but never shorter.
+//! - A call does a few milliseconds of work, and [`Calls`] makes further calls for the rest. A push
+//!   that drops many jobs therefore takes several steps, and a sweep takes more than in the state
+//!   machine. Expired leases are ended latest first, so that their jobs keep their order.
 //! - A partition holds [`PARTITION_QUEUES_MAX`] queues; the machine counts all queues together.
-//! - An instant is that of the clock of Redis, and a pop gives at most 250 jobs if groups are limited.
-//! - A ready job that outlives its time, is cancelled, replaced or rescheduled leaves its entry in a list behind. A call comes across 2 000 such entries at most:
-//!   a pop that finds no other gives nothing, and says to ask again at once; one that has found some gives no more;
-//!   and a push to a full queue that drops its oldest job may be refused.
+//! - Absolute due times follow the Redis clock. A pop returns at most 250 jobs if the queue has a
+//!   group limit.
+//! - A ready job that expires, or is cancelled, replaced or rescheduled, leaves a stale entry in
+//!   its list. A call skips at most 2 000 of them. At that limit, a pop returns the jobs that it
+//!   has found or, if there are none, tells the caller to retry immediately. A push that would drop
+//!   the oldest job of a full queue may be refused.
 //! - A call may set a deadline for its pops. After it, they return no jobs and tell the caller to
 //!   retry immediately.
 //!
@@ -92,25 +94,25 @@ fn partition(queue: &Name) -> u16 {
     u16::from(partition_of(queue))
 }
 
-/// The prefix of a partition's keys.
+/// Returns the prefix of a partition's keys.
 fn prefix(partition: u16) -> String {
     format!("dsync:{{p{partition:03}}}:")
 }
 
-/// The key with the names of a partition's queues, before format 3.
+/// Returns the key that lists the names of a partition's queues before format 3.
 pub(crate) fn names_key(partition: u16) -> Vec<u8> {
     // The keys of a queue have one more colon, so they cannot conflict with this one.
     format!("{}queues", prefix(partition)).into_bytes()
 }
 
-/// The key that nodes keep in each partition of a Redis Cluster: if it is missing, its server has
-/// lost its data.
+/// Returns the marker key that nodes keep in each partition of a Redis Cluster. If the key is
+/// missing, its server has lost its data.
 pub fn mark_key(partition: u16) -> String {
     format!("{}mark", prefix(partition))
 }
 
-/// The key of a queue, from which the scripts derive the others. No suffix contains a colon, so two
-/// queues never share a key, whatever their names are.
+/// Returns the key of a queue, from which the scripts derive its other keys. No suffix contains a
+/// colon, so two queues never share a key, whatever their names are.
 fn queue_key(queue: &Name) -> Vec<u8> {
     format!("{}{queue}:c", prefix(partition(queue))).into_bytes()
 }
@@ -120,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_what_they_were() {
+    fn redis_key_names_are_stable() {
         let seen = |text: &str| {
             let name = Name::parse("queue", text).unwrap();
             let keys = [queue_key(&name), names_key(partition(&name))];
@@ -143,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_says_what_the_constants_say() {
+    fn lua_constants_match_the_rust_constants() {
         use crate::queue::{
             BATCH_BYTES_MAX, DEAD_MAX, DEAD_MS, DEDUP_MS, ERRORS_KEPT, PEEK_BYTES, POP_MEMORY_MS,
             SWEEP_MAX,

@@ -1,5 +1,5 @@
-//! The formats in Redis of what came with format 3: the Rust side of JOB, OPTIONS, SETTINGS and
-//! SCHEDULE in `lua/common.lua`, in both directions.
+//! Encodes and decodes the Redis data that format 3 added: JOB, OPTIONS, SETTINGS and SCHEDULE in
+//! `lua/common.lua`.
 
 use super::encode::{encode_job, job_head, limits_bytes};
 use super::record::Record;
@@ -18,12 +18,12 @@ const IF_EXISTS: [IfExists; 4] =
 
 pub(super) const STANDINGS: [Standing; 3] = [Standing::Outside, Standing::Joined, Standing::Begun];
 
-/// Appends a number that may be missing: one more than it is, or 0.
+/// Appends an optional number, encoded as its value plus 1, or as 0 for `None`.
 fn put_option(into: &mut Vec<u8>, number: Option<u64>) {
     put(into, 6, number.map_or(0, |number| number.saturating_add(1)));
 }
 
-fn option(bytes: &mut Bytes<'_>) -> Read<Option<u64>> {
+fn read_option(bytes: &mut Bytes<'_>) -> Read<Option<u64>> {
     Ok(bytes.number(6)?.checked_sub(1))
 }
 
@@ -36,14 +36,14 @@ pub(super) fn name_bytes(name: Option<&Name>) -> &[u8] {
     name.map_or(&[], |name| name.as_str().as_bytes())
 }
 
-/// The name that a text is, unless it is empty.
-pub(super) fn name(text: &str) -> Read<Option<Name>> {
+/// Parses a name, or returns `None` if `text` is empty.
+pub(super) fn parse_optional_name(text: &str) -> Read<Option<Name>> {
     let parse = || Name::parse("name", text).map_err(|fault| fault.message);
     (!text.is_empty()).then(parse).transpose()
 }
 
-/// Whether a job needs no OPTIONS, and so takes the same short way through the script as that of a
-/// `Push`.
+/// Returns whether a job needs no OPTIONS, and so takes the same fast path through the script as
+/// the jobs of a `Push`.
 pub(super) fn is_plain(item: &PushItem) -> bool {
     let Submission { job, options } = &item.submission;
     options.is_plain()
@@ -82,16 +82,16 @@ fn put_options(head: &mut Vec<u8>, job: &NewJob, options: &JobOptions) {
     let fence = fence.map(|one| [&one.token.to_be_bytes(), name_bytes(one.name.as_ref())].concat());
     put_bytes(head, 2, &fence.unwrap_or_default());
     let history = options.history.as_deref();
-    put_bytes(head, 4, &history.and_then(marks).unwrap_or_default());
+    put_bytes(head, 4, &history.and_then(encode_marks).unwrap_or_default());
     let cause = history.and_then(|past| past.cause.as_ref()).map(|cause| format!("x{cause}"));
     put_bytes(head, 2, cause.unwrap_or_default().as_bytes());
 }
 
-/// The MARKS of a job that was delivered before.
-fn marks(history: &History) -> Option<Vec<u8>> {
+/// Encodes the MARKS of a job's delivery history, or returns `None` if it was never delivered.
+fn encode_marks(history: &History) -> Option<Vec<u8>> {
     let consumer = history.consumer.as_ref()?;
     let mut marks = history.attempts.to_be_bytes().to_vec();
-    // No receipt has ended a lease.
+    // Zero the field for the receipt that ended the last lease, because there is none.
     marks.extend([0; 9]);
     put_bytes(&mut marks, 1, consumer.as_str().as_bytes());
     put_sized(&mut marks, 1, history.errors.len());
@@ -99,13 +99,13 @@ fn marks(history: &History) -> Option<Vec<u8>> {
     Some(marks)
 }
 
-/// Reads a job that waits for the end of another one.
-pub(super) fn successor(value: &[u8]) -> Read<Submission> {
+/// Decodes a successor, which is added when the current job with its id ends.
+pub(super) fn decode_successor(value: &[u8]) -> Read<Submission> {
     let mut rest = Bytes(value);
     let mut head = rest.sized(4)?;
     let id = head.take(16)?;
     head.take(4)?;
-    // A record begins with three numbers of the script.
+    // A record begins with three numbers that the script adds, so fill them with zeros.
     let record = Record::read(id, [&[0; 18], head.take(23)?, rest.0].concat())?;
     let defaults = head.number(1)?;
     head.take(1)?;
@@ -114,10 +114,10 @@ pub(super) fn successor(value: &[u8]) -> Read<Submission> {
         default_attempts: defaults & 1 > 0,
         default_backoff: defaults & 2 > 0,
         if_exists: IfExists::Again,
-        at_ms: option(&mut head)?,
+        at_ms: read_option(&mut head)?,
         timeout_ms: head.number(4)?,
-        retention_ms: option(&mut head)?,
-        group: name(&head.text(1)?)?,
+        retention_ms: read_option(&mut head)?,
+        group: parse_optional_name(&head.text(1)?)?,
         fence: None,
         history: None,
     };
@@ -144,7 +144,7 @@ pub(super) fn settings_bytes(settings: &Settings) -> Vec<u8> {
     bytes
 }
 
-/// Encodes a settings update as six script arguments.
+/// Encodes a settings update as seven script arguments.
 ///
 /// The first four are the limits, their mask, the settings, and their mask. A mask has one letter
 /// per byte: `y` if the update sets it, `n` if not, and `?` for a burst derived from the rate.
@@ -189,16 +189,16 @@ pub(super) fn encode_settings_change(change: &SettingsChange) -> [Vec<u8>; 7] {
     ]
 }
 
-pub(super) fn settings(value: &[u8]) -> Read<Settings> {
+pub(super) fn decode_settings(value: &[u8]) -> Read<Settings> {
     let mut bytes = Bytes(value);
-    let (lease_ms, attempts) = (option(&mut bytes)?, option(&mut bytes)?);
-    let base_ms = option(&mut bytes)?;
+    let (lease_ms, attempts) = (read_option(&mut bytes)?, read_option(&mut bytes)?);
+    let base_ms = read_option(&mut bytes)?;
     let max_ms = bytes.number(4)?;
     Ok(Settings {
         lease_ms,
         max_attempts: attempts.map(|count| u32::try_from(count).unwrap_or(u32::MAX)),
         backoff: base_ms.map(|base_ms| Backoff { base_ms, max_ms }),
-        retention_ms: option(&mut bytes)?,
+        retention_ms: read_option(&mut bytes)?,
         max_per_group: bytes.narrow(4)?,
         sqs: SqsSettings {
             delay_s: bytes.narrow(4)?,
@@ -218,9 +218,9 @@ pub(super) fn schedule_bytes(schedule: &StoredSchedule) -> Vec<u8> {
     bytes
 }
 
-pub(super) fn schedule(value: &[u8]) -> Read<StoredSchedule> {
+pub(super) fn decode_schedule(value: &[u8]) -> Read<StoredSchedule> {
     let mut bytes = Bytes(value);
     let stamp = bytes.number(8)?;
-    let next_ms = option(&mut bytes)?;
+    let next_ms = read_option(&mut bytes)?;
     Ok(StoredSchedule { stamp, next_ms, definition: bytes.0.to_vec() })
 }

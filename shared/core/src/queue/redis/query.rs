@@ -1,17 +1,17 @@
 //! Encodes the calls of the read script, and decodes its replies.
 
-use super::decode::state as state_of;
-use super::encode::{clock, id_bytes, number};
+use super::decode::decode_state;
+use super::encode::{id_bytes, number, optional_number};
 use super::lookup::{
-    decode_census, decode_exported_jobs, decode_memory, decode_queue_diagnostics, lookup,
-    queue_details, scan, schedules,
+    decode_census, decode_exported_jobs, decode_memory, decode_queue_diagnostics, decode_lookup,
+    decode_queue_details, decode_scan, decode_schedules,
 };
-use super::options::{name_bytes, successor};
-use super::record::{DeliveryHistory, Life, Record, consumer, limits, state};
+use super::options::{decode_successor, name_bytes};
+use super::record::{DeliveryHistory, Life, Record, decode_counters, decode_limits, parse_consumer};
 use super::{PARTITIONS, names_key, partition, prefix, queue_key};
 use crate::protocol::name::{NAME_MAX, Name};
 use crate::queue::export::FETCH_MAX;
-use crate::queue::view::fitting;
+use crate::queue::view::take_fitting_jobs;
 use crate::queue::{
     BATCH_MAX, Backoff, INSTANT_MAX_MS, JOBS_PAGE, JobView, QUEUES_PAGE, Query, QueryResult,
     ScheduleFilter, State, Stats,
@@ -20,21 +20,21 @@ use crate::redis::Call;
 use crate::redis::reply::{Read, Reply};
 use crate::work::WARN_AFTER_MS;
 
-/// The calls of [`READS`](super::READS) that answer a query: one call, or one for each partition to
-/// list queues.
+/// Encodes the calls of [`READS`](super::READS) that answer a query. Listing queues takes one call
+/// per partition, `Memory` one per queue, and any other query a single call.
 ///
 /// # Time
 /// Redis's clock is used; `now_ms` is for tests.
 pub fn encode_query(query: &Query, now_ms: Option<u64>) -> Vec<Call> {
     let one = |queue: &Name, args: Vec<Vec<u8>>| {
         let keys = vec![queue_key(queue), names_key(partition(queue))];
-        vec![Call { keys, args: std::iter::once(clock(now_ms)).chain(args).collect() }]
+        vec![Call { keys, args: std::iter::once(optional_number(now_ms)).chain(args).collect() }]
     };
     match query {
         Query::Queues { prefix: begin, after, limit } => {
             let limit = (*limit).clamp(1, QUEUES_PAGE).saturating_add(1);
-            // The prefix is copied for each partition. One that is longer than any name matches
-            // nothing, and still does not if it is cut to that length.
+            // Truncate the prefix, because it is copied for each partition. A prefix that is longer
+            // than any name still matches nothing afterwards.
             let begin: String = begin.chars().take(NAME_MAX + 1).collect();
             let from = match after {
                 Some(after) if after.as_str() >= begin.as_str() => format!("({after}"),
@@ -45,7 +45,7 @@ pub fn encode_query(query: &Query, now_ms: Option<u64>) -> Vec<Call> {
             let of_partition = |partition| Call {
                 keys: vec![names_key(partition)],
                 args: vec![
-                    clock(now_ms),
+                    optional_number(now_ms),
                     "Q".into(),
                     from.clone().into(),
                     to.clone(),
@@ -58,7 +58,7 @@ pub fn encode_query(query: &Query, now_ms: Option<u64>) -> Vec<Call> {
         Query::Stats { queue } => one(queue, vec!["S".into()]),
         Query::Peek { queue, state, skip, limit } => {
             let limit = (*limit).clamp(1, JOBS_PAGE);
-            let state = letter(*state).into();
+            let state = state_letter(*state).into();
             one(queue, vec!["V".into(), Vec::new(), state, number(*skip), number(limit)])
         }
         Query::Job { queue, id } => one(queue, vec!["J".into(), id_bytes(id)]),
@@ -67,7 +67,7 @@ pub fn encode_query(query: &Query, now_ms: Option<u64>) -> Vec<Call> {
             one(queue, vec!["L".into(), id_bytes(id), number(*whole)])
         }
         Query::Scan { queue, state, cursor, whole } => {
-            one(queue, vec!["A".into(), cursor.clone(), letter(*state).into(), number(*whole)])
+            one(queue, vec!["A".into(), cursor.clone(), state_letter(*state).into(), number(*whole)])
         }
         Query::Awaited { queue, id, generation } => {
             one(queue, vec!["G".into(), id_bytes(id), generation.to_be_bytes().to_vec()])
@@ -101,7 +101,7 @@ pub fn encode_query(query: &Query, now_ms: Option<u64>) -> Vec<Call> {
     }
 }
 
-fn letter(state: State) -> &'static str {
+fn state_letter(state: State) -> &'static str {
     match state {
         State::Ready => "r",
         State::Delayed => "z",
@@ -111,8 +111,8 @@ fn letter(state: State) -> &'static str {
     }
 }
 
-/// The follow-up to a call that stopped early so as not to block Redis; `None`: the query is
-/// complete. It may return the rest of a page.
+/// Returns the follow-up to a call that stopped early to avoid blocking Redis, or `None` if the
+/// query is complete. The follow-up may return the rest of a page.
 pub fn go_on(call: &Call, reply: &Reply) -> Option<Call> {
     let Reply::List(parts) = reply else {
         return None;
@@ -148,11 +148,11 @@ pub fn decode_query(query: &Query, replies: Vec<Reply>) -> Result<QueryResult, S
         answers.push((now.count()?, answer));
     }
     if let Query::Queues { limit, .. } = query {
-        let lists = answers.into_iter().map(|(_, answer)| queues(answer));
-        return Ok(merge(lists.collect::<Read<_>>()?, *limit));
+        let lists = answers.into_iter().map(|(_, answer)| decode_queue_list(answer));
+        return Ok(merge_partitions(lists.collect::<Read<_>>()?, *limit));
     }
     if let Query::Peek { .. } = query {
-        return jobs(answers);
+        return decode_jobs_page(answers);
     }
     if let Query::Memory(_) = query {
         let all = answers.into_iter().map(|(_, answer)| decode_memory(answer));
@@ -161,27 +161,27 @@ pub fn decode_query(query: &Query, replies: Vec<Reply>) -> Result<QueryResult, S
     let (now, answer) = answers.pop().ok_or("Redis returned no answer to the query")?;
     match query {
         Query::Stats { queue } => {
-            let stats = answer.option().map(|answer| stats(queue.clone(), answer));
+            let stats = answer.option().map(|answer| decode_stats(queue.clone(), answer));
             Ok(QueryResult::Stats(stats.transpose()?))
         }
         Query::Job { .. } => {
-            let found = answer.option().map(|answer| view(answer, now)).transpose()?;
+            let found = answer.option().map(|answer| decode_job_view(answer, now)).transpose()?;
             Ok(QueryResult::Job(found.map(|(view, ..)| view)))
         }
         Query::Lookup { .. } | Query::Awaited { .. } => {
-            lookup(answer, now).map(QueryResult::Lookup)
+            decode_lookup(answer, now).map(QueryResult::Lookup)
         }
         Query::Census { .. } => decode_census(answer).map(QueryResult::Census),
         Query::Fetch { .. } => decode_exported_jobs(answer, now).map(QueryResult::Fetched),
-        Query::Scan { .. } => scan(answer, now),
+        Query::Scan { .. } => decode_scan(answer, now),
         Query::Successor { .. } => {
-            let found = answer.option().map(|value| successor(&value.bytes()?)).transpose()?;
+            let found = answer.option().map(|value| decode_successor(&value.bytes()?)).transpose()?;
             Ok(QueryResult::Successor(found.map(Box::new)))
         }
         Query::Details { .. } => {
-            Ok(QueryResult::Details(answer.option().map(queue_details).transpose()?))
+            Ok(QueryResult::Details(answer.option().map(decode_queue_details).transpose()?))
         }
-        Query::Schedules { .. } => schedules(answer),
+        Query::Schedules { .. } => decode_schedules(answer),
         Query::Facts { queue, .. } => Ok(QueryResult::Facts(
             answer.option().map(|all| decode_queue_diagnostics(queue, all, now)).transpose()?,
         )),
@@ -194,7 +194,7 @@ pub fn decode_query(query: &Query, replies: Vec<Reply>) -> Result<QueryResult, S
 
 /// Merges the queues of all partitions into one page, sorted by name. Each list must be sorted, and
 /// have one more queue than the page if there are that many.
-fn merge(lists: Vec<Vec<Stats>>, limit: u32) -> QueryResult {
+fn merge_partitions(lists: Vec<Vec<Stats>>, limit: u32) -> QueryResult {
     let mut items: Vec<Stats> = lists.into_iter().flatten().collect();
     items.sort_by(|a, b| a.queue.cmp(&b.queue));
     let limit = usize::try_from(limit.clamp(1, QUEUES_PAGE)).unwrap_or(1);
@@ -203,34 +203,34 @@ fn merge(lists: Vec<Vec<Stats>>, limit: u32) -> QueryResult {
     QueryResult::Queues { items, more }
 }
 
-/// The parts of one page of jobs.
-fn jobs(parts: Vec<(u64, Reply)>) -> Read<QueryResult> {
+/// Decodes the replies that together form one page of jobs.
+fn decode_jobs_page(parts: Vec<(u64, Reply)>) -> Read<QueryResult> {
     let mut all = Vec::new();
     let mut more = false;
     for (now, part) in parts {
         let [is_more, views, _] = part.array()?;
         more = is_more.count()? > 0;
         for one in views.list()? {
-            all.push(view(one, now)?.0);
+            all.push(decode_job_view(one, now)?.0);
         }
     }
-    let (items, more) = fitting(all.into_iter(), more);
+    let (items, more) = take_fitting_jobs(all.into_iter(), more);
     Ok(QueryResult::Jobs { items, more })
 }
 
-fn queues(answer: Reply) -> Read<Vec<Stats>> {
+fn decode_queue_list(answer: Reply) -> Read<Vec<Stats>> {
     let [_, answer, _] = answer.array()?;
     let one = |answer: Reply| {
         let [name, counts] = answer.array()?;
         let name = Name::parse("queue", &name.text()?).map_err(|fault| fault.message)?;
-        stats(name, counts)
+        decode_stats(name, counts)
     };
     answer.list()?.into_iter().map(one).collect()
 }
 
-pub(super) fn stats(queue: Name, answer: Reply) -> Read<Stats> {
+pub(super) fn decode_stats(queue: Name, answer: Reply) -> Read<Stats> {
     let [ready, delayed, leased, dead, oldest, packed, paused, of_limits] = answer.array()?;
-    let (bytes, totals) = state(&packed.bytes()?)?;
+    let (bytes, totals) = decode_counters(&packed.bytes()?)?;
     Ok(Stats {
         queue,
         ready: ready.count()?,
@@ -240,15 +240,15 @@ pub(super) fn stats(queue: Name, answer: Reply) -> Read<Stats> {
         oldest_ms: oldest.count_or_none()?,
         bytes,
         paused: paused.option().map(Reply::text).transpose()?,
-        limits: limits(of_limits.option().map(Reply::bytes).transpose()?)?,
+        limits: decode_limits(of_limits.option().map(Reply::bytes).transpose()?)?,
         totals,
     })
 }
 
-/// A job, and what else its record says.
-pub(super) fn view(answer: Reply, now: u64) -> Read<(JobView, Backoff, Life)> {
+/// Decodes a job's view, together with the backoff and TTL from its record.
+pub(super) fn decode_job_view(answer: Reply, now: u64) -> Read<(JobView, Backoff, Life)> {
     let [id, letter, record, history, time, holder, cause] = answer.array()?;
-    let state = state_of(letter.bytes()?.first().copied().unwrap_or(0))?;
+    let state = decode_state(letter.bytes()?.first().copied().unwrap_or(0))?;
     let record = Record::read(&id.bytes()?, record.bytes()?)?;
     let history = DeliveryHistory::read(history.option().map(Reply::bytes).transpose()?)?;
     let holder = holder.option().map(Reply::text).transpose()?;
@@ -260,7 +260,7 @@ pub(super) fn view(answer: Reply, now: u64) -> Read<(JobView, Backoff, Life)> {
         max_attempts: record.max_attempts,
         age_ms: now.saturating_sub(record.pushed_ms),
         time_ms: time.count()?,
-        consumer: holder.map(|text| consumer(&text)).transpose()?.or(history.consumer),
+        consumer: holder.map(|text| parse_consumer(&text)).transpose()?.or(history.consumer),
         errors: history.errors,
         cause: cause.option().map(Reply::text).transpose()?,
         headers: record.headers,
@@ -275,7 +275,7 @@ mod tests {
     use super::*;
     use crate::queue::{Limits, Totals};
 
-    fn named(text: &str) -> Stats {
+    fn empty_stats(text: &str) -> Stats {
         Stats {
             queue: Name::parse("queue", text).unwrap(),
             ready: 0,
@@ -299,14 +299,14 @@ mod tests {
     }
 
     #[test]
-    fn pages_of_partitions_become_one_page() {
-        let lists = || vec![vec![named("b"), named("d")], vec![], vec![named("a"), named("c")]];
+    fn partition_results_are_merged_into_one_sorted_page() {
+        let lists = || vec![vec![empty_stats("b"), empty_stats("d")], vec![], vec![empty_stats("a"), empty_stats("c")]];
         let names = |result: QueryResult| {
             let QueryResult::Queues { items, more } = result else { panic!("{result:?}") };
             (items.iter().map(|one| one.queue.to_string()).collect::<String>(), more)
         };
-        assert_eq!(names(merge(lists(), 3)), ("abc".to_owned(), true));
-        assert_eq!(names(merge(lists(), 4)), ("abcd".to_owned(), false));
-        assert_eq!(names(merge(lists(), 0)), ("a".to_owned(), true), "a page has at least one");
+        assert_eq!(names(merge_partitions(lists(), 3)), ("abc".to_owned(), true));
+        assert_eq!(names(merge_partitions(lists(), 4)), ("abcd".to_owned(), false));
+        assert_eq!(names(merge_partitions(lists(), 0)), ("a".to_owned(), true), "a page has at least one");
     }
 }

@@ -20,7 +20,7 @@ pub(super) struct Record {
     pub(super) payload_bytes: u32,
 }
 
-/// A time to live, and when it is over; both 0 if there is none.
+/// A job's TTL and expiry time. Both are 0 if the job has no TTL.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Life {
     pub(super) ttl_ms: u64,
@@ -69,7 +69,7 @@ impl Record {
     }
 }
 
-/// Data of a job that was leased before.
+/// The attempts, last consumer and errors of a job that was leased before.
 #[derive(Debug, Default)]
 pub(super) struct DeliveryHistory {
     pub(super) attempts: u32,
@@ -85,7 +85,7 @@ impl DeliveryHistory {
         let mut bytes = Bytes(&history);
         let attempts = bytes.narrow(4)?;
         bytes.take(9)?;
-        let consumer = Some(consumer(&bytes.text(1)?)?);
+        let consumer = Some(parse_consumer(&bytes.text(1)?)?);
         let mut errors = Vec::new();
         for _ in 0..bytes.number(1)? {
             errors.push(bytes.text(2)?);
@@ -94,12 +94,12 @@ impl DeliveryHistory {
     }
 }
 
-pub(super) fn consumer(text: &str) -> Read<Name> {
+pub(super) fn parse_consumer(text: &str) -> Read<Name> {
     Name::parse("consumer", text).map_err(|fault| fault.message)
 }
 
-/// Reads the limits; the default ones if there are none.
-pub(super) fn limits(bytes: Option<Vec<u8>>) -> Read<Limits> {
+/// Decodes a queue's limits, or returns the defaults if it has none.
+pub(super) fn decode_limits(bytes: Option<Vec<u8>>) -> Read<Limits> {
     let Some(bytes) = bytes else {
         return Ok(Limits::default());
     };
@@ -115,7 +115,7 @@ pub(super) fn limits(bytes: Option<Vec<u8>>) -> Read<Limits> {
 }
 
 /// Reads the size of all payloads and the counters from STATE.
-pub(super) fn state(packed: &[u8]) -> Read<(u64, Totals)> {
+pub(super) fn decode_counters(packed: &[u8]) -> Read<(u64, Totals)> {
     let mut bytes = Bytes(packed);
     // Skip the token, the next number and the next due time.
     bytes.take(24)?;
