@@ -1,4 +1,4 @@
-//! What the requests of users do to a record.
+//! Applies user requests to the record of a schedule.
 
 use super::{Calendar, NewSchedule, Record, ScheduleChange, ScheduleStatus};
 use crate::protocol::fault::{Code, Fault};
@@ -10,17 +10,19 @@ const REQUESTS_KEPT: usize = 32;
 /// The result of a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Changed {
-    /// The record after it. If it is the old one, there is nothing to write and no job to push.
+    /// The record after the change. If it equals the old record, there is nothing to write and no
+    /// job to push.
     pub record: Option<Record>,
-    /// What it did.
+    /// The effect of the change.
     pub status: ScheduleStatus,
 }
 
-/// Applies the change that the request with this id asks for. `calendar` is that of the definition
-/// after the change.
+/// Applies the change of the request with id `request`. `calendar` must match the schedule's
+/// definition after the change.
 ///
 /// # Errors
-/// `NotFound` if it needs a schedule and there is none; `InvalidArgument` if a new one has no time.
+/// `NotFound` if the change needs an existing schedule and there is none. `InvalidArgument` if a
+/// new schedule would never run.
 pub fn change(
     name: &JobId,
     old: Option<&Record>,
@@ -36,7 +38,7 @@ pub fn change(
     let (mut record, status) = match change {
         ScheduleChange::Put(new) => {
             let status = old.map_or(ScheduleStatus::Created, |_| ScheduleStatus::Replaced);
-            (put(name, old, new, now_ms, calendar)?, status)
+            (apply_put(name, old, new, now_ms, calendar)?, status)
         }
         ScheduleChange::Pause => {
             let paused = Record { is_paused: true, next_ms: None, problem: None, ..existing()? };
@@ -56,7 +58,7 @@ pub fn change(
             return Ok(Changed { record: None, status });
         }
     };
-    // Another change under the same id is another request.
+    // Include the change in the key, so that a different change with the same id is not a retry.
     let key = xxhash_rust::xxh3::xxh3_64(format!("{request} {change:?}").as_bytes());
     if record.requests.contains(&key) {
         return Ok(Changed { record: old.cloned(), status });
@@ -69,7 +71,7 @@ pub fn change(
     Ok(Changed { record: Some(record), status })
 }
 
-fn put(
+fn apply_put(
     name: &JobId,
     old: Option<&Record>,
     new: &NewSchedule,
@@ -81,7 +83,7 @@ fn put(
             .hint("check the day of the month and the month"));
     }
     let mut schedule = new.schedule.clone();
-    // The id is not a part of the definition.
+    // Normalize the job id, because it is not part of the definition.
     schedule.job.job.id = name.clone();
     let is_paused = new.is_paused.unwrap_or_else(|| old.is_some_and(|old| old.is_paused));
     let last_ms = new.last_ms.max(old.and_then(|old| old.last_ms));

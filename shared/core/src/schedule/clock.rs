@@ -1,14 +1,15 @@
-//! The time of day, from several clocks of which one may be wrong.
+//! Estimates the wall-clock time from several clocks, one of which may be wrong.
 
-/// Clocks that differ by no more than this agree.
+/// Maximum difference at which two clocks are considered to agree.
 const AGREE_MS: u64 = 50;
 
-/// The time by the `readings` of those of `expected` clocks that have answered: their median.
-/// `None` if only one has answered although there are more.
+/// Returns the median of the `readings` from the clocks that answered, out of `expected` clocks.
+/// Returns `None` if fewer than two answered, unless only one is expected.
 ///
-/// Of two middle readings the lower one counts, for a late job does less harm than an early one;
-/// unless the other is closer to `before`, which is the last result, moved on by a monotonic clock.
-/// So a slow clock does not take over when a third one falls silent.
+/// With an even number of readings, the lower middle one is used, because a late job does less harm
+/// than an early one. The upper one is used instead if it is closer to `before`, the previous
+/// result advanced by a monotonic clock. This keeps a slow clock from taking over when a third
+/// stops answering.
 pub fn time_of_day(readings: &[u64], expected: usize, before: Option<u64>) -> Option<u64> {
     if readings.len() < expected.min(2) {
         return None;
@@ -20,7 +21,7 @@ pub fn time_of_day(readings: &[u64], expected: usize, before: Option<u64>) -> Op
     Some(if is_closer { upper } else { lower })
 }
 
-/// Whether a majority of the clocks agrees, so that the others cannot move the median.
+/// Returns whether a majority of the clocks agree, so that the others cannot move the median.
 pub fn is_settled(readings: &[u64], expected: usize) -> bool {
     let agree =
         |some: &[u64]| some.first().zip(some.last()).is_some_and(|(a, z)| z - a <= AGREE_MS);

@@ -1,4 +1,4 @@
-//! What a user says about a schedule, and its limits.
+//! The user's definition of a schedule, and its limits.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,9 +9,10 @@ use crate::queue::{self, Command, History, IfExists, JobId, SCHEDULE_BYTES_MAX, 
 
 /// Maximum length of an expression together with its zone.
 const TIMING_MAX: usize = 512;
-/// The longest interval.
+/// Maximum interval between two runs.
 const INTERVAL_MAX_MS: u64 = 366 * DAY_MS;
-/// Maximum size of the job. The rest of a record is for the timing, and for what firing adds.
+/// Maximum size of a schedule's job. The rest of the record is reserved for the timing and the run
+/// state.
 const JOB_MAX: usize = SCHEDULE_BYTES_MAX - 2 * 1024;
 
 /// The definition of a schedule.
@@ -58,7 +59,7 @@ impl Missed {
     /// All policies.
     pub const ALL: [Self; 3] = [Self::RunOnce, Self::Skip, Self::All];
 
-    /// The name in JSON, tables and arguments.
+    /// Returns the policy's name in JSON, tables and arguments.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::RunOnce => "run-once",
@@ -111,7 +112,7 @@ impl Schedule {
         }
     }
 
-    /// Checks all that needs no calendar.
+    /// Validates everything that can be checked without a calendar.
     ///
     /// # Errors
     /// `InvalidArgument`, or `LimitReached` if the job is too large.
@@ -145,7 +146,8 @@ impl Schedule {
         queue::check(&Command::push(jobs))
     }
 
-    /// The job with this id, for the time with this text.
+    /// Builds the job for one run, with the given `id` and with `time` as its scheduled-time
+    /// header.
     #[doc(hidden)]
     pub fn job(&self, name: &JobId, id: JobId, time: &str) -> Submission {
         let mut one = self.job.clone();

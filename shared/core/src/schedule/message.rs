@@ -11,8 +11,9 @@ use crate::protocol::fault::{Code, Fault};
 use crate::protocol::spec::{Idempotency, RequestKind, Spec};
 use crate::queue::{INSTANT_MAX_MS, JobId};
 
-/// How long a change may be repeated. A record knows its last changes, not those of some time.
-const KNOWN: Idempotency = Idempotency::for_ms(8_000);
+/// How long a change may be retried. This is an estimate, because a record remembers a fixed number
+/// of changes rather than those of a fixed period.
+const RETRY_WINDOW: Idempotency = Idempotency::for_ms(8_000);
 
 /// A request about the schedules of one queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,7 +106,7 @@ pub enum ScheduleStatus {
 }
 
 impl ScheduleStatus {
-    /// The name in JSON and tables.
+    /// Returns the status's name in JSON and tables.
     pub const fn as_str(&self) -> &'static str {
         match self {
             Self::Created => "created",
@@ -137,7 +138,7 @@ pub struct ScheduleView {
 }
 
 impl ScheduleRequest {
-    /// The description of the request.
+    /// Returns the request's name, required right, retry rule and first format.
     #[doc(hidden)]
     pub fn spec(&self) -> Spec {
         let Self::Change { change, .. } = self else {
@@ -158,7 +159,7 @@ impl ScheduleRequest {
         } else {
             (name, Rule::Schedules)
         };
-        let spec = Spec::new(name, right, RequestKind::Manage, KNOWN, rule.since());
+        let spec = Spec::new(name, right, RequestKind::Manage, RETRY_WINDOW, rule.since());
         if adds_data { spec.adds_data() } else { spec }
     }
 

@@ -1,13 +1,15 @@
 //! Schedules, which push a job at each scheduled time. This module does no I/O: the current time
 //! and the calendar are inputs.
 //!
-//! A store keeps one [`Record`] for each schedule, which it does not read. It replaces a record and
-//! pushes a job in one step, if the record is still the one that the node has read.
+//! A store keeps one [`Record`] for each schedule, but does not interpret it. It atomically
+//! replaces the record and pushes a job, provided that the record has not changed since the node
+//! read it.
 //!
 //! # Invariants
-//! - **S1** No time gets two jobs: the step that pushes one moves the record past that time.
-//! - **S2** Every time gets its job if a node attends to it within [`GRACE_MS`]. After that,
-//!   [`Missed`] decides. A schedule that forbids overlap also skips times: see
+//! - **S1** No scheduled time gets two jobs, because the step that pushes a job also advances the
+//!   record past that time.
+//! - **S2** Every scheduled time gets its job if a node processes it within [`GRACE_MS`]. After
+//!   that, [`Missed`] decides. A schedule that forbids overlap also skips times: see
 //!   [`Record::skip_if_unfinished`].
 //! - **S3** One wrong clock among three or more changes nothing: see [`time_of_day`].
 
@@ -29,7 +31,7 @@ pub use record::{Calendar, Firing, Record, retry_ms};
 
 /// The header that tells a consumer the name of the schedule.
 pub const SCHEDULE_HEADER: &str = "dsync-schedule";
-/// The header that tells a consumer the time that a job is for.
+/// The header that tells a consumer the scheduled time of a job.
 pub const SCHEDULED_AT_HEADER: &str = "dsync-scheduled-at";
 /// Marks the job template of a schedule that forbids overlap. This is a header because a new field
 /// in [`Schedule`] would break compatibility with earlier versions. The pushed jobs do not have it.
@@ -38,7 +40,7 @@ pub const NO_OVERLAP_HEADER: &str = "dsync-no-overlap";
 pub const NAME_MAX: usize = 64;
 /// Maximum size of the payload of a schedule.
 pub const PAYLOAD_MAX: usize = 64 * 1024;
-/// A time counts as missed if it has no job so long after it.
+/// A run counts as missed if it has not pushed a job this long after its scheduled time.
 pub const GRACE_MS: u64 = 60_000;
-/// Maximum number of missed times that get a job with [`Missed::All`]: the latest ones.
+/// Maximum number of missed runs that [`Missed::All`] makes up for. The latest ones are chosen.
 pub const CATCH_UP_MAX: usize = 1_000;

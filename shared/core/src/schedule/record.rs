@@ -1,4 +1,4 @@
-//! The state of a schedule, and what is to be done when its time has come.
+//! The stored state of a schedule, and the logic that decides which runs are due.
 
 use std::collections::VecDeque;
 use std::iter::successors;
@@ -8,35 +8,36 @@ use serde::{Deserialize, Serialize};
 use super::{CATCH_UP_MAX, GRACE_MS, Missed, Schedule, ScheduleView};
 use crate::queue::{JobId, JobLookup, State};
 
-/// The first time of a schedule after a given one, if there is any. Both are milliseconds since 1970.
+/// Returns a schedule's first run time after the given time, if any. Both are milliseconds since
+/// 1970.
 pub type Calendar<'a> = &'a dyn Fn(u64) -> Option<u64>;
 
-/// Number of times in a view.
-const SHOWN: usize = 3;
+/// Number of upcoming run times that a `ScheduleView` lists.
+const UPCOMING_RUNS_SHOWN: usize = 3;
 
 /// A schedule as it is stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// Its definition.
+    /// The schedule's definition.
     pub schedule: Schedule,
-    /// It pushes no jobs.
+    /// Whether the schedule is paused, and so pushes no jobs.
     pub is_paused: bool,
-    /// The first time that has no job yet; `None` while it is paused.
+    /// The first scheduled time that has no job yet, or `None` while the schedule is paused.
     pub next_ms: Option<u64>,
-    /// The last time that has got its job.
+    /// The scheduled time of the last run that pushed a job.
     pub last_ms: Option<u64>,
-    /// Why the next time could not get its job.
+    /// The reason why the next run could not push its job.
     pub problem: Option<String>,
-    /// Identifies the last requests that have changed it, so that a repetition changes nothing.
+    /// Hashes of the last requests that changed the schedule, so that a retry has no effect.
     pub requests: Vec<u64>,
 }
 
-/// One step of a schedule whose time has come.
+/// One step in processing a schedule that is due.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Firing {
-    /// The record after it.
+    /// The record after this step.
     pub record: Record,
-    /// The time that gets a job.
+    /// The scheduled time for which to push a job, if any.
     pub time_ms: Option<u64>,
     /// The scheduled time of the run that is skipped because the previous job is unfinished.
     pub skipped_ms: Option<u64>,
@@ -64,7 +65,7 @@ impl Firing {
 }
 
 impl Record {
-    /// The next step at `now_ms`; `None`: no time has come.
+    /// Returns the next firing at `now_ms`, or `None` if no run is due.
     pub fn fire(&self, now_ms: u64, calendar: Calendar<'_>) -> Option<Firing> {
         let pending = self.next_ms.filter(|pending| *pending <= now_ms)?;
         let is_missed = |time: u64| now_ms - time > GRACE_MS;
@@ -105,32 +106,33 @@ impl Record {
         }
     }
 
-    /// The public view.
+    /// Converts the record to the view that clients see.
     pub fn view(self, name: JobId, calendar: Calendar<'_>) -> ScheduleView {
         let Self { schedule, is_paused, next_ms, last_ms, problem, .. } = self;
-        let next_ms = times(next_ms, calendar).take(SHOWN).collect();
+        let next_ms = run_times(next_ms, calendar).take(UPCOMING_RUNS_SHOWN).collect();
         ScheduleView { name, schedule, is_paused, next_ms, last_ms, problem }
     }
 }
 
-/// When a time that could not get its job is tried again: the later it is, the more seldom.
+/// Returns when to retry a run that could not push its job. The interval grows with the run's
+/// lateness.
 pub fn retry_ms(pending_ms: u64, now_ms: u64) -> u64 {
     now_ms + (now_ms.saturating_sub(pending_ms) / 4).clamp(1_000, GRACE_MS / 2)
 }
 
-fn times(first: Option<u64>, calendar: Calendar<'_>) -> impl Iterator<Item = u64> {
+fn run_times(first: Option<u64>, calendar: Calendar<'_>) -> impl Iterator<Item = u64> {
     successors(first, move |time| calendar(*time))
 }
 
-/// The first of the latest `count` times from `pending` to `now_ms`. It looks back twice as far each
-/// round, because a walk from `pending` could take millions of steps.
+/// Returns the earliest of the last `count` run times between `pending` and `now_ms`. The search
+/// window doubles each round, because iterating from `pending` could take millions of steps.
 fn first_of_latest(count: usize, pending: u64, now_ms: u64, calendar: Calendar<'_>) -> u64 {
     let mut back = GRACE_MS;
     loop {
         let is_all = now_ms - pending <= back;
         let first = if is_all { Some(pending) } else { calendar(now_ms - back) };
         let mut latest = VecDeque::new();
-        for time in times(first, calendar).take_while(|time| *time <= now_ms) {
+        for time in run_times(first, calendar).take_while(|time| *time <= now_ms) {
             if latest.len() == count {
                 latest.pop_front();
             }

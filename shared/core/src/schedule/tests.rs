@@ -1,4 +1,4 @@
-//! Tests of the decisions about schedules.
+//! Tests of the scheduling logic.
 
 use super::*;
 use crate::protocol::fault::Code;
@@ -11,7 +11,7 @@ fn name() -> JobId {
     JobId::parse("s").unwrap()
 }
 
-fn every(interval_ms: u64, missed: Missed) -> Schedule {
+fn interval_schedule(interval_ms: u64, missed: Missed) -> Schedule {
     let job = NewJob {
         id: JobId::random(7),
         payload: b"p".to_vec(),
@@ -33,15 +33,16 @@ fn put(schedule: Schedule) -> ScheduleChange {
     ScheduleChange::Put(Box::new(schedule.into()))
 }
 
-/// Changes an hourly schedule, with the time as the id of the request.
-fn changed(old: Option<&Record>, asked: &ScheduleChange, now_ms: u64) -> (Record, ScheduleStatus) {
+/// Applies a change to an hourly schedule, using `now_ms` as the request id.
+fn apply_change(old: Option<&Record>, asked: &ScheduleChange, now_ms: u64) -> (Record, ScheduleStatus) {
     let done = change(&name(), old, asked, now_ms.into(), now_ms, &calendar(HOUR)).unwrap();
     (done.record.unwrap(), done.status)
 }
 
-/// The times that get a job at `now_ms` if the first one is pending, and how many get none.
-fn fired(interval_ms: u64, missed: Missed, now_ms: u64) -> (Vec<u64>, usize) {
-    let (record, _) = changed(None, &put(every(interval_ms, missed)), 0);
+/// Fires a new schedule until it has caught up with `now_ms`. Returns the times that got a job, and
+/// the number of missed runs.
+fn fire_until_caught_up(interval_ms: u64, missed: Missed, now_ms: u64) -> (Vec<u64>, usize) {
+    let (record, _) = apply_change(None, &put(interval_schedule(interval_ms, missed)), 0);
     let mut record = Record { next_ms: Some(interval_ms), ..record };
     let mut times = Vec::new();
     let mut missed = 0;
@@ -58,76 +59,76 @@ fn fired(interval_ms: u64, missed: Missed, now_ms: u64) -> (Vec<u64>, usize) {
 }
 
 #[test]
-fn within_the_grace_every_time_gets_its_job() {
+fn every_run_within_the_grace_period_pushes_a_job() {
     for missed in Missed::ALL {
-        assert_eq!(fired(30_000, missed, 29_999), (vec![], 0));
-        assert_eq!(fired(30_000, missed, 90_000), (vec![30_000, 60_000, 90_000], 0));
+        assert_eq!(fire_until_caught_up(30_000, missed, 29_999), (vec![], 0));
+        assert_eq!(fire_until_caught_up(30_000, missed, 90_000), (vec![30_000, 60_000, 90_000], 0));
     }
 }
 
 #[test]
-fn after_the_grace_the_policy_decides() {
+fn missed_run_policy_applies_after_the_grace_period() {
     let late = 3 * HOUR + MINUTE + 1;
-    assert_eq!(fired(HOUR, Missed::RunOnce, late), (vec![3 * HOUR], 2));
-    assert_eq!(fired(HOUR, Missed::Skip, late), (vec![], 3));
-    assert_eq!(fired(HOUR, Missed::Skip, late - 1), (vec![3 * HOUR], 2));
-    assert_eq!(fired(HOUR, Missed::All, late), (vec![HOUR, 2 * HOUR, 3 * HOUR], 0));
+    assert_eq!(fire_until_caught_up(HOUR, Missed::RunOnce, late), (vec![3 * HOUR], 2));
+    assert_eq!(fire_until_caught_up(HOUR, Missed::Skip, late), (vec![], 3));
+    assert_eq!(fire_until_caught_up(HOUR, Missed::Skip, late - 1), (vec![3 * HOUR], 2));
+    assert_eq!(fire_until_caught_up(HOUR, Missed::All, late), (vec![HOUR, 2 * HOUR, 3 * HOUR], 0));
 }
 
 #[test]
-fn after_fifty_years_the_latest_thousand_are_caught_up() {
+fn catch_up_is_limited_to_the_latest_thousand_runs() {
     let now_ms = 50 * 365 * 24 * HOUR;
     let latest = (0..1_000).rev().map(|back| now_ms - back * 1_000).collect();
-    assert_eq!(fired(1_000, Missed::All, now_ms), (latest, CATCH_UP_MAX));
+    assert_eq!(fire_until_caught_up(1_000, Missed::All, now_ms), (latest, CATCH_UP_MAX));
 }
 
 #[test]
-fn adding_again_keeps_the_pending_time_and_the_pause() {
-    let add = put(every(HOUR, Missed::Skip));
-    let other = put(every(HOUR, Missed::All));
-    let (first, _) = changed(None, &add, 0);
-    assert_eq!(changed(Some(&first), &add, 5 * HOUR), (first.clone(), ScheduleStatus::Unchanged));
-    let (replaced, status) = changed(Some(&first), &other, 5 * HOUR);
+fn re_adding_a_schedule_keeps_its_pending_run_and_paused_state() {
+    let add = put(interval_schedule(HOUR, Missed::Skip));
+    let other = put(interval_schedule(HOUR, Missed::All));
+    let (first, _) = apply_change(None, &add, 0);
+    assert_eq!(apply_change(Some(&first), &add, 5 * HOUR), (first.clone(), ScheduleStatus::Unchanged));
+    let (replaced, status) = apply_change(Some(&first), &other, 5 * HOUR);
     assert_eq!((replaced.next_ms, status), (Some(HOUR), ScheduleStatus::Replaced));
-    let (paused, _) = changed(Some(&first), &ScheduleChange::Pause, 1);
-    assert_eq!(changed(Some(&paused), &add, 2), (paused.clone(), ScheduleStatus::Unchanged));
-    assert_eq!(changed(Some(&paused), &ScheduleChange::Resume, 5 * HOUR).0.next_ms, Some(6 * HOUR));
+    let (paused, _) = apply_change(Some(&first), &ScheduleChange::Pause, 1);
+    assert_eq!(apply_change(Some(&paused), &add, 2), (paused.clone(), ScheduleStatus::Unchanged));
+    assert_eq!(apply_change(Some(&paused), &ScheduleChange::Resume, 5 * HOUR).0.next_ms, Some(6 * HOUR));
 }
 
 #[test]
-fn no_change_brings_a_time_back_even_by_a_slow_clock() {
-    let (first, _) = changed(None, &put(every(HOUR, Missed::RunOnce)), 0);
+fn schedule_changes_never_repeat_a_past_run_even_with_a_slow_clock() {
+    let (first, _) = apply_change(None, &put(interval_schedule(HOUR, Missed::RunOnce)), 0);
     let fired = first.fire(2 * HOUR, &calendar(HOUR)).unwrap().record;
-    let (paused, _) = changed(Some(&fired), &ScheduleChange::Pause, 1);
-    let schedule = every(HOUR, Missed::All);
+    let (paused, _) = apply_change(Some(&fired), &ScheduleChange::Pause, 1);
+    let schedule = interval_schedule(HOUR, Missed::All);
     let imported = NewSchedule { next_ms: Some(HOUR), ..schedule.into() };
     for (old, asked) in [
         (&paused, ScheduleChange::Resume),
-        (&fired, put(every(MINUTE, Missed::All))),
+        (&fired, put(interval_schedule(MINUTE, Missed::All))),
         (&fired, ScheduleChange::Put(Box::new(imported))),
     ] {
-        assert_eq!(changed(Some(old), &asked, 2).0.next_ms, Some(3 * HOUR), "{asked:?}");
+        assert_eq!(apply_change(Some(old), &asked, 2).0.next_ms, Some(3 * HOUR), "{asked:?}");
     }
 }
 
 #[test]
 fn a_repeated_request_changes_nothing() {
-    let (first, _) = changed(None, &put(every(HOUR, Missed::RunOnce)), 0);
-    let (run, status) = changed(Some(&first), &ScheduleChange::Run, 1);
+    let (first, _) = apply_change(None, &put(interval_schedule(HOUR, Missed::RunOnce)), 0);
+    let (run, status) = apply_change(Some(&first), &ScheduleChange::Run, 1);
     assert_ne!(run, first);
-    assert_eq!(changed(Some(&run), &ScheduleChange::Run, 1), (run.clone(), status));
-    let (paused, _) = changed(Some(&run), &ScheduleChange::Pause, 2);
-    let (resumed, _) = changed(Some(&paused), &ScheduleChange::Resume, 3);
-    assert_eq!(changed(Some(&resumed), &ScheduleChange::Pause, 2).0, resumed);
+    assert_eq!(apply_change(Some(&run), &ScheduleChange::Run, 1), (run.clone(), status));
+    let (paused, _) = apply_change(Some(&run), &ScheduleChange::Pause, 2);
+    let (resumed, _) = apply_change(Some(&paused), &ScheduleChange::Resume, 3);
+    assert_eq!(apply_change(Some(&resumed), &ScheduleChange::Pause, 2).0, resumed);
 }
 
 #[test]
-fn limits_are_checked() {
+fn invalid_intervals_and_oversized_payloads_are_rejected() {
     let code = |schedule: Schedule| schedule.check(&name()).err().map(|fault| fault.code);
     for interval_ms in [0, 1_500, 367 * 24 * HOUR] {
-        assert_eq!(code(every(interval_ms, Missed::All)), Some(Code::InvalidArgument));
+        assert_eq!(code(interval_schedule(interval_ms, Missed::All)), Some(Code::InvalidArgument));
     }
-    let mut large = every(HOUR, Missed::All);
+    let mut large = interval_schedule(HOUR, Missed::All);
     large.job.job.payload = vec![0; PAYLOAD_MAX];
     assert_eq!(code(large.clone()), None);
     large.job.job.headers = (0..1_000).map(|name| (format!("{name}"), "v".to_owned())).collect();
@@ -137,7 +138,7 @@ fn limits_are_checked() {
 }
 
 #[test]
-fn one_wrong_clock_does_not_count() {
+fn time_of_day_ignores_a_single_wrong_clock() {
     assert_eq!(time_of_day(&[HOUR + 1, 9 * HOUR, HOUR], 3, None), Some(HOUR + 1));
     assert_eq!(time_of_day(&[HOUR + 1, 0, HOUR], 3, None), Some(HOUR));
     assert_eq!(time_of_day(&[9 * HOUR, HOUR], 3, None), Some(HOUR));
@@ -149,10 +150,10 @@ fn one_wrong_clock_does_not_count() {
 }
 
 #[test]
-fn catching_up_takes_one_step_of_the_calendar_for_each_job() {
+fn catching_up_calls_the_calendar_once_per_job() {
     let steps = std::cell::Cell::new(0);
     let counted = |ms| calendar(MINUTE)(ms).inspect(|_| steps.set(steps.get() + 1));
-    let (record, _) = changed(None, &put(every(MINUTE, Missed::All)), 0);
+    let (record, _) = apply_change(None, &put(interval_schedule(MINUTE, Missed::All)), 0);
     let first = record.fire(24 * HOUR, &counted);
     steps.set(0);
     let all: Vec<_> = std::iter::successors(first, |step| step.next(24 * HOUR, &counted)).collect();
@@ -162,9 +163,9 @@ fn catching_up_takes_one_step_of_the_calendar_for_each_job() {
 }
 
 #[test]
-fn a_time_to_live_counts_from_the_time_that_the_job_is_for() {
+fn job_ttl_counts_from_the_scheduled_time() {
     let late = |ttl_ms, late_ms| {
-        let mut one = every(HOUR, Missed::RunOnce).job;
+        let mut one = interval_schedule(HOUR, Missed::RunOnce).job;
         one.job.ttl_ms = ttl_ms;
         deduct_lateness_from_ttl(&mut one, late_ms);
         (one.job.ttl_ms, one.options.history.is_some_and(|past| past.cause.is_some()))
