@@ -26,7 +26,7 @@ const CONSUMERS_MAX: usize = 100;
 const ALL_CONSUMERS_MAX: usize = 20_000;
 /// Maximum number of tracked in-flight deliveries.
 const RUNNING_MAX: usize = 50_000;
-/// The number of successful jobs from which on a queue's usual run time counts as known.
+/// Number of successful jobs after which a queue's usual run time counts as known.
 const TIMED_RUNS_MIN: u64 = 10;
 /// Maximum number of queues in [`ActivityReport::starved`].
 const STARVED_MAX: usize = 100;
@@ -120,10 +120,10 @@ pub struct Activity {
     /// The latest dead letter id that a push collided with, and the number of collisions with it.
     #[record(tag = 1, since = 5)]
     pub(super) dead_duplicates: Option<Streak>,
-    /// What each consumer runs and has finished, sorted by name.
+    /// The running and finished jobs of each consumer, sorted by name.
     #[record(tag = 2, since = 6)]
     pub(super) workers: Vec<Worker>,
-    /// The number of deliveries that have ended without a success since the last one.
+    /// The number of deliveries that have ended unsuccessfully since the last success.
     #[record(tag = 3, since = 6)]
     pub(super) unfinished_in_a_row: u64,
     /// The longest run time of any successful job, once enough jobs have run to judge by it.

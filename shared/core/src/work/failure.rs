@@ -26,7 +26,7 @@ pub(super) fn masked_summary(error: &str) -> String {
     summary(&error.lines().map(mask).collect::<Vec<_>>().join("\n"))
 }
 
-/// Returns what is stored of an error when there is no memory for it: its class, if it has one.
+/// Returns the text to store when there is no memory for a full error: its class, if it has one.
 /// The result must be the same for many errors, so that they share one copy.
 pub(crate) fn class_only(error: &str) -> String {
     const CLASS_MAX: usize = 80;
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cause_is_found_in_what_runtimes_print() {
+    fn error_line_is_extracted_from_stack_traces_of_common_runtimes() {
         for (before, cause, after) in [
             (
                 "/a.js:1\nthrow new Error('x')\n^\n\n",
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_class_is_kept_but_nothing_that_differs_between_jobs() {
+    fn class_only_keeps_the_error_class_and_drops_job_specific_text() {
         let kept = |error| class_only(error).replace("text not stored: memory was full", "…");
         assert_eq!(kept("app.Http404: order 17\n\nTraceback"), "app.Http404: …");
         assert_eq!(kept("builtins.KeyError:\nran from 2027\nKeyError: 1"), "builtins.KeyError:\n…");
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stated_summary_is_not_second_guessed() {
+    fn explicit_summary_line_takes_precedence_over_the_heuristic() {
         assert_eq!(summary("the card was declined\n\nTypeError: x"), "the card was declined");
         assert_eq!(summary("Traceback:\n  File\n\nTypeError: x"), "TypeError: x");
     }

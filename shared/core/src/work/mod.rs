@@ -238,7 +238,7 @@ pub struct QueueReport {
     /// Whether jobs have groups although the queue has no limit per group, so that they overlap.
     #[record(tag = 3, since = 6)]
     pub has_unlimited_groups: bool,
-    /// What each consumer runs and has finished, sorted by name.
+    /// The running and finished jobs of each consumer, sorted by name.
     #[record(tag = 4, since = 6)]
     pub workers: Vec<Worker>,
     /// Like `newer_findings`, for the findings that format 5 clients cannot decode.

@@ -153,7 +153,7 @@ mod tests {
     use super::redact_quoted_input;
 
     #[test]
-    fn a_host_is_shown_and_the_value_of_a_header_is_not() {
+    fn redaction_keeps_host_names_and_hides_header_values() {
         assert_eq!(redact_quoted_input("no 'web.local:80' here", "http"), "no 'web.local:80' here");
         assert_eq!(redact_quoted_input("no 'X-Key:hunter9' here", "http"), "no '…' here");
     }

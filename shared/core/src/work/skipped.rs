@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_tries_at_an_old_grant_are_a_warning_while_they_go_on() {
+    fn long_held_lock_warns_while_acquire_attempts_keep_failing() {
         assert_eq!(warns(&[60, 120, 180], 200, 86_000, Some("build 17")), Some(true));
         assert_eq!(warns(&[60, 120, 180], 200, 15, None), Some(false), "a slow run");
         assert_eq!(warns(&[3_600, 3_600, 7_200], 10_000, 15, None), Some(true));

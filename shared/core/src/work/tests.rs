@@ -1,4 +1,5 @@
-//! The default thresholds, on a real machine with time as an input: what warns, and what stays quiet.
+//! Tests which situations raise a warning under the default thresholds, using a real queue machine
+//! and simulated time.
 
 use super::refusals::{RefusalLog, Refused};
 use super::*;
@@ -22,7 +23,7 @@ struct Work {
     log: ActivityLog,
     now: u64,
     index: u64,
-    /// The consumer that pops.
+    /// The name of the consumer that sends the next pops.
     worker: Name,
     unused_queues: Vec<Name>,
 }
@@ -115,7 +116,7 @@ impl Work {
 }
 
 #[test]
-fn a_backlog_without_a_worker_warns_after_minutes_and_a_first_push_after_an_hour() {
+fn no_consumer_warns_after_two_minutes_or_an_hour_for_a_barely_used_queue() {
     let mut backlog = Work::with_jobs(500);
     let mut first = Work::with_jobs(1);
     assert_eq!(backlog.warnings_after(MINUTE), NONE);
@@ -125,7 +126,7 @@ fn a_backlog_without_a_worker_warns_after_minutes_and_a_first_push_after_an_hour
 }
 
 #[test]
-fn a_first_push_warns_after_minutes_if_workers_poll_a_similar_name() {
+fn barely_used_queue_warns_early_if_workers_poll_a_similar_name() {
     for (polled, warnings) in [("Q", ["no_consumer"].as_slice()), ("other", &[])] {
         let mut work = Work { unused_queues: vec![name(polled)], ..Work::with_jobs(1) };
         assert_eq!(work.warnings_after(MINUTE), NONE);
@@ -134,7 +135,7 @@ fn a_first_push_warns_after_minutes_if_workers_poll_a_similar_name() {
 }
 
 #[test]
-fn a_new_leader_does_not_take_consumers_for_gone() {
+fn leader_change_restarts_the_no_consumer_timer() {
     let mut work = Work::with_jobs(500);
     work.now += 60 * MINUTE;
     work.log.restart(work.now);
@@ -143,7 +144,7 @@ fn a_new_leader_does_not_take_consumers_for_gone() {
 }
 
 #[test]
-fn a_backlog_that_shrinks_is_quiet_and_one_that_grows_warns() {
+fn growing_backlog_warns_but_shrinking_backlog_does_not() {
     let mut work = Work::with_jobs(500);
     for _ in 0..100 {
         work.finish(1, 10_000);
@@ -157,7 +158,7 @@ fn a_backlog_that_shrinks_is_quiet_and_one_that_grows_warns() {
 }
 
 #[test]
-fn long_jobs_are_quiet_until_one_takes_much_longer_than_the_others() {
+fn slow_jobs_warn_only_when_one_takes_much_longer_than_usual() {
     let mut work = Work::with_jobs(20);
     work.finish(1, 10 * MINUTE);
     work.pop(1, 600 * MINUTE);
@@ -166,7 +167,7 @@ fn long_jobs_are_quiet_until_one_takes_much_longer_than_the_others() {
 }
 
 #[test]
-fn the_delay_of_a_job_is_no_wait() {
+fn push_delay_does_not_count_as_waiting_time() {
     let mut work = Work::with_jobs(0);
     work.push(20, 60 * MINUTE);
     work.now += 60 * MINUTE - 1_000;
@@ -175,7 +176,7 @@ fn the_delay_of_a_job_is_no_wait() {
 }
 
 #[test]
-fn a_few_deaths_among_many_jobs_are_quiet_and_a_bad_deploy_warns() {
+fn rare_dead_letters_do_not_warn_but_a_recent_burst_does() {
     let mut work = Work::with_jobs(505);
     work.reject(5);
     work.finish(500, 10);
@@ -198,7 +199,7 @@ fn leases_that_run_out_warn_until_jobs_succeed() {
 }
 
 #[test]
-fn a_holder_with_waiters_warns_after_minutes_unless_it_has_a_note() {
+fn held_lock_with_waiters_warns_unless_it_has_a_note_and_a_short_lease() {
     let session = SessionId(1);
     let mode = Mode::Exclusive;
     let owner = name("a");
@@ -236,7 +237,7 @@ fn a_holder_with_waiters_warns_after_minutes_unless_it_has_a_note() {
 }
 
 #[test]
-fn refusals_are_a_finding_while_they_go_on() {
+fn repeated_refusals_are_reported_until_they_stop() {
     let mut log = RefusalLog::default();
     let why = "password=hunter2 is wrong, and so is \"card hunter2\"";
     let refused = Refused {
@@ -251,7 +252,7 @@ fn refusals_are_a_finding_while_they_go_on() {
         assert_eq!(log.problems(round * 5_000), []);
         log.record(round * 5_000, "a", refused);
     }
-    // A scanner does not push it out.
+    // Many distinct refusals, as from a scanner, must not evict the recurring one.
     for path in 0..1_000 {
         log.record(21_000, "b", Refused { asked: &path.to_string(), ..refused });
     }
@@ -265,7 +266,7 @@ fn refusals_are_a_finding_while_they_go_on() {
 }
 
 #[test]
-fn a_cache_that_turns_over_warns_only_if_that_is_quick_and_nobody_reads() {
+fn cache_warns_only_if_it_quickly_evicts_unread_values() {
     for (reads, step_ms, warns) in [(0, 1_000, true), (3, 1_000, false), (0, MINUTE, false)] {
         let mut turnover = Turnover::default();
         (0..10).for_each(|step| turnover.record_eviction(step * step_ms, &[reads, 0], 10, 100));
@@ -274,7 +275,7 @@ fn a_cache_that_turns_over_warns_only_if_that_is_quick_and_nobody_reads() {
 }
 
 #[test]
-fn a_consumer_that_renews_at_a_new_leader_is_not_silent() {
+fn consumer_that_renews_after_a_leader_change_is_not_reported_silent() {
     let mut work = Work::with_jobs(2);
     work.finish(1, 10);
     let receipts = work.pop(1, 60 * MINUTE);
@@ -287,7 +288,7 @@ fn a_consumer_that_renews_at_a_new_leader_is_not_silent() {
 }
 
 #[test]
-fn a_longer_lease_ends_the_warning_at_once() {
+fn longer_lease_immediately_clears_the_expired_lease_warning() {
     let mut work = Work::with_jobs(3);
     for lease_ms in [1_000, 1_000, 1_000, MINUTE] {
         work.now += 2_000;
@@ -297,7 +298,7 @@ fn a_longer_lease_ends_the_warning_at_once() {
 }
 
 #[test]
-fn a_few_jobs_that_outlast_their_lease_among_many_warn() {
+fn late_acks_warn_even_if_they_affect_few_jobs() {
     let mut work = Work::with_jobs(60);
     for _ in 0..3 {
         let late = work.pop(1, MINUTE + 10);
@@ -309,7 +310,7 @@ fn a_few_jobs_that_outlast_their_lease_among_many_warn() {
 }
 
 #[test]
-fn a_first_job_may_take_long_and_so_may_the_first_worker_after_a_delay() {
+fn warnings_allow_for_the_push_delay_and_for_a_slow_first_job() {
     let mut work = Work::with_jobs(0);
     work.push(20, 5 * MINUTE);
     assert_eq!(work.warnings_after(6 * MINUTE), NONE);
@@ -319,7 +320,7 @@ fn a_first_job_may_take_long_and_so_may_the_first_worker_after_a_delay() {
 }
 
 #[test]
-fn no_cut_of_a_long_error_uncovers_a_password() {
+fn truncating_a_long_error_never_reveals_a_password() {
     for before in 0..300 {
         let error = format!("{} postgres://app:QQQQ@db {}", "x".repeat(before), "y".repeat(300));
         assert!(!failure::masked_summary(&error).contains('Q'), "after {before}");
@@ -327,7 +328,7 @@ fn no_cut_of_a_long_error_uncovers_a_password() {
 }
 
 #[test]
-fn a_job_that_is_run_early_misses_its_worker() {
+fn delayed_job_rescheduled_to_now_triggers_the_no_consumer_warning() {
     let mut work = Work::with_jobs(0);
     let id = JobId::random(work.index.into());
     work.push(1, 24 * 60 * MINUTE);
@@ -348,7 +349,7 @@ impl Work {
 }
 
 #[test]
-fn a_worker_that_fails_among_healthy_ones_is_named_until_it_stops() {
+fn failing_worker_among_healthy_ones_is_reported_until_it_stops() {
     let mut work = Work::with_jobs(100);
     for _ in 0..12 {
         work.worker = name("bad");
@@ -400,7 +401,7 @@ fn a_job_that_hangs_among_short_ones_warns_although_its_lease_is_renewed() {
 }
 
 #[test]
-fn postponed_jobs_are_no_progress() {
+fn repeatedly_postponed_jobs_trigger_the_no_progress_warning() {
     let mut work = Work::with_jobs(500);
     for _ in 0..130 {
         work.now += 1_000;
@@ -412,7 +413,7 @@ fn postponed_jobs_are_no_progress() {
 }
 
 #[test]
-fn jobs_that_poll_warn_only_if_they_pile_up() {
+fn postponed_jobs_warn_only_if_their_backlog_grows() {
     let warnings_after_ten_minutes = |new_jobs| {
         let mut work = Work::with_jobs(3);
         for _ in 0..20 {
@@ -441,7 +442,7 @@ fn a_steady_share_of_dying_jobs_warns() {
 }
 
 #[test]
-fn a_returned_or_expired_job_is_not_running() {
+fn released_and_expired_jobs_are_not_counted_as_running() {
     let mut work = Work::with_jobs(2);
     let receipts = work.pop(1, MINUTE);
     work.pop(1, MINUTE);

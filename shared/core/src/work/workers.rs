@@ -1,23 +1,23 @@
-//! Counts what each consumer of a queue has finished, so that the doctor can name one that fails.
+//! Counts each consumer's successes and failures, so that the doctor can identify a failing one.
 
 use serde::{Deserialize, Serialize};
 
 use crate::protocol::name::Name;
 
-/// What one consumer of a queue is running, and what it has finished in the last minutes.
+/// The jobs that one consumer of a queue is running, and those it finished in the last minutes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Worker {
     pub name: Name,
-    /// The number of jobs that it has leased.
+    /// The number of jobs that the consumer currently has leased.
     pub running: u64,
-    /// Time since the oldest of those jobs was delivered.
+    /// Time since the oldest running job was delivered.
     pub oldest_lease_ms: Option<u64>,
     pub done: u64,
     /// Deliveries that failed, or whose lease expired.
     pub failed: u64,
-    /// The number of different jobs that have failed since its last success.
+    /// The number of different jobs that have failed since the consumer's last success.
     pub failed_in_a_row: u64,
-    /// The error of the last of those jobs.
+    /// The error of the consumer's last failure since its last success.
     pub last_error: String,
 }
 
@@ -42,7 +42,8 @@ pub(super) struct Results {
     done: [u64; 2],
     failed: [u64; 2],
     failed_in_a_row: u64,
-    /// The key of the last job that failed. Its retries say nothing more about the consumer.
+    /// The key of the last job that failed. Its retries do not extend `failed_in_a_row`, because
+    /// they say nothing more about the consumer.
     last_failed: Option<u64>,
     last_error: String,
 }
