@@ -1,4 +1,4 @@
-//! The work of one log entry is bounded, and later entries finish what it leaves.
+//! Tests that the work of one log entry is bounded, and that later entries finish the remainder.
 
 use std::ops::Range;
 
@@ -47,7 +47,7 @@ fn many_commands_in_one_entry_do_not_process_all_due_jobs() {
 }
 
 #[test]
-fn acks_after_a_raised_group_limit_admit_a_bounded_number_and_pops_admit_the_rest() {
+fn removing_a_group_limit_admits_waiting_jobs_in_bounded_batches() {
     const GROUPS: u64 = 300;
     const JOBS: u64 = GROUPS * 101;
     let mut bench = Bench::default();
@@ -70,12 +70,12 @@ fn acks_after_a_raised_group_limit_admit_a_bounded_number_and_pops_admit_the_res
 }
 
 #[test]
-fn one_entry_forgets_the_same_spare_queues_as_an_entry_for_each_command() {
+fn batching_commands_does_not_change_which_empty_queues_are_evicted() {
     let fill = |range: Range<u64>| range.map(|id| push_one(&format!("q{id}"), id));
     let purge = |id: u64| (format!("q{id}"), Command::Purge);
     let mut full = Bench::default();
     apply(&mut full, fill(0..QUEUES_MAX as u64));
-    // Fewer spare queues than the entry needs, and more than it has commands.
+    // Test two cases: fewer spare queues than the entry needs, and more than it has commands.
     for (more_spare, refusals) in [(0..0, 1), (100..120, 0)] {
         let mut together = full.clone();
         for id in [7, 3, 5].into_iter().chain(more_spare.rev()) {
@@ -83,7 +83,8 @@ fn one_entry_forgets_the_same_spare_queues_as_an_entry_for_each_command() {
             apply(&mut together, [purge(id)].into_iter());
         }
         together.now += 1;
-        // After the first push has listed them, one of them is used, and another becomes spare.
+        // The first push lists the spare queues. One of them is then used, and another becomes
+        // spare.
         let commands = fill(20_000..20_001).chain(fill(3..4)).chain([purge(9)]);
         let commands: Vec<_> = commands.chain(fill(20_001..20_004)).collect();
         let mut singly = together.clone();

@@ -1,4 +1,4 @@
-//! What becomes of jobs that fail for good.
+//! Tests of dead letters: jobs that have failed permanently or expired.
 
 use crate::api::format::Format;
 use crate::api::queue::{
@@ -6,14 +6,14 @@ use crate::api::queue::{
 };
 use crate::support::bench::{Bench, id, job};
 
-fn poison(bench: &mut Bench, text: &str) {
+fn push_dead_letter(bench: &mut Bench, text: &str) {
     bench.push(vec![NewJob { max_attempts: 1, ..job(text) }]);
     let receipt = bench.pop(1).pop().unwrap().receipt;
     assert_eq!(bench.nack(&receipt, None), Settled::Dead);
 }
 
 #[test]
-fn after_its_last_attempt_a_job_is_dead_with_cause_and_history() {
+fn last_failed_attempt_creates_a_dead_letter_with_cause_and_errors() {
     let mut bench = Bench::default();
     bench.push_all(&["a"]);
     let mut last = None;
@@ -46,7 +46,7 @@ fn an_expired_lease_counts_as_a_failure() {
 }
 
 #[test]
-fn a_job_without_a_limit_never_dies_of_failures() {
+fn job_with_unlimited_attempts_is_always_retried() {
     let mut bench = Bench::default();
     bench.push(vec![NewJob { max_attempts: 0, ..job("a") }]);
     for _ in 0..50 {
@@ -57,7 +57,7 @@ fn a_job_without_a_limit_never_dies_of_failures() {
 }
 
 #[test]
-fn a_rejected_job_dies_at_once() {
+fn rejected_job_becomes_a_dead_letter_immediately() {
     let mut bench = Bench::default();
     bench.push_all(&["a"]);
     let receipt = bench.pop(1).pop().unwrap().receipt;
@@ -72,7 +72,7 @@ fn a_rejected_job_dies_at_once() {
 }
 
 #[test]
-fn a_job_whose_time_is_over_dies_instead_of_being_delivered() {
+fn expired_job_becomes_a_dead_letter_instead_of_being_delivered() {
     let mut bench = Bench::default();
     bench.push(vec![NewJob { ttl_ms: 1_000, ..job("a") }, NewJob { ttl_ms: 1_000, ..job("b") }]);
     let a = bench.pop(1).pop().unwrap().receipt;
@@ -90,10 +90,10 @@ fn a_job_whose_time_is_over_dies_instead_of_being_delivered() {
 }
 
 #[test]
-fn redriven_letters_begin_anew_at_the_tail() {
+fn redrive_resets_attempts_and_requeues_jobs_at_the_tail() {
     let mut bench = Bench::default();
     for text in ["a", "b", "c"] {
-        poison(&mut bench, text);
+        push_dead_letter(&mut bench, text);
         bench.now += 1;
     }
     bench.push_all(&["new"]);
@@ -112,15 +112,15 @@ fn redriven_letters_begin_anew_at_the_tail() {
 }
 
 #[test]
-fn a_receipt_of_a_former_life_is_stale_after_a_redrive() {
+fn receipt_from_before_a_redrive_is_stale() {
     let mut bench = Bench::default();
-    poison(&mut bench, "a");
+    push_dead_letter(&mut bench, "a");
     bench.run(Command::Redrive { ids: Vec::new(), max: 10 });
     assert_eq!(bench.nack(&Receipt { id: id("a"), token: 1 }, None), Settled::Stale);
 }
 
 #[test]
-fn the_oldest_letters_go_when_there_are_too_many_or_they_are_too_old() {
+fn oldest_dead_letters_are_deleted_beyond_the_count_or_age_limit() {
     for (format, kept) in [(Format::LATEST, DEAD_MAX), (Format::FIRST, DEAD_MAX + 1_999)] {
         let mut bench = Bench::default();
         bench.machine.set_format(format);

@@ -1,4 +1,4 @@
-//! Groups: how many of one run at once, and in which order.
+//! Tests of group limits: how many jobs of a group run concurrently, and in which order.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use crate::api::queue::{Command, Delivery, JobChange, JobOptions, NewJob, Settings, State};
 use crate::support::bench::{Bench, job, name};
 
-fn limited(max_per_group: u32) -> Bench {
+fn bench_with_group_limit(max_per_group: u32) -> Bench {
     let mut bench = Bench::default();
     bench.configure(Settings { max_per_group, ..Settings::default() });
     bench
@@ -19,8 +19,8 @@ fn push(bench: &mut Bench, text: &str, priority: u8) {
     bench.submit(NewJob { priority, ..job(text) }, options);
 }
 
-/// The ids of all jobs, taken one by one.
-fn drained(bench: &mut Bench) -> Vec<String> {
+/// Pops and acknowledges all jobs one at a time, and returns their ids in delivery order.
+fn drain_ids(bench: &mut Bench) -> Vec<String> {
     let next = || {
         let receipt = bench.pop(1).pop()?.receipt;
         bench.ack(&receipt);
@@ -30,28 +30,28 @@ fn drained(bench: &mut Bench) -> Vec<String> {
 }
 
 #[test]
-fn one_at_a_time_the_order_of_pushes_counts_and_otherwise_the_priority() {
+fn group_runs_in_push_order_with_limit_1_and_by_priority_otherwise() {
     for (limit, order) in [(1, ["a1", "a2", "a3", "a4"]), (2, ["a4", "a2", "a1", "a3"])] {
-        let mut bench = limited(limit);
+        let mut bench = bench_with_group_limit(limit);
         for (text, priority) in [("a1", 0), ("a2", 5), ("a3", 0), ("a4", 9)] {
             push(&mut bench, text, priority);
         }
-        assert_eq!(drained(&mut bench), order);
+        assert_eq!(drain_ids(&mut bench), order);
     }
 }
 
 #[test]
-fn a_job_that_gets_its_place_goes_behind_the_ready_ones() {
-    let mut bench = limited(1);
+fn job_that_gets_a_group_slot_is_queued_behind_ready_jobs() {
+    let mut bench = bench_with_group_limit(1);
     for text in ["a1", "a2", "b1", "c1"] {
         push(&mut bench, text, 0);
     }
-    assert_eq!(drained(&mut bench), ["a1", "b1", "c1", "a2"]);
+    assert_eq!(drain_ids(&mut bench), ["a1", "b1", "c1", "a2"]);
 }
 
 #[test]
-fn a_retry_holds_the_group_and_a_dead_or_cancelled_job_frees_it() {
-    let mut bench = limited(1);
+fn retrying_job_keeps_its_group_slot_and_dead_or_cancelled_job_frees_it() {
+    let mut bench = bench_with_group_limit(1);
     for text in ["a1", "a2", "a3"] {
         push(&mut bench, text, 0);
     }
@@ -68,8 +68,8 @@ fn a_retry_holds_the_group_and_a_dead_or_cancelled_job_frees_it() {
 }
 
 #[test]
-fn a_large_group_is_never_in_the_way_of_a_pop() {
-    let mut bench = limited(2);
+fn large_blocked_group_does_not_delay_other_groups() {
+    let mut bench = bench_with_group_limit(2);
     (0..20_000).for_each(|n| push(&mut bench, &format!("a{n}"), 9));
     push(&mut bench, "b", 0);
     assert_eq!(bench.peek(State::Ready).len(), 3);
@@ -77,8 +77,8 @@ fn a_large_group_is_never_in_the_way_of_a_pop() {
 }
 
 #[test]
-fn a_limit_holds_for_the_jobs_that_were_there_before() {
-    let mut bench = limited(0);
+fn new_group_limit_applies_to_existing_jobs() {
+    let mut bench = bench_with_group_limit(0);
     for (text, priority) in [("a1", 0), ("a2", 9), ("a3", 0)] {
         push(&mut bench, text, priority);
     }
@@ -87,12 +87,12 @@ fn a_limit_holds_for_the_jobs_that_were_there_before() {
     let first = bench.pop(9);
     assert_eq!(first.iter().map(|job| job.receipt.id.as_str()).collect::<Vec<_>>(), ["a1"]);
     bench.ack(&first[0].receipt);
-    assert_eq!(drained(&mut bench), ["a2", "a3", "a4"]);
+    assert_eq!(drain_ids(&mut bench), ["a2", "a3", "a4"]);
 }
 
 #[test]
 fn a_limit_that_is_raised_or_removed_lets_waiting_jobs_run() {
-    let mut bench = limited(1);
+    let mut bench = bench_with_group_limit(1);
     for group in ('a'..='z').chain('A'..='Z') {
         (1..=4).for_each(|n| push(&mut bench, &format!("{group}{n}"), 0));
     }
@@ -103,7 +103,7 @@ fn a_limit_that_is_raised_or_removed_lets_waiting_jobs_run() {
     assert_eq!([taken(1), taken(3), taken(0)], [52, 104, 52]);
 }
 
-/// Ends the delivery of a job in one of the ways there are.
+/// Nacks, releases, rejects, cancels or acknowledges a delivered job, depending on `how`.
 fn settle(bench: &mut Bench, job: &Delivery, how: u8) {
     let receipts = vec![job.receipt.clone()];
     let command = match how {
@@ -124,7 +124,7 @@ proptest! {
         limit in 1..4_u32,
         acts in prop::collection::vec((0..4_u8, 0..6_u8, 0..3_usize), 1..120),
     ) {
-        let mut bench = limited(limit);
+        let mut bench = bench_with_group_limit(limit);
         let mut held = Vec::new();
         let mut last = BTreeMap::new();
         for (serial, (act, how, which)) in acts.into_iter().enumerate() {
@@ -146,7 +146,7 @@ proptest! {
             }
         }
         bench.now += 60_000;
-        drained(&mut bench);
+        drain_ids(&mut bench);
         prop_assert_eq!(&bench.counts()[..3], [0; 3]);
         prop_assert_eq!(bench.audit(), [""; 0]);
     }

@@ -1,4 +1,4 @@
-//! Limits of a queue, and what is refused whatever the state is.
+//! Tests of queue limits, and of the validation that does not depend on a queue's state.
 
 use crate::api::Code;
 use crate::api::queue::{
@@ -7,14 +7,14 @@ use crate::api::queue::{
 };
 use crate::support::bench::{Bench, job, name};
 
-fn limit(bench: &mut Bench, limits: Limits) {
+fn set_limits(bench: &mut Bench, limits: Limits) {
     assert_eq!(bench.run(Command::Limit { limits }), Outcome::Set);
 }
 
 #[test]
-fn a_full_queue_refuses_and_says_so() {
+fn full_queue_refuses_pushes_and_names_the_limit() {
     let mut bench = Bench::default();
-    limit(&mut bench, Limits { max_jobs: 2, ..Limits::default() });
+    set_limits(&mut bench, Limits { max_jobs: 2, ..Limits::default() });
     let done = bench.push(vec![job("a"), job("b"), job("c"), job("a")]);
     let [Pushed::Created, Pushed::Created, Pushed::Refused(why), Pushed::Duplicate { .. }] =
         done.as_slice()
@@ -31,7 +31,7 @@ fn a_full_queue_refuses_and_says_so() {
 #[test]
 fn a_full_queue_that_drops_the_oldest_keeps_it_as_a_dead_letter() {
     let mut bench = Bench::default();
-    limit(&mut bench, Limits { max_jobs: 2, overflow: Overflow::DropOldest, ..Limits::default() });
+    set_limits(&mut bench, Limits { max_jobs: 2, overflow: Overflow::DropOldest, ..Limits::default() });
     let jobs = [("a", 5), ("b", 0), ("c", 0)];
     bench.push(
         jobs.iter().map(|(text, priority)| NewJob { priority: *priority, ..job(text) }).collect(),
@@ -45,10 +45,10 @@ fn a_full_queue_that_drops_the_oldest_keeps_it_as_a_dead_letter() {
 }
 
 #[test]
-fn a_limit_that_was_lowered_is_reached_by_dropping() {
+fn drop_oldest_gradually_shrinks_the_queue_to_a_lowered_limit() {
     let mut bench = Bench::default();
     bench.push_all(&["a", "b", "c", "d", "e"]);
-    limit(&mut bench, Limits { max_jobs: 3, overflow: Overflow::DropOldest, ..Limits::default() });
+    set_limits(&mut bench, Limits { max_jobs: 3, overflow: Overflow::DropOldest, ..Limits::default() });
     bench.push_all(&["f"]);
     assert_eq!(bench.counts(), [4, 0, 0, 2]);
     bench.push_all(&["g"]);
@@ -56,16 +56,16 @@ fn a_limit_that_was_lowered_is_reached_by_dropping() {
 }
 
 #[test]
-fn a_burst_follows_the_rate_unless_another_one_was_chosen() {
+fn burst_scales_with_the_rate_unless_it_has_a_custom_value() {
     let after =
         |burst| Limits { rate_per_s: 100, burst, ..Limits::default() }.burst_with(Some(5_000));
     assert_eq!([0, 10, 7].map(after), [500, 500, 7]);
 }
 
 #[test]
-fn no_more_are_in_flight_than_allowed() {
+fn max_in_flight_limits_the_number_of_leased_jobs() {
     let mut bench = Bench::default();
-    limit(&mut bench, Limits { max_in_flight: 2, ..Limits::default() });
+    set_limits(&mut bench, Limits { max_in_flight: 2, ..Limits::default() });
     bench.push_all(&["a", "b", "c"]);
     let taken = bench.pop(3);
     assert_eq!((taken.len(), bench.pop(1).len()), (2, 0));
@@ -74,10 +74,10 @@ fn no_more_are_in_flight_than_allowed() {
 }
 
 #[test]
-fn deliveries_keep_to_the_rate_and_its_burst() {
+fn deliveries_respect_the_rate_limit_and_burst() {
     let mut bench = Bench::default();
     bench.now = 1_000_000;
-    limit(&mut bench, Limits { rate_per_s: 10, burst: 3, ..Limits::default() });
+    set_limits(&mut bench, Limits { rate_per_s: 10, burst: 3, ..Limits::default() });
     let ids: Vec<String> = (0..20).map(|n| n.to_string()).collect();
     bench.push(ids.iter().map(|text| job(text)).collect());
     assert_eq!(bench.pop(20).len(), 3, "a burst after a pause");
@@ -96,18 +96,18 @@ fn deliveries_keep_to_the_rate_and_its_burst() {
 }
 
 #[test]
-fn another_window_for_ids() {
+fn zero_dedup_window_allows_reusing_an_id_right_after_the_ack() {
     let mut bench = Bench::default();
-    limit(&mut bench, Limits { dedup_ms: 0, ..Limits::default() });
+    set_limits(&mut bench, Limits { dedup_ms: 0, ..Limits::default() });
     bench.push_all(&["a"]);
     let receipt = bench.pop(1).pop().unwrap().receipt;
     bench.ack(&receipt);
     assert_eq!(bench.push(vec![job("a")]), [Pushed::Created]);
 }
 
-/// Ids are forgotten a thousand at a time, and nobody used the queue since.
+/// A sweep removes only 1 000 expired ids, so an idle queue can still hold ids past their window.
 #[test]
-fn an_id_is_free_once_its_window_is_over_whatever_is_remembered_still() {
+fn id_is_reusable_after_the_dedup_window_even_if_not_yet_swept() {
     let mut bench = Bench::default();
     for part in 0..3 {
         let ids: Vec<String> = (0..1_000).map(|n| format!("{part}-{n}")).collect();
@@ -122,10 +122,10 @@ fn an_id_is_free_once_its_window_is_over_whatever_is_remembered_still() {
 }
 
 #[test]
-fn with_a_delivery_left_in_the_bucket_the_end_of_a_lease_is_waited_for() {
+fn pop_blocked_by_max_in_flight_is_told_to_retry_when_the_lease_ends() {
     let mut bench = Bench::default();
     let limits = Limits { rate_per_s: 100, burst: 10, max_in_flight: 1, ..Limits::default() };
-    limit(&mut bench, limits);
+    set_limits(&mut bench, limits);
     bench.now = 1_000;
     bench.push_all(&["a", "b"]);
     assert_eq!(bench.pop_request(1, 1, 5_000).jobs.len(), 1);
@@ -134,7 +134,7 @@ fn with_a_delivery_left_in_the_bucket_the_end_of_a_lease_is_waited_for() {
 }
 
 #[test]
-fn long_errors_of_many_jobs_are_cut_and_those_of_few_are_not() {
+fn errors_in_a_pop_reply_are_truncated_only_if_their_total_is_too_large() {
     let mut bench = Bench::default();
     let ids: Vec<String> = (0..200).map(|n| n.to_string()).collect();
     bench.push(ids.iter().map(|text| job(text)).collect());
@@ -152,7 +152,7 @@ fn long_errors_of_many_jobs_are_cut_and_those_of_few_are_not() {
 }
 
 #[test]
-fn what_breaks_a_rule_is_refused_by_name() {
+fn invalid_commands_are_refused_with_a_specific_message() {
     let pop =
         |max, lease_ms| Command::Pop { request: 1, max, lease_ms, ack: false, consumer: name("w") };
     let push = |job| Command::Push { jobs: vec![job] };

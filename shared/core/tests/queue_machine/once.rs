@@ -1,53 +1,54 @@
-//! One request, one effect, and its first answer; what a backup has left is left after it, too.
+//! Tests that a retried request takes effect once and gets its first reply, and that restoring a
+//! backup preserves remaining times.
 
 use crate::api::queue::{Command, NewJob, Outcome, POP_MEMORY_MS, Pushed, Snapshot, State};
 use crate::support::bench::{Bench, job, name};
 
-/// As a node does it, for a client that names its request.
-fn once(bench: &mut Bench, request: u128, command: Command) -> Outcome {
+/// Runs a command wrapped in `Command::Once`, as a node does for a request with an id.
+fn run_once(bench: &mut Bench, request: u128, command: Command) -> Outcome {
     bench.run(command.once(&name("q"), request))
 }
 
-fn pop(request: u128) -> Command {
+fn pop_with_ack(request: u128) -> Command {
     Command::Pop { request, max: 1, lease_ms: 30_000, ack: true, consumer: name("w") }
 }
 
-/// Its answer was lost with a leader.
+/// A client retries such a pop if the reply was lost, for example when the leader failed.
 #[test]
-fn a_pop_that_acknowledges_gives_the_same_jobs_again() {
+fn retried_pop_with_ack_returns_the_same_jobs() {
     let mut bench = Bench::default();
     bench.push_all(&["a", "b"]);
-    let first = once(&mut bench, 1, pop(1));
-    assert_eq!(once(&mut bench, 1, pop(1)), first);
+    let first = run_once(&mut bench, 1, pop_with_ack(1));
+    assert_eq!(run_once(&mut bench, 1, pop_with_ack(1)), first);
     assert_eq!(bench.stats().ready, 1, "the other job is there for the next one");
-    assert_ne!(once(&mut bench, 2, pop(2)), first);
+    assert_ne!(run_once(&mut bench, 2, pop_with_ack(2)), first);
 }
 
 #[test]
-fn what_moves_many_jobs_does_it_once() {
+fn retried_purge_and_delete_take_effect_once() {
     let mut bench = Bench::default();
     bench.push_all(&["a", "b"]);
-    assert_eq!(once(&mut bench, 1, Command::Purge), Outcome::Moved(2));
+    assert_eq!(run_once(&mut bench, 1, Command::Purge), Outcome::Moved(2));
     bench.push_all(&["c"]);
-    assert_eq!(once(&mut bench, 1, Command::Purge), Outcome::Moved(2), "as before, and no more");
+    assert_eq!(run_once(&mut bench, 1, Command::Purge), Outcome::Moved(2), "as before, and no more");
     assert_eq!(bench.stats().ready, 1);
-    assert_eq!(once(&mut bench, 2, Command::Purge), Outcome::Moved(1), "another request");
+    assert_eq!(run_once(&mut bench, 2, Command::Purge), Outcome::Moved(1), "another request");
     bench.push_all(&["d"]);
-    assert_eq!(once(&mut bench, 3, Command::Delete), Outcome::Moved(1));
-    assert_eq!(once(&mut bench, 3, Command::Delete), Outcome::Moved(1));
+    assert_eq!(run_once(&mut bench, 3, Command::Delete), Outcome::Moved(1));
+    assert_eq!(run_once(&mut bench, 3, Command::Delete), Outcome::Moved(1));
 }
 
 #[test]
-fn a_repeated_push_is_no_duplicate_and_another_one_is() {
+fn retried_push_reports_created_but_a_new_request_reports_duplicate() {
     let mut bench = Bench::default();
     let push = |id: &str| Command::Push { jobs: vec![job(id)] };
     let created = Outcome::Pushed(vec![Pushed::Created]);
-    assert_eq!(once(&mut bench, 1, push("a")), created);
-    assert_eq!(once(&mut bench, 1, push("a")), created);
+    assert_eq!(run_once(&mut bench, 1, push("a")), created);
+    assert_eq!(run_once(&mut bench, 1, push("a")), created);
     let duplicate = Outcome::Pushed(vec![Pushed::Duplicate { state: State::Ready }]);
-    assert_eq!(once(&mut bench, 2, push("a")), duplicate);
+    assert_eq!(run_once(&mut bench, 2, push("a")), duplicate);
     assert_eq!(
-        once(&mut bench, 1, push("b")),
+        run_once(&mut bench, 1, push("b")),
         created,
         "one name for two requests mixes nothing up"
     );
@@ -55,10 +56,10 @@ fn a_repeated_push_is_no_duplicate_and_another_one_is() {
 }
 
 #[test]
-fn nothing_is_remembered_for_longer_than_somebody_asks() {
+fn cached_replies_and_acked_ids_expire() {
     let mut bench = Bench::default();
     for n in 0..200_u32 {
-        once(&mut bench, n.into(), Command::Push { jobs: vec![job(&format!("job-{n}"))] });
+        run_once(&mut bench, n.into(), Command::Push { jobs: vec![job(&format!("job-{n}"))] });
         let receipt = bench.pop_request(n.into(), 1, 86_400_000).jobs.remove(0).receipt;
         bench.ack(&receipt);
         bench.now += 10;
@@ -70,7 +71,7 @@ fn nothing_is_remembered_for_longer_than_somebody_asks() {
 }
 
 #[test]
-fn what_had_time_left_in_a_backup_has_as_much_in_a_cluster_that_has_run_longer() {
+fn restoring_a_backup_preserves_remaining_delays_and_ttls() {
     for runs_for in [5_000_000_000, 10] {
         let mut bench = Bench::default();
         bench.now = 1_000_000;

@@ -1,4 +1,4 @@
-//! The options of jobs, changes by id, and the settings of a queue.
+//! Tests of job options, changes to a job by id, and queue settings.
 
 use crate::api::queue::{
     Backoff, Command, Fence, IfExists, JobChange, JobLookup, JobOptions, JobResult, Limits, NewJob,
@@ -15,7 +15,7 @@ fn with_payload(text: &str, payload: &str) -> NewJob {
 }
 
 #[test]
-fn a_replacement_begins_the_delay_anew() {
+fn replacing_a_job_restarts_its_delay() {
     let mut bench = Bench::default();
     for (now, payload, pushed) in [(0, "one", Pushed::Created), (900, "two", Pushed::Replaced)] {
         bench.now = now;
@@ -79,7 +79,7 @@ fn a_late_ack_cancels_its_job_and_no_later_one_with_that_id() {
 }
 
 #[test]
-fn a_job_that_is_being_cancelled_makes_no_duplicate_of_the_next_one() {
+fn push_with_the_id_of_a_cancelled_leased_job_becomes_its_successor() {
     let mut bench = Bench::default();
     bench.push_all(&["a"]);
     let receipts = vec![bench.pop(1).remove(0).receipt];
@@ -107,7 +107,7 @@ fn a_delivery_is_not_extended_beyond_its_time_limit() {
 }
 
 #[test]
-fn a_result_is_kept_for_its_time_and_goes_without_a_command() {
+fn result_expires_automatically_after_its_retention() {
     let mut bench = Bench::default();
     bench.submit(job("a"), JobOptions { retention_ms: Some(500_000), ..JobOptions::default() });
     let receipt = bench.pop(1).remove(0).receipt;
@@ -122,7 +122,7 @@ fn a_result_is_kept_for_its_time_and_goes_without_a_command() {
 }
 
 #[test]
-fn defaults_fill_only_what_is_left_to_them() {
+fn queue_defaults_apply_only_to_unspecified_values() {
     let mut bench = Bench::default();
     let backoff = Some(Backoff { base_ms: 0, max_ms: 0 });
     let lease_ms = Some(700);
@@ -137,7 +137,7 @@ fn defaults_fill_only_what_is_left_to_them() {
 }
 
 #[test]
-fn a_rate_below_one_a_second_gives_the_first_job_at_once() {
+fn rate_below_one_per_second_delivers_the_first_job_immediately() {
     let mut bench = Bench::default();
     bench.configure(Settings {
         rate: Some(Rate { jobs: 1, per_ms: 10_000 }),
@@ -152,7 +152,7 @@ fn a_rate_below_one_a_second_gives_the_first_job_at_once() {
 }
 
 #[test]
-fn a_fence_refuses_smaller_tokens_of_its_name() {
+fn push_with_a_smaller_token_for_the_same_fence_is_refused() {
     let mut bench = Bench::default();
     let mut push = |text, of: Option<&str>, token| {
         let fence = Some(Fence { name: of.map(name), token });
@@ -164,7 +164,7 @@ fn a_fence_refuses_smaller_tokens_of_its_name() {
 }
 
 #[test]
-fn an_instant_is_kept_though_cluster_time_stood_still() {
+fn absolute_due_time_follows_the_wall_clock_when_cluster_time_stalls() {
     let mut bench = Bench::default();
     bench.run(Command::SetClock { offset_ms: 1_000_000 });
     bench.submit(job("instant"), JobOptions { at_ms: Some(1_060_000), ..JobOptions::default() });
@@ -179,7 +179,7 @@ fn an_instant_is_kept_though_cluster_time_stood_still() {
 }
 
 #[test]
-fn jobs_of_one_instant_keep_their_order_also_when_it_passes_between_them() {
+fn jobs_with_the_same_due_time_keep_push_order_even_if_pushed_late() {
     let mut bench = Bench::default();
     let ids: Vec<String> = (0..3_000).map(|n| n.to_string()).collect();
     for (n, text) in ids.iter().enumerate() {
@@ -202,7 +202,7 @@ fn an_ack_can_be_repeated_without_a_dedup_window() {
 }
 
 #[test]
-fn a_queue_that_has_nothing_left_makes_room_for_another() {
+fn empty_queue_is_evicted_for_a_new_one_at_the_queue_limit() {
     let mut bench = Bench::default();
     let push = || Command::Push { jobs: vec![job("a")] };
     (1..QUEUES_MAX).for_each(|n| drop(bench.run_on(&n.to_string(), push())));
@@ -216,7 +216,7 @@ fn a_queue_that_has_nothing_left_makes_room_for_another() {
 }
 
 #[test]
-fn a_snapshot_and_a_backup_have_all_of_it() {
+fn snapshots_and_backups_preserve_job_options_and_settings() {
     let mut bench = Bench::default();
     bench.configure(Settings {
         max_per_group: 1,

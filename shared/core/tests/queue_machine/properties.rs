@@ -1,4 +1,4 @@
-//! Random histories against the invariants and the reference.
+//! Checks random histories against the invariants and the reference model.
 
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
@@ -7,14 +7,15 @@ use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use crate::api::queue::{Command, Outcome, Popped};
 use crate::support::bench::Bench;
 use crate::support::history::{Act, history};
-use crate::support::invariants::Judge;
+use crate::support::invariants::InvariantChecker;
 use crate::support::reference::Reference;
 
-/// Runs a history on the machine and the reference; what the judge saw, or what is wrong.
-fn run(acts: &[Act]) -> Result<Judge, String> {
+/// Runs a history on the machine and the reference model. Returns the invariant checker, or a
+/// description of the first violation.
+fn run_history(acts: &[Act]) -> Result<InvariantChecker, String> {
     let mut bench = Bench::default();
     let mut reference = Reference::default();
-    let mut judge = Judge::default();
+    let mut judge = InvariantChecker::default();
     let mut receipts = Vec::new();
     for (serial, act) in (0_u64..).zip(acts) {
         if let Act::Wait(ms) = act {
@@ -26,12 +27,12 @@ fn run(acts: &[Act]) -> Result<Judge, String> {
             None => bench.tick(),
             Some(command) => {
                 let outcome = bench.run(command.clone());
-                judge.see(bench.now, command, &outcome)?;
+                judge.check_step(bench.now, command, &outcome)?;
                 if let Outcome::Popped(popped) = &outcome {
                     receipts.extend(popped.jobs.iter().map(|job| job.receipt.clone()));
                 }
                 let expected = expected.ok_or("the reference knows no answer")?;
-                if comparable(&outcome) != comparable(&expected) {
+                if without_retry_hint(&outcome) != without_retry_hint(&expected) {
                     return Err(format!(
                         "{command:?}: {outcome:?}, the reference says {expected:?}"
                     ));
@@ -39,7 +40,7 @@ fn run(acts: &[Act]) -> Result<Judge, String> {
             }
         }
         let seen =
-            if bench.machine.query(0, &query()) == nothing() { [0; 4] } else { bench.counts() };
+            if bench.machine.query(0, &stats_query()) == missing_queue_result() { [0; 4] } else { bench.counts() };
         if seen != reference.counts() {
             return Err(format!("{seen:?} jobs, the reference has {:?}", reference.counts()));
         }
@@ -51,16 +52,16 @@ fn run(acts: &[Act]) -> Result<Judge, String> {
     Ok(judge)
 }
 
-fn query() -> crate::api::queue::Query {
+fn stats_query() -> crate::api::queue::Query {
     crate::api::queue::Query::Stats { queue: crate::support::bench::name("q") }
 }
 
-fn nothing() -> crate::api::queue::QueryResult {
+fn missing_queue_result() -> crate::api::queue::QueryResult {
     crate::api::queue::QueryResult::Stats(None)
 }
 
-/// Without the advice when to ask again, which the reference does not give.
-fn comparable(outcome: &Outcome) -> Outcome {
+/// Clears a pop's retry hint, which the reference model does not compute.
+fn without_retry_hint(outcome: &Outcome) -> Outcome {
     match outcome {
         Outcome::Popped(popped) => Outcome::Popped(Popped { next_ms: None, ..popped.clone() }),
         other => other.clone(),
@@ -74,29 +75,29 @@ fn config() -> Config {
 }
 
 #[test]
-fn histories_keep_the_invariants_and_follow_the_reference() {
+fn random_histories_satisfy_the_invariants_and_match_the_reference_model() {
     let mut runner = TestRunner::new(config());
-    runner.run(&history(150), |acts| run(&acts).map(|_| ()).map_err(TestCaseError::fail)).unwrap();
+    runner.run(&history(150), |acts| run_history(&acts).map(|_| ()).map_err(TestCaseError::fail)).unwrap();
 }
 
-/// A suite in which nothing happens proves nothing.
+/// The property test proves nothing unless its histories contain deliveries and stale receipts.
 #[test]
-fn histories_make_everything_happen() {
+fn random_histories_include_many_deliveries_and_stale_receipts() {
     let rng = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
     let mut runner = TestRunner::new_with_rng(config(), rng);
     let (mut deliveries, mut stale) = (0, 0);
     for _ in 0..200 {
         let acts = history(150).new_tree(&mut runner).unwrap().current();
-        let judge = run(&acts).unwrap();
+        let judge = run_history(&acts).unwrap();
         deliveries += judge.deliveries;
         stale += judge.stale;
     }
     assert!(deliveries > 500 && stale > 100, "{deliveries} deliveries, {stale} stale receipts");
 }
 
-/// The judge sees what it is there for: each broken answer is named by its invariant.
+/// The checker must detect invalid outcomes, and name the invariant that each one violates.
 #[test]
-fn broken_answers_are_seen() {
+fn invariant_checker_detects_invalid_outcomes() {
     let mut bench = Bench::default();
     bench.push_all(&["a"]);
     let pop = |request| Command::Pop {
@@ -110,8 +111,8 @@ fn broken_answers_are_seen() {
     let first = bench.run(pop(1));
     let created = Outcome::Pushed(vec![crate::api::queue::Pushed::Created]);
     let seen = |steps: &[(u64, &Command, &Outcome)]| {
-        let mut judge = Judge::default();
-        steps.iter().try_for_each(|(now, command, outcome)| judge.see(*now, command, outcome))
+        let mut judge = InvariantChecker::default();
+        steps.iter().try_for_each(|(now, command, outcome)| judge.check_step(*now, command, outcome))
     };
     let begin = (0, &push, &created);
     let one = pop(1);

@@ -1,10 +1,10 @@
-//! One rule a test.
+//! Tests of the basic queue rules, one rule per test.
 
 use crate::api::queue::{Backoff, Command, NewJob, Pushed, Receipt, Settled, State, backoff_ms};
 use crate::support::bench::{Bench, id, job, name};
 
 #[test]
-fn higher_priorities_go_first_and_equals_in_the_order_of_their_push() {
+fn jobs_are_delivered_by_priority_and_then_in_push_order() {
     let mut bench = Bench::default();
     let jobs = [("a", 0), ("b", 9), ("c", 0), ("d", 5), ("e", 9)];
     bench.push(
@@ -16,7 +16,7 @@ fn higher_priorities_go_first_and_equals_in_the_order_of_their_push() {
 }
 
 #[test]
-fn an_id_is_one_job_until_the_window_after_its_acknowledgement_ends() {
+fn id_is_a_duplicate_until_the_dedup_window_after_its_ack_ends() {
     let mut bench = Bench::default();
     bench.push_all(&["a"]);
     let twice = |bench: &mut Bench| bench.push(vec![job("a")]).pop().unwrap();
@@ -55,7 +55,7 @@ fn a_repeated_pop_gives_the_same_deliveries_while_their_leases_last() {
 }
 
 #[test]
-fn an_empty_answer_is_not_remembered() {
+fn empty_pop_reply_is_not_cached() {
     let mut bench = Bench::default();
     assert_eq!(bench.pop_request(1, 1, 1_000).jobs, []);
     bench.push_all(&["a"]);
@@ -85,7 +85,7 @@ fn a_lost_lease_makes_its_receipt_stale_for_every_command() {
 }
 
 #[test]
-fn a_repeated_command_on_a_receipt_answers_as_before() {
+fn retried_ack_nack_and_release_return_the_same_result() {
     let mut bench = Bench::default();
     bench.push_all(&["a", "b", "c"]);
     let taken = bench.pop(3);
@@ -118,7 +118,7 @@ fn an_expired_lease_brings_the_job_to_the_head_of_its_priority() {
 }
 
 #[test]
-fn an_extended_lease_runs_anew_from_the_extension() {
+fn extended_lease_counts_from_the_time_of_the_extension() {
     let mut bench = Bench::default();
     bench.push_all(&["a"]);
     let receipt = bench.pop(1).pop().unwrap().receipt;
@@ -132,7 +132,7 @@ fn an_extended_lease_runs_anew_from_the_extension() {
 }
 
 #[test]
-fn a_failed_job_pauses_longer_each_time_and_before_format_6_comes_back_at_the_head() {
+fn backoff_doubles_and_retries_go_to_the_head_before_format_6() {
     let mut bench = Bench::default();
     bench.machine.set_format(crate::api::format::Format(5));
     bench.push_all(&["a", "b"]);
@@ -163,7 +163,7 @@ fn a_job_that_returns_after_a_delay_goes_behind_the_ready_jobs() {
 }
 
 #[test]
-fn a_backoff_has_its_limit_and_differs_between_jobs() {
+fn backoff_is_capped_and_jittered_per_job() {
     let backoff = Backoff { base_ms: 1_000, max_ms: 60_000 };
     let pauses: Vec<u64> = (1..=40).map(|n| backoff_ms(backoff, &id("a"), n)).collect();
     assert!(pauses.iter().all(|ms| *ms <= 75_000), "{pauses:?}");
@@ -187,7 +187,7 @@ fn a_delayed_job_is_never_early() {
 }
 
 #[test]
-fn a_released_job_is_not_counted_and_comes_back_first() {
+fn release_requeues_a_job_at_the_head_without_counting_an_attempt() {
     let mut bench = Bench::default();
     bench.push_all(&["a", "b"]);
     for _ in 0..10 {
@@ -198,7 +198,7 @@ fn a_released_job_is_not_counted_and_comes_back_first() {
 }
 
 #[test]
-fn jobs_that_come_back_together_keep_their_order() {
+fn jobs_requeued_together_keep_their_order() {
     let mut bench = Bench::default();
     bench.push(["a", "b", "c", "d"].map(|id| NewJob { max_attempts: 0, ..job(id) }).to_vec());
     let receipts =
@@ -228,7 +228,7 @@ fn a_pop_that_acknowledges_at_once_leaves_no_lease() {
 }
 
 #[test]
-fn a_paused_queue_takes_jobs_and_gives_none() {
+fn paused_queue_accepts_pushes_but_delivers_nothing() {
     let mut bench = Bench::default();
     bench.push_all(&["a"]);
     bench.run(Command::Pause { reason: "deploy".to_owned() });
@@ -241,7 +241,7 @@ fn a_paused_queue_takes_jobs_and_gives_none() {
 }
 
 #[test]
-fn a_purge_takes_all_but_the_dead_and_makes_receipts_stale() {
+fn purge_removes_all_jobs_except_dead_letters_and_invalidates_receipts() {
     let mut bench = Bench::default();
     bench.push_all(&["dead", "leased", "ready"]);
     let dead = bench.pop(1).pop().unwrap().receipt;

@@ -1,18 +1,19 @@
-//! Snapshots: the same machine, canonical bytes, tokens that go on.
+//! Tests that snapshots restore the same machine, have a canonical encoding, and never reuse
+//! tokens.
 
 use crate::api::queue::{Command, QueueMachine, Snapshot};
 use crate::support::bench::{Bench, job};
 
-fn bytes(machine: &QueueMachine) -> Vec<u8> {
+fn encode_snapshot(machine: &QueueMachine) -> Vec<u8> {
     postcard::to_stdvec(&machine.frozen()).unwrap()
 }
 
-fn read(bytes: &[u8]) -> Snapshot {
+fn decode_snapshot(bytes: &[u8]) -> Snapshot {
     postcard::from_bytes(bytes).unwrap()
 }
 
-/// A queue with something everywhere.
-fn full() -> Bench {
+/// Returns a queue with a job in each state.
+fn populated_bench() -> Bench {
     let mut bench = Bench::default();
     bench.push_all(&["a", "b", "c", "d", "e"]);
     let taken = bench.pop(4);
@@ -24,23 +25,23 @@ fn full() -> Bench {
 }
 
 #[test]
-fn a_restored_machine_is_the_same_and_goes_on_the_same() {
-    let mut bench = full();
+fn restored_machine_equals_the_original_and_behaves_identically() {
+    let mut bench = populated_bench();
     let mut copy = bench.clone();
-    copy.machine = QueueMachine::restore(read(&bytes(&bench.machine))).unwrap();
+    copy.machine = QueueMachine::restore(decode_snapshot(&encode_snapshot(&bench.machine))).unwrap();
     assert_eq!(copy.machine, bench.machine);
     for _ in 0..5 {
         bench.now += 5_000;
         copy.now += 5_000;
         assert_eq!(bench.pop(2), copy.pop(2));
-        assert_eq!(bytes(&bench.machine), bytes(&copy.machine));
+        assert_eq!(encode_snapshot(&bench.machine), encode_snapshot(&copy.machine));
     }
 }
 
 #[test]
-fn a_restored_backup_gives_no_token_twice() {
-    let mut bench = full();
-    let backup = read(&bytes(&bench.machine));
+fn restoring_a_backup_never_reuses_a_token() {
+    let mut bench = populated_bench();
+    let backup = decode_snapshot(&encode_snapshot(&bench.machine));
     bench.push(vec![job("later")]);
     let later = bench.pop(2).pop().unwrap().receipt;
     bench.machine = bench.machine.restore_backup(backup, 0).unwrap();
@@ -49,7 +50,7 @@ fn a_restored_backup_gives_no_token_twice() {
 }
 
 #[test]
-fn a_queue_that_was_emptied_leaves_only_what_it_counted() {
+fn snapshot_of_a_drained_queue_holds_only_counters() {
     let mut bench = Bench::default();
     for round in 0_u32..2_000 {
         bench.push_all(&[&format!("job-{round}")]);
@@ -59,15 +60,15 @@ fn a_queue_that_was_emptied_leaves_only_what_it_counted() {
     }
     bench.now += 300_000;
     bench.pop(1);
-    let small = bytes(&bench.machine).len();
+    let small = encode_snapshot(&bench.machine).len();
     assert!(small < 200, "{small} bytes are left of an empty queue");
 }
 
-/// A backup comes from outside, and whatever it holds reaches every node at once.
+/// A backup is external input, and its contents reach all nodes at once, so it must be validated.
 #[test]
-fn a_state_that_cannot_be_is_refused() {
-    let machine = full().machine;
-    let good = bytes(&machine);
+fn corrupted_backups_are_refused_or_restore_without_panics() {
+    let machine = populated_bench().machine;
+    let good = encode_snapshot(&machine);
     let mut refused = 0;
     for at in 0..good.len() {
         for value in [0, 0x7f, 0xff] {
@@ -80,8 +81,8 @@ fn a_state_that_cannot_be_is_refused() {
                 refused += 1;
                 continue;
             };
-            // Whatever is left of it goes on.
-            let mut bench = full();
+            // A machine that was restored from an altered backup must keep running without a panic.
+            let mut bench = populated_bench();
             bench.machine = machine;
             bench.now += 1_000_000;
             bench.push(vec![job("after")]);

@@ -1,4 +1,4 @@
-//! One queue under test, with its clock in the test's hand.
+//! A test harness for one queue, with a clock that the test controls.
 
 use crate::api::name::Name;
 use crate::api::queue::{
@@ -16,7 +16,7 @@ pub(crate) fn id(text: &str) -> JobId {
     JobId::parse(text).unwrap()
 }
 
-/// A job of no particular kind: its payload is its id.
+/// Returns a job with ordinary settings, which has `text` as both its id and its payload.
 pub(crate) fn job(text: &str) -> NewJob {
     NewJob {
         id: id(text),
@@ -52,7 +52,7 @@ impl Bench {
         self.run_on("q", command)
     }
 
-    /// An entry without commands: what ends by itself, ends.
+    /// Applies an entry without commands, which processes expired leases and due jobs.
     pub(crate) fn tick(&mut self) {
         self.index += 1;
         self.machine
@@ -74,7 +74,7 @@ impl Bench {
         assert_eq!(self.run(Command::Configure { settings }), Outcome::Set);
     }
 
-    /// Whether the job was changed.
+    /// Applies `change` to the job with id `text`, and returns whether the job was changed.
     pub(crate) fn change(&mut self, text: &str, change: JobChange) -> bool {
         let outcome = self.run(Command::ChangeJob { id: id(text), change });
         matches!(outcome, Outcome::JobChanged { is_changed: true, .. })
@@ -98,13 +98,13 @@ impl Bench {
         popped
     }
 
-    /// A pop of its own.
+    /// Pops up to `max` jobs with a new request id and a lease of 10 s.
     pub(crate) fn pop(&mut self, max: u32) -> Vec<Delivery> {
         self.pops += 1;
         self.pop_request(self.pops, max, 10_000).jobs
     }
 
-    /// The ids that a pop gives.
+    /// Pops up to `max` jobs, and returns their ids.
     pub(crate) fn pop_ids(&mut self, max: u32) -> Vec<String> {
         self.pop(max).iter().map(|job| job.receipt.id.to_string()).collect()
     }
@@ -130,7 +130,7 @@ impl Bench {
         }
     }
 
-    /// Ready, delayed, leased, dead.
+    /// Returns the numbers of ready, delayed, leased and dead jobs.
     pub(crate) fn counts(&self) -> [u64; 4] {
         let stats = self.stats();
         [stats.ready, stats.delayed, stats.leased, stats.dead]

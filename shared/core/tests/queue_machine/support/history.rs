@@ -1,4 +1,5 @@
-//! Random histories: few ids, few requests, so that everything meets everything.
+//! Generates random histories. They use few job ids and request ids, so that commands often
+//! collide.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -6,7 +7,7 @@ use proptest::prelude::*;
 use crate::api::queue::{Backoff, Command, JobId, Limits, NewJob, Overflow, Receipt};
 use crate::support::bench::{id, name};
 
-/// A step of a history; receipts are those that the machine gave before.
+/// One step of a history. Steps refer to receipts that the machine has issued earlier.
 #[derive(Debug, Clone)]
 pub(crate) enum Act {
     Wait(u64),
@@ -23,10 +24,10 @@ pub(crate) enum Act {
         lease_ms: u64,
         ack: bool,
     },
-    /// On one of the receipts seen so far, the latest first.
+    /// Settles an earlier receipt. `which` counts back from the latest one.
     Settle {
         which: usize,
-        how: How,
+        how: SettleAction,
     },
     Pause,
     Resume,
@@ -49,7 +50,7 @@ pub(crate) enum Act {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum How {
+pub(crate) enum SettleAction {
     Ack,
     Nack(Option<u64>),
     Reject,
@@ -57,17 +58,17 @@ pub(crate) enum How {
     Extend(u64),
 }
 
-fn how() -> impl Strategy<Value = How> {
+fn settle_strategy() -> impl Strategy<Value = SettleAction> {
     prop_oneof![
-        4 => Just(How::Ack),
-        3 => prop_oneof![Just(None), (0_u64..3_000).prop_map(Some)].prop_map(How::Nack),
-        1 => Just(How::Reject),
-        1 => Just(How::Release),
-        2 => (100_u64..3_000).prop_map(How::Extend),
+        4 => Just(SettleAction::Ack),
+        3 => prop_oneof![Just(None), (0_u64..3_000).prop_map(Some)].prop_map(SettleAction::Nack),
+        1 => Just(SettleAction::Reject),
+        1 => Just(SettleAction::Release),
+        2 => (100_u64..3_000).prop_map(SettleAction::Extend),
     ]
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn step_strategy() -> impl Strategy<Value = Act> {
     let push = (0_u8..12, 0_u8..3, prop_oneof![3 => Just(0), 1 => 1_u64..2_000], 0_u32..4)
         .prop_flat_map(|(id, priority, delay_ms, max_attempts)| {
             prop_oneof![5 => Just(0), 1 => 100_u64..3_000].prop_map(move |ttl_ms| Act::Push {
@@ -86,7 +87,7 @@ fn act() -> impl Strategy<Value = Act> {
         10 => prop_oneof![3 => 0_u64..300, 1 => 300_u64..4_000].prop_map(Act::Wait),
         12 => push,
         14 => pop,
-        14 => (0_usize..6, how()).prop_map(|(which, how)| Act::Settle { which, how }),
+        14 => (0_usize..6, settle_strategy()).prop_map(|(which, how)| Act::Settle { which, how }),
         1 => Just(Act::Pause),
         2 => Just(Act::Resume),
         1 => Just(Act::Purge),
@@ -97,9 +98,9 @@ fn act() -> impl Strategy<Value = Act> {
     ]
 }
 
-/// Histories of up to `length` steps.
+/// Returns a strategy for histories of fewer than `length` steps.
 pub(crate) fn history(length: usize) -> impl Strategy<Value = Vec<Act>> {
-    vec(act(), 1..length)
+    vec(step_strategy(), 1..length)
 }
 
 fn job_id(number: u8) -> JobId {
@@ -107,7 +108,8 @@ fn job_id(number: u8) -> JobId {
 }
 
 impl Act {
-    /// The command; `None`: time passes, or there is no such receipt.
+    /// Returns the command for this step, or `None` if the step only waits or its receipt does not
+    /// exist.
     pub(crate) fn command(&self, serial: u64, receipts: &[Receipt]) -> Option<Command> {
         Some(match self {
             Self::Wait(_) => return None,
@@ -155,7 +157,7 @@ impl Act {
     }
 }
 
-impl How {
+impl SettleAction {
     fn command(self, receipts: Vec<Receipt>) -> Command {
         let error = "a reason".to_owned();
         match self {

@@ -1,4 +1,4 @@
-//! The invariants, judged from what a client sees alone.
+//! Checks the queue's invariants using only the commands and outcomes that a client sees.
 
 use std::collections::BTreeMap;
 
@@ -6,20 +6,20 @@ use crate::api::queue::{
     Command, Delivery, JobId, NewJob, Outcome, Popped, Pushed, Receipt, Settled,
 };
 
-/// What a client can know.
+/// Tracks what a client can know about the queue, and checks each outcome against it.
 #[derive(Debug, Default)]
-pub(crate) struct Judge {
+pub(crate) struct InvariantChecker {
     pushed: BTreeMap<JobId, (NewJob, u64)>,
-    /// Leases that were given and, as far as one can tell, not ended: token and end.
+    /// The token and expiry time of each lease that is not known to have ended.
     leases: BTreeMap<JobId, (u64, u64)>,
-    /// Failures of each job's present life.
+    /// The number of failures of each job since its push or the last redrive.
     failures: BTreeMap<JobId, u32>,
-    /// The commands that ended leases.
+    /// The name of the command that ended each lease.
     ended: BTreeMap<Receipt, &'static str>,
-    /// What each pop gave last.
+    /// The receipts that each pop request returned last.
     pops: BTreeMap<u128, Vec<Receipt>>,
     last_token: u64,
-    /// Not delivered before.
+    /// The earliest time at which each job may be delivered.
     not_before: BTreeMap<JobId, u64>,
     pub(crate) deliveries: u64,
     pub(crate) stale: u64,
@@ -27,21 +27,21 @@ pub(crate) struct Judge {
 
 type Verdict = Result<(), String>;
 
-impl Judge {
-    /// Judges one step.
-    pub(crate) fn see(&mut self, now: u64, command: &Command, outcome: &Outcome) -> Verdict {
+impl InvariantChecker {
+    /// Checks one command and its outcome against the invariants.
+    pub(crate) fn check_step(&mut self, now: u64, command: &Command, outcome: &Outcome) -> Verdict {
         match (command, outcome) {
             (Command::Push { jobs }, Outcome::Pushed(done)) => {
-                jobs.iter().zip(done).try_for_each(|(job, done)| self.pushed(now, job, done))
+                jobs.iter().zip(done).try_for_each(|(job, done)| self.record_push(now, job, done))
             }
             (Command::Pop { request, lease_ms, ack, .. }, Outcome::Popped(popped)) => {
                 let receipts = popped.jobs.iter().map(|job| job.receipt.clone()).collect();
                 self.pops.insert(*request, receipts);
-                self.popped(now, *lease_ms, *ack, popped)
+                self.check_pop(now, *lease_ms, *ack, popped)
             }
             (Command::Extend { receipts, lease_ms }, Outcome::Settled(done)) => {
                 for (receipt, done) in receipts.iter().zip(done) {
-                    self.held(now, receipt, *done)?;
+                    self.check_receipt(now, receipt, *done)?;
                     if *done == Settled::Done {
                         self.leases.insert(receipt.id.clone(), (receipt.token, now + lease_ms));
                     }
@@ -49,16 +49,16 @@ impl Judge {
                 Ok(())
             }
             (Command::Ack { receipts }, Outcome::Settled(done)) => {
-                self.settled(now, receipts, done, "ack", 0)
+                self.check_settlement(now, receipts, done, "ack", 0)
             }
             (Command::Nack { receipts, delay_ms, .. }, Outcome::Settled(done)) => {
-                self.settled(now, receipts, done, "nack", delay_ms.unwrap_or(0))
+                self.check_settlement(now, receipts, done, "nack", delay_ms.unwrap_or(0))
             }
             (Command::Reject { receipts, .. }, Outcome::Settled(done)) => {
-                self.settled(now, receipts, done, "reject", 0)
+                self.check_settlement(now, receipts, done, "reject", 0)
             }
             (Command::Release { receipts }, Outcome::Settled(done)) => {
-                self.settled(now, receipts, done, "release", 0)
+                self.check_settlement(now, receipts, done, "release", 0)
             }
             (Command::GiveBack { request }, Outcome::Moved(1..)) => {
                 let taken = self.pops.remove(request).unwrap_or_default();
@@ -68,14 +68,15 @@ impl Judge {
                 };
                 let receipts: Vec<Receipt> = taken.into_iter().filter(held).collect();
                 let done = vec![Settled::Done; receipts.len()];
-                self.settled(now, &receipts, &done, "release", 0)
+                self.check_settlement(now, &receipts, &done, "release", 0)
             }
             (Command::Purge, _) => {
                 self.leases.clear();
                 Ok(())
             }
             (Command::Redrive { .. }, _) => {
-                // Which ones is not said: their failures start again, those of leases that ran out too.
+                // The outcome does not name the redriven jobs, so reset the failures of all jobs,
+                // including those from expired leases.
                 self.failures.clear();
                 self.not_before.clear();
                 self.leases.retain(|_, (_, until)| *until > now);
@@ -85,7 +86,7 @@ impl Judge {
         }
     }
 
-    fn pushed(&mut self, now: u64, job: &NewJob, done: &Pushed) -> Verdict {
+    fn record_push(&mut self, now: u64, job: &NewJob, done: &Pushed) -> Verdict {
         if *done != Pushed::Created {
             return Ok(());
         }
@@ -101,7 +102,7 @@ impl Judge {
         Ok(())
     }
 
-    fn popped(&mut self, now: u64, lease_ms: u64, ack: bool, popped: &Popped) -> Verdict {
+    fn check_pop(&mut self, now: u64, lease_ms: u64, ack: bool, popped: &Popped) -> Verdict {
         let mut last = u8::MAX;
         for job in &popped.jobs {
             let id = &job.receipt.id;
@@ -114,7 +115,7 @@ impl Judge {
             if self.leases.get(id).is_some_and(|(token, _)| *token == job.receipt.token) {
                 continue;
             }
-            self.delivered(now, job)?;
+            self.check_delivery(now, job)?;
             if job.priority > last {
                 return Err(format!("Q7: {id} was behind one of a lower priority"));
             }
@@ -129,7 +130,7 @@ impl Judge {
         Ok(())
     }
 
-    fn delivered(&mut self, now: u64, job: &Delivery) -> Verdict {
+    fn check_delivery(&mut self, now: u64, job: &Delivery) -> Verdict {
         let id = &job.receipt.id;
         let token = job.receipt.token;
         self.deliveries += 1;
@@ -139,7 +140,7 @@ impl Judge {
                     "Q3: {id} is leased under {other} until {until}, and {token} at {now}"
                 ));
             }
-            // It ran out.
+            // The previous lease expired, which counts as a failure.
             *self.failures.entry(id.clone()).or_default() += 1;
         }
         if token <= self.last_token {
@@ -156,8 +157,8 @@ impl Judge {
         Ok(())
     }
 
-    /// An answer other than stale is for the lease in force, or repeats what was done.
-    fn held(&mut self, now: u64, receipt: &Receipt, done: Settled) -> Verdict {
+    /// Checks that a receipt that was not reported as stale belongs to the job's current lease.
+    fn check_receipt(&mut self, now: u64, receipt: &Receipt, done: Settled) -> Verdict {
         if done == Settled::Stale {
             self.stale += 1;
             return Ok(());
@@ -168,7 +169,7 @@ impl Judge {
         }
     }
 
-    fn settled(
+    fn check_settlement(
         &mut self,
         now: u64,
         receipts: &[Receipt],
@@ -180,7 +181,7 @@ impl Judge {
             if self.ended.get(receipt) == Some(&how) {
                 continue;
             }
-            self.held(now, receipt, *done)?;
+            self.check_receipt(now, receipt, *done)?;
             if *done == Settled::Stale {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! What the tests of the queue share.
+//! Helpers shared by the queue tests.
 
 pub(crate) mod bench;
 pub(crate) mod history;

@@ -1,4 +1,4 @@
-//! The queue as one would write it without a thought to speed: one list, searched every time.
+//! A naive reference model of the queue, which keeps one list and searches it for every operation.
 
 use crate::api::queue::{
     Command, Delivery, JobId, Limits, NewJob, Outcome, Overflow, Popped, Pushed, Receipt, Settled,
@@ -13,11 +13,11 @@ struct Job {
     attempts: u32,
     errors: Vec<String>,
     ended: Option<(u64, &'static str)>,
-    at: At,
+    at: JobState,
 }
 
 #[derive(Debug, Clone)]
-enum At {
+enum JobState {
     Ready(i64),
     Delayed(u64),
     Leased(u64, u64),
@@ -30,7 +30,8 @@ pub(crate) struct Reference {
     token: u64,
     jobs: Vec<Job>,
     done: Vec<(JobId, u64, u64)>,
-    /// Receipts of acks, and until when they are known whatever the dedup window is.
+    /// The receipts of acks, each with the time until which it is remembered regardless of the
+    /// dedup window.
     acked: Vec<(Receipt, u64)>,
     pops: Vec<(u128, u64, Vec<Receipt>, bool)>,
     limits: Limits,
@@ -42,7 +43,7 @@ pub(crate) struct Reference {
 impl Reference {
     pub(crate) fn run(&mut self, now: u64, command: Option<&Command>) -> Option<Outcome> {
         self.now = now;
-        self.pass_time();
+        self.process_due_jobs();
         self.forget_pops();
         Some(match command? {
             Command::Push { jobs } => {
@@ -51,16 +52,16 @@ impl Reference {
             Command::Pop { request, max, lease_ms, ack, .. } => {
                 Outcome::Popped(self.pop(*request, *max, *lease_ms, *ack))
             }
-            Command::Ack { receipts } => self.each(receipts, "ack", Self::ack),
+            Command::Ack { receipts } => self.settle_each(receipts, "ack", Self::ack),
             Command::Nack { receipts, delay_ms, error } => {
-                self.each(receipts, "nack", |me, at| me.fail(at, error, *delay_ms))
+                self.settle_each(receipts, "nack", |me, at| me.fail(at, error, *delay_ms))
             }
-            Command::Reject { receipts, error } => self.each(receipts, "reject", |me, at| {
+            Command::Reject { receipts, error } => self.settle_each(receipts, "reject", |me, at| {
                 me.jobs[at].errors.push(error.clone());
-                me.jobs[at].at = At::Dead(me.now);
+                me.jobs[at].at = JobState::Dead(me.now);
                 Settled::Dead
             }),
-            Command::Release { receipts } => self.each(receipts, "release", Self::release),
+            Command::Release { receipts } => self.settle_each(receipts, "release", Self::release),
             Command::GiveBack { request } => Outcome::Moved(self.give_back(*request)),
             Command::Extend { receipts, lease_ms } => {
                 let until = self.now + lease_ms;
@@ -80,20 +81,20 @@ impl Reference {
             }
             Command::Purge => {
                 let before = self.jobs.len();
-                self.jobs.retain(|job| matches!(job.at, At::Dead(_)));
+                self.jobs.retain(|job| matches!(job.at, JobState::Dead(_)));
                 Outcome::Moved((before - self.jobs.len()) as u64)
             }
-            // Not among the random commands: it is a beginning anew.
+            // Random histories do not include `Delete`, which resets the whole queue.
             Command::Delete => {
                 let jobs = self.jobs.len() as u64;
                 *self = Self { now: self.now, ..Self::default() };
                 Outcome::Moved(jobs)
             }
-            // Not among the random commands.
+            // Random histories do not include `Once`.
             Command::Once { command, .. } => return self.run(now, Some(command)),
             Command::Redrive { ids, max } => Outcome::Moved(self.redrive(ids, *max)),
             Command::PurgeDead { max, .. } => {
-                let dead = self.dead(&[], *max);
+                let dead = self.select_dead_letters(&[], *max);
                 self.jobs.retain(|job| !dead.contains(&job.new.id));
                 Outcome::Moved(dead.len() as u64)
             }
@@ -104,18 +105,18 @@ impl Reference {
     fn release(&mut self, at: usize) -> Settled {
         self.jobs[at].attempts -= 1;
         if self.jobs[at].ends.is_some_and(|end| end <= self.now) {
-            self.jobs[at].at = At::Dead(self.now);
+            self.jobs[at].at = JobState::Dead(self.now);
             return Settled::Dead;
         }
         self.move_to_head(at);
         Settled::Done
     }
 
-    /// A pop is known for its lease, and as long as one of its jobs is leased.
+    /// Forgets each pop whose original lease has ended, unless one of its jobs is still leased.
     fn forget_pops(&mut self) {
         let mut pops = std::mem::take(&mut self.pops);
         pops.retain(|(_, until, receipts, _)| {
-            *until > self.now || receipts.iter().any(|receipt| self.leased(receipt).is_some())
+            *until > self.now || receipts.iter().any(|receipt| self.find_leased_job(receipt).is_some())
         });
         self.pops = pops;
     }
@@ -127,40 +128,40 @@ impl Reference {
         };
         let held = |me: &Self, receipt: &Receipt| {
             let at = me.find(&receipt.id)?;
-            matches!(me.jobs[at].at, At::Leased(token, _) if token == receipt.token).then_some(())
+            matches!(me.jobs[at].at, JobState::Leased(token, _) if token == receipt.token).then_some(())
         };
         let back: Vec<Receipt> =
             receipts.into_iter().rev().filter(|one| held(self, one).is_some()).collect();
         for receipt in &back {
-            // One by one: each is in front of those before.
-            self.each(std::slice::from_ref(receipt), "release", Self::release);
+            // Release the jobs one at a time, so that each is placed ahead of the previous ones.
+            self.settle_each(std::slice::from_ref(receipt), "release", Self::release);
         }
         back.len() as u64
     }
 
-    /// Ready, delayed, leased, dead.
+    /// Returns the numbers of ready, delayed, leased and dead jobs.
     pub(crate) fn counts(&self) -> [u64; 4] {
         let mut counts = [0; 4];
         for job in &self.jobs {
             let place = match job.at {
-                At::Ready(_) => 0,
-                At::Delayed(..) => 1,
-                At::Leased(..) => 2,
-                At::Dead(_) => 3,
+                JobState::Ready(_) => 0,
+                JobState::Delayed(..) => 1,
+                JobState::Leased(..) => 2,
+                JobState::Dead(_) => 3,
             };
             counts[place] += 1;
         }
         counts
     }
 
-    fn pass_time(&mut self) {
+    fn process_due_jobs(&mut self) {
         let now = self.now;
         let due = |job: &Job| match job.at {
-            At::Leased(token, until) if until <= now => Some((0, until, token)),
-            At::Ready(_) | At::Delayed(..) if job.ends.is_some_and(|end| end <= now) => {
+            JobState::Leased(token, until) if until <= now => Some((0, until, token)),
+            JobState::Ready(_) | JobState::Delayed(..) if job.ends.is_some_and(|end| end <= now) => {
                 Some((1, job.ends.unwrap(), 0))
             }
-            At::Delayed(due) if due <= now => Some((2, due, 0)),
+            JobState::Delayed(due) if due <= now => Some((2, due, 0)),
             _ => None,
         };
         let mut head = self.head;
@@ -172,26 +173,27 @@ impl Reference {
             .min()
         {
             if kind != last {
-                self.in_order(head);
+                self.restore_head_order(head);
                 (head, last) = (self.head, kind);
             }
             match kind {
                 0 => {
                     self.fail(at, "the lease of worker ran out", Some(0));
                 }
-                1 => self.jobs[at].at = At::Dead(now),
+                1 => self.jobs[at].at = JobState::Dead(now),
                 _ => self.move_to_tail(at),
             }
         }
-        self.in_order(head);
+        self.restore_head_order(head);
         self.done.retain(|(_, _, until)| *until > now);
         self.acked.retain(|(_, until)| *until > now);
     }
 
-    /// What came to the head since it was there stands as it came.
-    fn in_order(&mut self, before: i64) {
+    /// Reverses the jobs that were requeued since the head was at `before`, so that they are
+    /// delivered in the order in which they were requeued.
+    fn restore_head_order(&mut self, before: i64) {
         for job in &mut self.jobs {
-            if let At::Ready(order) = &mut job.at
+            if let JobState::Ready(order) = &mut job.at
                 && *order < before
             {
                 *order = self.head + before - 1 - *order;
@@ -201,12 +203,12 @@ impl Reference {
 
     fn move_to_head(&mut self, at: usize) {
         self.head -= 1;
-        self.jobs[at].at = At::Ready(self.head);
+        self.jobs[at].at = JobState::Ready(self.head);
     }
 
     fn move_to_tail(&mut self, at: usize) {
         self.tail += 1;
-        self.jobs[at].at = At::Ready(self.tail);
+        self.jobs[at].at = JobState::Ready(self.tail);
     }
 
     fn find(&self, id: &JobId) -> Option<usize> {
@@ -216,10 +218,10 @@ impl Reference {
     fn push(&mut self, new: &NewJob) -> Pushed {
         if let Some(at) = self.find(&new.id) {
             let state = match self.jobs[at].at {
-                At::Ready(_) => State::Ready,
-                At::Delayed(..) => State::Delayed,
-                At::Leased(..) => State::Leased,
-                At::Dead(_) => State::Dead,
+                JobState::Ready(_) => State::Ready,
+                JobState::Delayed(..) => State::Delayed,
+                JobState::Leased(..) => State::Leased,
+                JobState::Dead(_) => State::Dead,
             };
             return Pushed::Duplicate { state };
         }
@@ -234,13 +236,13 @@ impl Reference {
             }
             let victim = (0..self.jobs.len())
                 .filter_map(|at| match self.jobs[at].at {
-                    At::Ready(order) => Some((self.jobs[at].new.priority, order, at)),
+                    JobState::Ready(order) => Some((self.jobs[at].new.priority, order, at)),
                     _ => None,
                 })
                 .min();
             match victim {
                 Some((.., at)) if self.limits.overflow == Overflow::DropOldest => {
-                    self.jobs[at].at = At::Dead(self.now);
+                    self.jobs[at].at = JobState::Dead(self.now);
                 }
                 _ if again => {}
                 _ if max == 1 => return Pushed::Refused("the queue is full: 1 job".to_owned()),
@@ -248,10 +250,10 @@ impl Reference {
             }
         }
         let at = if new.delay_ms > 0 {
-            At::Delayed(self.now + new.delay_ms)
+            JobState::Delayed(self.now + new.delay_ms)
         } else {
             self.tail += 1;
-            At::Ready(self.tail)
+            JobState::Ready(self.tail)
         };
         let ends = (new.ttl_ms > 0).then_some(self.now + new.ttl_ms);
         self.jobs.push(Job {
@@ -275,7 +277,7 @@ impl Reference {
             let jobs = receipts.iter().filter_map(|receipt| {
                 let job = &self.jobs[self.find(&receipt.id)?];
                 match job.at {
-                    At::Leased(token, until) if token == receipt.token => {
+                    JobState::Leased(token, until) if token == receipt.token => {
                         Some(self.delivery(job, token, until - self.now))
                     }
                     _ => None,
@@ -294,14 +296,14 @@ impl Reference {
             }
             let first = (0..self.jobs.len())
                 .filter_map(|at| match self.jobs[at].at {
-                    At::Ready(order) => Some((9 - self.jobs[at].new.priority, order, at)),
+                    JobState::Ready(order) => Some((9 - self.jobs[at].new.priority, order, at)),
                     _ => None,
                 })
                 .min();
             let Some((.., at)) = first else { break };
             self.token += 1;
             self.jobs[at].attempts += 1;
-            self.jobs[at].at = At::Leased(self.token, self.now + lease_ms);
+            self.jobs[at].at = JobState::Leased(self.token, self.now + lease_ms);
             jobs.push(self.delivery(&self.jobs[at], self.token, if ack { 0 } else { lease_ms }));
         }
         if ack {
@@ -330,38 +332,38 @@ impl Reference {
         }
     }
 
-    fn leased(&self, receipt: &Receipt) -> Option<usize> {
+    fn find_leased_job(&self, receipt: &Receipt) -> Option<usize> {
         let at = self.find(&receipt.id)?;
-        matches!(self.jobs[at].at, At::Leased(token, _) if token == receipt.token).then_some(at)
+        matches!(self.jobs[at].at, JobState::Leased(token, _) if token == receipt.token).then_some(at)
     }
 
-    fn each(
+    fn settle_each(
         &mut self,
         receipts: &[Receipt],
         name: &'static str,
         mut how: impl FnMut(&mut Self, usize) -> Settled,
     ) -> Outcome {
         let head = self.head;
-        let one = |receipt: &Receipt| match self.leased(receipt) {
+        let one = |receipt: &Receipt| match self.find_leased_job(receipt) {
             Some(at) => {
                 self.jobs[at].ended = Some((receipt.token, name));
                 how(self, at)
             }
-            None => self.repeated(receipt, name),
+            None => self.settle_without_lease(receipt, name),
         };
         let settled = receipts.iter().map(one).collect();
-        self.in_order(head);
+        self.restore_head_order(head);
         Outcome::Settled(settled)
     }
 
-    fn repeated(&self, receipt: &Receipt, name: &str) -> Settled {
+    fn settle_without_lease(&self, receipt: &Receipt, name: &str) -> Settled {
         if name == "ack" && self.acked.iter().any(|(known, _)| known == receipt) {
             return Settled::Done;
         }
         if let Some(at) = self.find(&receipt.id) {
             return match self.jobs[at].ended {
                 Some((token, how)) if (token, how) == (receipt.token, name) => {
-                    if matches!(self.jobs[at].at, At::Dead(_)) {
+                    if matches!(self.jobs[at].at, JobState::Dead(_)) {
                         Settled::Dead
                     } else {
                         Settled::Done
@@ -378,7 +380,7 @@ impl Reference {
     }
 
     fn ack(&mut self, at: usize) -> Settled {
-        let At::Leased(token, _) = self.jobs[at].at else {
+        let JobState::Leased(token, _) = self.jobs[at].at else {
             return Settled::Stale;
         };
         self.acked.push((Receipt { id: self.jobs[at].new.id.clone(), token }, self.now + 16_000));
@@ -398,31 +400,32 @@ impl Reference {
         job.errors.push(error.to_owned());
         let over = job.new.max_attempts > 0 && job.attempts >= job.new.max_attempts;
         if over || job.ends.is_some_and(|end| end <= now) {
-            job.at = At::Dead(now);
+            job.at = JobState::Dead(now);
             return Settled::Dead;
         }
         let pause = delay.unwrap_or_else(|| backoff_ms(job.new.backoff, &job.new.id, job.attempts));
         if pause == 0 {
             self.move_to_head(at);
         } else {
-            job.at = At::Delayed(now + pause);
+            job.at = JobState::Delayed(now + pause);
         }
         Settled::Done
     }
 
     fn extend(&mut self, receipt: &Receipt, until: u64) -> Settled {
-        let Some(at) = self.leased(receipt) else {
+        let Some(at) = self.find_leased_job(receipt) else {
             return Settled::Stale;
         };
-        self.jobs[at].at = At::Leased(receipt.token, until);
+        self.jobs[at].at = JobState::Leased(receipt.token, until);
         Settled::Done
     }
 
-    /// Dead letters by id, or the oldest; of one time the one that was pushed first.
-    fn dead(&self, ids: &[JobId], max: u32) -> Vec<JobId> {
+    /// Returns up to `max` of the dead letters in `ids`, or of all if `ids` is empty. They are
+    /// ordered by time of death, and then by push.
+    fn select_dead_letters(&self, ids: &[JobId], max: u32) -> Vec<JobId> {
         let mut dead: Vec<(u64, usize)> = (0..self.jobs.len())
             .filter_map(|at| match self.jobs[at].at {
-                At::Dead(since) => Some((since, at)),
+                JobState::Dead(since) => Some((since, at)),
                 _ => None,
             })
             .filter(|(_, at)| ids.is_empty() || ids.contains(&self.jobs[*at].new.id))
@@ -432,7 +435,7 @@ impl Reference {
     }
 
     fn redrive(&mut self, ids: &[JobId], max: u32) -> u64 {
-        let dead = self.dead(ids, max);
+        let dead = self.select_dead_letters(ids, max);
         for id in &dead {
             let at = self.find(id).unwrap();
             self.move_to_tail(at);
