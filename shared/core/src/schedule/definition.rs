@@ -11,8 +11,8 @@ use crate::queue::{self, Command, History, IfExists, JobId, SCHEDULE_BYTES_MAX, 
 const TIMING_MAX: usize = 512;
 /// Maximum interval between two runs.
 const INTERVAL_MAX_MS: u64 = 366 * DAY_MS;
-/// Maximum size of a schedule's job. The rest of the record is reserved for the timing and the run
-/// state.
+/// Maximum size of a schedule's job. The rest of the record is reserved for the timing and for the
+/// data that firing adds.
 const JOB_MAX: usize = SCHEDULE_BYTES_MAX - 2 * 1024;
 
 /// The definition of a schedule.
