@@ -56,7 +56,8 @@ pub enum WriteStep {
     Done,
     /// Executes this conditional write.
     Replace(Op),
-    /// Executes the [`removal`]. If the key is missing, that still cancels a load of the old value.
+    /// Executes the [`removal`]. If the key is missing, the removal still cancels a load of the old
+    /// value.
     Evict,
 }
 

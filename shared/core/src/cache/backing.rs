@@ -13,27 +13,29 @@ use super::item::{Item, Operation, Session};
 use super::line_events::Change;
 use crate::collections::vec_map::VecMap;
 
-/// Versions to skip if some assigned versions may be lost: more than a node can assign to a key
-/// before it writes the value back ([`line`](super::line)).
+/// The number of versions to skip if some assigned versions may be lost. It is more than a node can
+/// assign to a key before it writes the value back ([`line`](super::line)).
 pub const SKIP: u64 = 1 << 20;
 
-/// Versions to skip if the backing store itself may have lost some, like a Redis that was restored
-/// from an older snapshot: more than are assigned in weeks.
+/// The number of versions to skip if the backing store itself may have lost data, like a Redis that
+/// was restored from an older snapshot. It is more than are assigned in weeks.
 pub const SKIP_ANEW: u64 = 1 << 36;
 
-/// Versions per millisecond in a backing store that can lose data: more changes than any store
-/// accepts, while the numbers stay below 2^53 for two centuries.
+/// How many versions correspond to one millisecond in a backing store that can lose data. No store
+/// accepts this many changes, and versions still stay below 2^53 for two centuries.
 const VERSIONS_PER_MS: u64 = 1 << 10;
 
-/// Versions to skip if the backing store may have lost everything, and the highest version it
-/// knows is `found`. The next version is then higher than all versions assigned before this time.
+/// Returns how many versions to skip if the backing store may have lost everything, and the highest
+/// version that it knows is `found`.
+///
+/// The next version is then higher than all versions assigned before `wall_ms`.
 pub fn skip_to(wall_ms: u64, found: u64) -> u64 {
     let next = wall_ms.saturating_mul(VERSIONS_PER_MS);
     // If the clock was set back, it cannot be used.
     if next > found { next - found } else { SKIP_ANEW }
 }
 
-/// The permission to write, and the version of the last change.
+/// Tracks which epoch and sessions may write, and the version of the last change.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WriteFence<P: Ord, N: Ord> {
     /// The epoch in which writes are accepted; 0: none.
@@ -49,20 +51,20 @@ pub struct WriteFence<P: Ord, N: Ord> {
 pub struct KeyState<I, V, Out> {
     /// The item.
     pub item: Item<V>,
-    /// The last write that changed it.
+    /// The id and outcome of the last write that changed the key.
     pub last: Option<(I, Option<Out>)>,
 }
 
 /// The decision about a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WriteDecision<V, Out> {
-    /// It was already executed, with this outcome: do nothing.
+    /// The write was already executed, with this outcome, and must not run again.
     Repeated(Option<Out>),
-    /// The writer has lost its right: do nothing.
+    /// The writer has lost its right to write, so the write is refused.
     Fenced,
-    /// Execute it.
+    /// The write must be executed.
     Take {
-        /// The new item; `None`: unchanged.
+        /// The new item, or `None` if the key is unchanged.
         changed: Option<Item<V>>,
         /// The result, which is remembered if the key changes.
         outcome: Option<Out>,
@@ -76,12 +78,12 @@ impl<P: Ord, N: Ord> Default for WriteFence<P, N> {
 }
 
 impl<P: Ord + Clone, N: Ord + Clone> WriteFence<P, N> {
-    /// The epoch in which writes are accepted; 0: none.
+    /// Returns the epoch in which writes are accepted, or 0 if there is none.
     pub fn serving(&self) -> u64 {
         self.serving
     }
 
-    /// The version of the last change, which is also the version of every absent key.
+    /// Returns the version of the last change, which is also the version of every absent key.
     pub fn versions(&self) -> u64 {
         self.versions
     }
@@ -98,9 +100,11 @@ impl<P: Ord + Clone, N: Ord + Clone> WriteFence<P, N> {
         epoch == self.serving
     }
 
-    /// Refuses writes of this session and of earlier ones of the node to this partition. Returns
-    /// false and does nothing if another epoch is active. Also skips this many versions, once,
-    /// because the session may have assigned versions that are lost.
+    /// Refuses writes to this partition from this session and from the node's earlier sessions.
+    /// Returns false and does nothing if another epoch is active.
+    ///
+    /// The first call also skips `skip` versions, because the session may have assigned versions
+    /// that are lost.
     pub fn fence(&mut self, partition: &P, node: &N, session: Session, skip: u64) -> bool {
         let serves = self.serving > 0 && session.epoch == self.serving;
         if serves {
@@ -115,18 +119,19 @@ impl<P: Ord + Clone, N: Ord + Clone> WriteFence<P, N> {
         serves
     }
 
+    /// Advances the version counter by `skip`, so that those versions are never assigned.
     fn pass_over(&mut self, skip: u64) {
         self.versions = self.versions.saturating_add(skip);
     }
 
-    /// Accepts no writes until the next [`take_over`](Self::take_over), and continues the versions
-    /// from this one.
+    /// Refuses all writes until the next [`take_over`](Self::take_over), and sets the version
+    /// counter to `versions`.
     pub fn shut(&mut self, versions: u64) {
         *self = Self { serving: 0, fences: VecMap::new(), versions };
     }
 
-    /// Decides about a write to a key of this partition with this state. It changes nothing; call
-    /// [`took`](Self::took) after the write was executed.
+    /// Decides whether to execute a write to a key in `partition` whose state is `known`. This
+    /// changes nothing, so call [`took`](Self::took) after executing the write.
     pub fn decide_write<I: PartialEq, O: Operation>(
         &self,
         partition: &P,
@@ -138,7 +143,7 @@ impl<P: Ord + Clone, N: Ord + Clone> WriteFence<P, N> {
         if let Some((_, outcome)) = known.last.as_ref().filter(|(last, _)| last == id) {
             return WriteDecision::Repeated(outcome.clone());
         }
-        if !self.takes(partition, by) {
+        if !self.accepts_writer(partition, by) {
             return WriteDecision::Fenced;
         }
         match change {
@@ -156,8 +161,8 @@ impl<P: Ord + Clone, N: Ord + Clone> WriteFence<P, N> {
         self.versions = self.versions.max(version);
     }
 
-    /// Whether this writer may write to this partition.
-    pub(super) fn takes(&self, partition: &P, by: &Writer<N>) -> bool {
+    /// Returns whether this writer may write to this partition.
+    pub(super) fn accepts_writer(&self, partition: &P, by: &Writer<N>) -> bool {
         if self.serving == 0 {
             return false;
         }
@@ -194,7 +199,7 @@ impl<N: Ord + Clone, V: Clone, Out: Clone> OneKey<N, V, Out> {
         &self.known.item
     }
 
-    /// The key has expired, by the clock of the backing store.
+    /// Expires the key, as the clock of the backing store would.
     pub(super) fn expire(&mut self) {
         self.known =
             KeyState { item: Item { version: self.gate.versions(), value: None }, last: None };
@@ -251,25 +256,25 @@ mod tests {
         backing.write(&Writer::Holder("a", by), ("a", id), &Change::Apply(Add(add)))
     }
 
-    fn done(version: u64, value: u64) -> WriteResult<u64, u64> {
+    fn done_result(version: u64, value: u64) -> WriteResult<u64, u64> {
         let item = Item { version, value: Some(value) };
         WriteResult::Done { item, outcome: Some(value), until: None }
     }
 
     #[test]
-    fn a_repeated_write_is_done_once_and_answered_twice() {
+    fn repeated_write_executes_once_and_returns_the_same_result() {
         let mut backing = BackingStore::default();
         backing.gate.take_over(1, 0);
         let by = Session { epoch: 1, generation: 1 };
-        assert_eq!(add(&mut backing, by, 1, 5), done(1, 5));
-        assert_eq!(add(&mut backing, by, 1, 5), done(1, 5));
+        assert_eq!(add(&mut backing, by, 1, 5), done_result(1, 5));
+        assert_eq!(add(&mut backing, by, 1, 5), done_result(1, 5));
         backing.gate.fence(&(), &"a", by, 0);
-        assert_eq!(add(&mut backing, by, 1, 5), done(1, 5), "it was done, whoever may write now");
+        assert_eq!(add(&mut backing, by, 1, 5), done_result(1, 5), "it was done, whoever may write now");
         assert_eq!(add(&mut backing, by, 2, 5), WriteResult::Fenced);
     }
 
     #[test]
-    fn fences_are_of_an_epoch() {
+    fn fences_apply_only_within_their_epoch() {
         let mut backing = BackingStore::default();
         let first = Session { epoch: 1, generation: 1 };
         let second = Session { epoch: 1, generation: 2 };
@@ -279,22 +284,22 @@ mod tests {
         assert!(backing.gate.fence(&(), &"a", first, 0));
         assert!(backing.gate.take_over(1, 0), "again: the fence stays");
         assert_eq!(add(&mut backing, first, 1, 1), WriteResult::Fenced);
-        assert_eq!(add(&mut backing, second, 2, 1), done(1, 1));
+        assert_eq!(add(&mut backing, second, 2, 1), done_result(1, 1));
         assert!(backing.gate.take_over(2, 0) && !backing.gate.take_over(1, 0), "never back");
         assert_eq!(add(&mut backing, second, 3, 1), WriteResult::Fenced);
         assert!(!backing.gate.fence(&(), &"a", second, 0), "a home of the past fences nobody off");
-        assert_eq!(add(&mut backing, Session { epoch: 2, generation: 1 }, 4, 1), done(2, 2));
+        assert_eq!(add(&mut backing, Session { epoch: 2, generation: 1 }, 4, 1), done_result(2, 2));
         backing.gate.shut(100);
         assert_eq!(
             backing.write(&Writer::Home(0), ("a", 5), &Change::Apply(Add(1))),
             WriteResult::Fenced
         );
         assert!(backing.gate.take_over(3, 0));
-        assert_eq!(add(&mut backing, Session { epoch: 3, generation: 1 }, 6, 1), done(101, 3));
+        assert_eq!(add(&mut backing, Session { epoch: 3, generation: 1 }, 6, 1), done_result(101, 3));
     }
 
     #[test]
-    fn versions_of_a_memory_that_forgot_are_later_than_all_before() {
+    fn versions_after_data_loss_exceed_all_earlier_versions() {
         let (then, now) = (1_800_000_000_000, 1_800_000_060_000);
         let first = skip_to(then, 0);
         let given = first + 60_000 * 1_000;
@@ -305,17 +310,17 @@ mod tests {
     }
 
     #[test]
-    fn versions_are_passed_over_once() {
+    fn repeated_fence_or_takeover_skips_versions_only_once() {
         let mut backing = BackingStore::default();
         let by = Session { epoch: 1, generation: 1 };
         backing.gate.take_over(1, 0);
-        assert_eq!(add(&mut backing, by, 1, 1), done(1, 1));
+        assert_eq!(add(&mut backing, by, 1, 1), done_result(1, 1));
         assert!(backing.gate.fence(&(), &"b", by, SKIP) && backing.gate.fence(&(), &"b", by, SKIP));
         assert_eq!(backing.gate.versions(), 1 + SKIP, "a repetition passes none over");
-        assert_eq!(add(&mut backing, by, 2, 1), done(2 + SKIP, 2));
+        assert_eq!(add(&mut backing, by, 2, 1), done_result(2 + SKIP, 2));
         let other = Session { epoch: 2, generation: 1 };
         assert!(!backing.gate.fence(&(), &"b", other, SKIP));
         assert!(backing.gate.take_over(2, SKIP) && backing.gate.take_over(2, SKIP));
-        assert_eq!(add(&mut backing, other, 3, 1), done(3 + 2 * SKIP, 3));
+        assert_eq!(add(&mut backing, other, 3, 1), done_result(3 + 2 * SKIP, 3));
     }
 }

@@ -23,13 +23,13 @@ pub type WriteId = u128;
 /// The author of a write: a node that holds the key, or its home.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Writer<N = Name> {
-    /// A node that holds the key exclusively, in that session with the key's home.
+    /// A node that holds the key exclusively, and its session with the key's home.
     Holder(N, Session),
-    /// The home of the key, in that epoch.
+    /// The home of the key, and the epoch in which it serves.
     Home(u64),
 }
 
-/// What is written.
+/// The content of a write to the backing store.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum WritePayload {
     /// A change that the backing store evaluates.
@@ -39,7 +39,7 @@ pub enum WritePayload {
     Put {
         /// The value.
         value: Value,
-        /// Its version.
+        /// The version of the key.
         version: u64,
     },
     /// Like `Apply`, but for several changes merged into one. Since format 4.
@@ -60,7 +60,7 @@ pub enum Command {
     Write {
         /// The key.
         key: Key,
-        /// Who writes.
+        /// The author of the write.
         by: Writer,
         /// Id of the write.
         id: WriteId,
@@ -92,18 +92,22 @@ pub enum Command {
         /// Number of versions to skip: some of earlier epochs may be lost.
         skip: u64,
     },
-    /// Removes keys that no node has a copy of. Since format 3, like all that follow.
+    /// Evicts keys that no node has a copy of. This and all later variants require at least format
+    /// 3.
     Evict {
-        /// Their home. Its fence is that of [`EVICTING`], whatever the partitions of the keys are.
+        /// The home of the keys. It is checked against the fence of [`EVICTING`], regardless of the
+        /// partitions of the keys.
         by: Writer,
-        /// The keys, each only if it still has this version and is no lock.
+        /// The keys with their versions. A key is evicted only if it still has that version and is
+        /// not a lock.
         keys: Vec<(Key, u64)>,
     },
-    /// Sets what a full store does.
+    /// Sets the policy that applies when the store is full.
     SetPolicy {
         /// The policy.
         policy: Policy,
-        /// Only if none was ever set. In Redis, `Evict` that was set in this way counts as none.
+        /// If true, sets the policy only if none was ever set. In Redis, an `Evict` policy that was
+        /// set in this way counts as unset.
         if_none: bool,
     },
     /// Begins a load of a missing key, unless one is in progress.
@@ -121,10 +125,10 @@ pub enum Command {
         key: Key,
         /// Identifies the load.
         ticket: u64,
-        /// How long it lasts from now; 0 ends it.
+        /// How long the load lasts from now. 0 ends the load.
         lease_ms: u64,
     },
-    /// An invalidation begins: loads in progress must not fill the keys that it covers.
+    /// Announces an invalidation, so that loads in progress do not fill the keys that it covers.
     Invalidating(Selector),
     /// Removes the fence of a key.
     ClearFence(Key),
@@ -149,7 +153,7 @@ pub enum Command {
     RecordLease {
         /// The node.
         holder: SenderId,
-        /// The length.
+        /// The length of the lease in milliseconds.
         lease_ms: u64,
     },
 }
@@ -179,7 +183,8 @@ impl Command {
     }
 }
 
-/// The partition whose fences also hold for evictions, so that one fence stops a late copy of the command.
+/// The partition whose fences also apply to evictions, so that a single fence stops a delayed copy
+/// of an `Evict` command.
 pub const EVICTING: u16 = 0;
 
 /// The result of a command. Append only: the variant's number is sent over the network.
@@ -203,11 +208,11 @@ pub enum CommandResult {
         /// Limit in bytes.
         limit: u64,
     },
-    /// Result of `Fence`, `Replace` and `TakeOver`: false if the epoch did not match. Of later commands: false if
-    /// there was nothing to do.
+    /// A boolean result. For `Fence`, `Replace` and `TakeOver`, false means that the epoch did not
+    /// match. For later commands, it means that there was nothing to do.
     Is(bool),
-    /// Result of `Write` and `Claim`: other keys must be evicted first, to make room for this many bytes. Nothing
-    /// was changed.
+    /// Result of `Write` and `Claim`: other keys must be evicted first, to make room for this many
+    /// bytes. Nothing was changed.
     NoRoom(u64),
     /// Result of `Evict`: the number of keys.
     Evicted(u64),
@@ -229,8 +234,11 @@ impl Command {
             || self.op().is_some_and(|op| matches!(op.action.edit().expiry, Expiry::At(_)))
     }
 
-    /// Whether this result is no proof that an earlier copy of the command, which was not answered, had no effect. That
-    /// one may have been executed, and forgotten when its key expired; or it may arrive when there is room for it.
+    /// Returns whether an earlier, unanswered copy of the command may have an effect despite this
+    /// result.
+    ///
+    /// That copy may have been executed and then forgotten when its key expired, or it may arrive
+    /// later, when there is room for it.
     pub const fn leaves_doubt(&self, result: &CommandResult) -> bool {
         match result {
             CommandResult::Fenced => true,
@@ -250,28 +258,30 @@ impl Command {
 /// A query of the backing store.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Query {
-    /// One key.
+    /// Reads one key.
     Get(Key),
-    /// Keys, sorted by name.
+    /// Lists keys, sorted by name.
     Keys {
-        /// Filter.
+        /// Selects the keys to list.
         of: Selector,
         /// Start after this key.
         after: Option<Key>,
         /// Maximum number of keys (at most [`PAGE_MAX`]).
         limit: u32,
     },
-    /// Size and limits.
+    /// Returns the size and the limit of the store.
     Size,
-    /// The same in detail. Since format 3, like all that follow.
+    /// Like `Size`, but with the policy and eviction statistics. This and all later variants
+    /// require at least format 3.
     Usage,
-    /// The keys that could be evicted at these places in their order.
+    /// Returns the evictable keys at these ranks in the eviction order.
     Sample(Vec<Run>),
     /// Whether a key is being loaded, and its expired value.
     Loading(Key),
-    /// Like `Keys`, but also those whose expired value is still kept, so that an invalidation reaches it.
+    /// Like `Keys`, but includes keys whose expired value is still kept, so that an invalidation
+    /// reaches those values too.
     KeysAndExpired {
-        /// Filter.
+        /// Selects the keys to list.
         of: Selector,
         /// Start after this key.
         after: Option<Key>,
@@ -344,7 +354,8 @@ pub enum QueryResult {
     Loading {
         /// A load is in progress.
         is_claimed: bool,
-        /// The value that has expired, if it is still kept, and for how many milliseconds it has been expired.
+        /// The value that has expired, if it is still kept, and for how many milliseconds it has
+        /// been expired.
         expired: Option<(Item<Value>, u64)>,
     },
     /// Result of `ValueVersion`, or `None` if the key is missing.
@@ -361,18 +372,18 @@ pub enum QueryResult {
 pub struct KeyView<K = Key> {
     /// The key.
     pub key: K,
-    /// Its version.
+    /// The version of the key.
     pub version: u64,
-    /// Size of its value in bytes.
+    /// Size of the value in bytes.
     pub bytes: u64,
     /// Remaining time to live.
     pub ttl_ms: Option<u64>,
-    /// Its tags.
+    /// The tags of the key.
     pub tags: Arc<[Tag]>,
 }
 
 impl<K> KeyView<K> {
-    /// The same with the key in another type, if it can have that.
+    /// Converts the key to another type. Returns `None` if the `key` function does.
     #[doc(hidden)]
     pub fn convert<To>(self, key: impl FnOnce(K) -> Option<To>) -> Option<KeyView<To>> {
         let Self { version, bytes, ttl_ms, tags, .. } = self;
@@ -448,12 +459,12 @@ impl WritePayload {
         if let Self::Merged(merged) = self { merged.earlier.into() } else { 0 }
     }
 
-    /// The value.
+    /// Returns the bytes of the value that is written, or an empty slice if there is no value.
     pub fn bytes(&self) -> &[u8] {
         self.value().map(|value| value.bytes.as_slice()).unwrap_or_default()
     }
 
-    /// The value.
+    /// Returns the value that is written, if any.
     fn value(&self) -> Option<&Value> {
         match self {
             Self::Apply(op) | Self::Merged(Merged { op, .. }) => op.action.value(),
@@ -463,7 +474,7 @@ impl WritePayload {
 }
 
 impl Command {
-    /// Approximate size in a log entry.
+    /// Returns the approximate size of the command in a log entry.
     pub fn size(&self) -> usize {
         let most_of_it = match self {
             Self::Write { key, write, .. } => {

@@ -30,11 +30,11 @@ pub enum HomeRequest<O> {
 /// A request with its sender.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Request<N, O> {
-    /// Its id.
+    /// The id of the request.
     pub id: RequestId,
     /// The session that requests the line; the line is granted only to this session.
     pub by: Option<(N, Session)>,
-    /// The request.
+    /// What the sender asks for.
     pub want: HomeRequest<O>,
 }
 
@@ -45,7 +45,7 @@ pub enum HomeEffect<N, V, O> {
     Revoke {
         /// The node.
         from: N,
-        /// Its session.
+        /// The node's session.
         session: Session,
         /// Id for the acknowledgement.
         id: u64,
@@ -254,8 +254,8 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
                     self.revoke_all(numbers, RevokeKind::Invalidate, &mut out);
                     return out;
                 }
-                let gid = numbers.grant();
-                let right = self.give(node.clone(), *session, gid, *right, told.1);
+                let gid = numbers.next_grant();
+                let right = self.record_grant(node.clone(), *session, gid, *right, told.1);
                 self.given = Some(told);
                 out.push(HomeEffect::Grant { request, right, item: item.clone(), gid });
             }
@@ -293,15 +293,17 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
         out
     }
 
-    /// The version that a node got with its grant, if the node may have changed the key since, in
-    /// this session or in any; 0: the key did not exist.
+    /// Returns the version that `node` was granted, if it holds the key exclusively and so may have
+    /// changed it since. 0 means that the key did not exist.
+    ///
+    /// If `session` is `None`, any session of the node matches.
     pub fn given_to(&self, node: &N, session: Option<Session>) -> Option<u64> {
         let Holders::Exclusive(owner, holder) = &self.holders else { return None };
         let has = owner == node && session.is_none_or(|session| holder.session == session);
         has.then(|| self.given.map_or(0, |(version, _)| version))
     }
 
-    /// The holders with their rights.
+    /// Returns the nodes that hold the key, with their rights.
     pub fn holders(&self) -> impl Iterator<Item = (&N, Right)> {
         let (sharers, owner) = match &self.holders {
             Holders::Shared(sharers) => (Some(sharers), None),
@@ -311,7 +313,7 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
         sharers.chain(owner)
     }
 
-    /// The request whose change the backing store is executing.
+    /// Returns the request whose change the backing store is executing.
     pub fn executing(&self) -> Option<RequestId> {
         let serving = self.serving.as_ref().filter(|one| one.stage == Stage::BackingStore)?;
         matches!(serving.request.want, HomeRequest::Execute(_)).then_some(serving.request.id)
@@ -342,21 +344,24 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
         waiting.is_some_and(|(expected, _)| *expected == id)
     }
 
-    /// Number of requests in the queue behind the current one; `None`: no request is being served.
+    /// Returns the number of requests queued behind the current one, or `None` if no request is
+    /// being served.
     pub fn waiting(&self) -> Option<usize> {
         self.serving.as_ref().map(|_| self.queue.len())
     }
 
-    /// True if the entry can be removed.
+    /// Returns whether the entry can be removed.
     pub fn is_empty(&self) -> bool {
         let idle = self.serving.is_none() && self.queue.is_empty() && self.unfenced.is_empty();
         idle && self.holders().next().is_none()
     }
 
+    /// Returns the holders of the key other than `node`.
     fn others<'a>(&'a self, node: &'a N) -> impl Iterator<Item = &'a N> {
         self.holders().map(|(holder, _)| holder).filter(move |holder| *holder != node)
     }
 
+    /// Records that `node` has lost its right to the key. If `kept` is true, it remains a reader.
     fn taken(&mut self, node: &N, kept: bool) {
         match &mut self.holders {
             Holders::Shared(sharers) => {
@@ -376,10 +381,12 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
         }
     }
 
+    /// Records a grant, and returns the right that the node gets.
+    ///
     /// A single reader of an existing key gets it exclusively, so that it can write without asking
     /// again. An absent key is only shared: if a node owned it exclusively, only this node would
     /// know whether it still is absent.
-    fn give(
+    fn record_grant(
         &mut self,
         node: N,
         session: Session,
@@ -441,7 +448,8 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
     ) {
         let Some(serving) = &mut self.serving else { return };
         serving.stage = Stage::Revoking;
-        // The node that requests a line has none, or is about to get a stronger right.
+        // Revoke nothing from the requesting node: it has no line, or is about to get a stronger
+        // right.
         let asks = |node: &N| match (&serving.request.by, &serving.request.want) {
             (Some((by, _)), HomeRequest::Line(_)) => by == node,
             _ => false,
@@ -453,10 +461,10 @@ impl<N: Ord + Clone, O: Clone> Entry<N, O> {
             }
             Holders::Exclusive(owner, holder) => vec![(owner.clone(), holder.session)],
         };
-        let upto = numbers.so_far();
+        let upto = numbers.last_grant();
         let from: Vec<(N, Session)> = from.into_iter().filter(|(node, _)| !asks(node)).collect();
         for (node, session) in from.iter().cloned() {
-            let id = numbers.revocation();
+            let id = numbers.next_revocation_id();
             serving.waiting.insert(node.clone(), (id, session));
             out.push(HomeEffect::Revoke { from: node, session, id, upto, take });
         }

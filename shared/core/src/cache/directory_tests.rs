@@ -7,22 +7,22 @@ const SESSION: Session = Session { epoch: 1, generation: 1 };
 
 type Effects = Vec<HomeEffect<&'static str, u8, u8>>;
 
-fn line(id: u64) -> Request<&'static str, u8> {
+fn shared_line_request(id: u64) -> Request<&'static str, u8> {
     Request { id, by: Some(("a", SESSION)), want: HomeRequest::Line(Right::Shared) }
 }
 
 #[test]
-fn a_key_that_is_cleared_goes_on() {
+fn requests_queued_behind_a_clear_are_still_served() {
     let live = |_: &&'static str| Some(SESSION);
     let mut entry = Entry::default();
     let mut numbers = Sequences::new(1);
     let item = Item { version: 1, value: Some(7) };
-    drop::<Effects>(entry.request(&mut numbers, &live, line(1)));
+    drop::<Effects>(entry.request(&mut numbers, &live, shared_line_request(1)));
     drop::<Effects>(entry.read(&mut numbers, &live, &item));
     let clear = |id| Request { id, by: None, want: HomeRequest::Clear };
     let todo: Effects = entry.request(&mut numbers, &live, clear(2));
     assert!(matches!(todo.as_slice(), [HomeEffect::Revoke { id: 1, .. }]), "{todo:?}");
-    let todo: Effects = entry.request(&mut numbers, &live, line(3));
+    let todo: Effects = entry.request(&mut numbers, &live, shared_line_request(3));
     assert!(todo.is_empty() && entry.waiting() == Some(1));
     let todo: Effects = entry.acknowledged(&"a", 1, false);
     let cleared = [HomeEffect::Cleared { request: 2 }, HomeEffect::Read { request: 3 }];

@@ -1,4 +1,4 @@
-//! A change of a key with all its options, and what it does to the value.
+//! A change of a key with all its options, and its effect on the value.
 
 use std::sync::Arc;
 
@@ -64,7 +64,8 @@ pub enum EditKind {
 }
 
 impl Edit {
-    /// An edit without a condition or a fence. A new value does not expire; otherwise the time to live is kept.
+    /// Creates an edit without a condition or a fence. An edit that stores a new value has no
+    /// expiry, and other edits keep the time to live.
     pub const fn new(kind: EditKind) -> Self {
         let expiry = match kind {
             EditKind::Set(_) | EditKind::Store(_) | EditKind::Fill { .. } => Expiry::Never,
@@ -110,7 +111,7 @@ impl Edit {
 }
 
 impl Action {
-    /// The same change in the general form.
+    /// Converts the action to the equivalent `Edit`.
     #[doc(hidden)]
     pub fn edit(&self) -> Edit {
         match self {
@@ -168,7 +169,8 @@ impl Action {
     }
 }
 
-/// Uses a variant of the first format if one means the same, so that all nodes can execute it.
+/// Uses an equivalent variant of the first format if there is one, so that all nodes can execute
+/// the action.
 impl From<Edit> for Action {
     fn from(edit: Edit) -> Self {
         let Edit { kind, condition, expiry, fence } = edit;
@@ -188,10 +190,11 @@ impl From<Edit> for Action {
     }
 }
 
+/// Adds `by` to the decimal number in `value`. A missing value counts as 0.
 pub(super) fn add(value: Option<&Value>, by: i64) -> (Changed<Value>, Outcome) {
     let now = match value {
         None => Some(0),
-        Some(value) => number(value.bytes.as_slice()),
+        Some(value) => parse_integer(value.bytes.as_slice()),
     };
     let Some(now) = now else { return (Changed::Not, Outcome::NotANumber) };
     let Some(sum) = now.checked_add(by) else { return (Changed::Not, Outcome::Overflow) };
@@ -201,7 +204,7 @@ pub(super) fn add(value: Option<&Value>, by: i64) -> (Changed<Value>, Outcome) {
 }
 
 /// Parses a decimal number in canonical form: no plus sign and no leading zeros.
-fn number(bytes: &[u8]) -> Option<i64> {
+fn parse_integer(bytes: &[u8]) -> Option<i64> {
     let text = std::str::from_utf8(bytes).ok()?;
     text.parse::<i64>().ok().filter(|number| number.to_string() == text)
 }
@@ -214,7 +217,8 @@ pub fn check(action: &Action) -> Result<(), Fault> {
     check_within(action, TTL_MAX_MS)
 }
 
-/// The same at a node, which takes times to live of up to [`TTL_STORED_MAX_MS`].
+/// Like [`check`], but for use on a node, which accepts times to live of up to
+/// [`TTL_STORED_MAX_MS`].
 ///
 /// # Errors
 /// See [`check`].

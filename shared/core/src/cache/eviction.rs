@@ -1,13 +1,14 @@
 //! Chooses the keys to evict from a full backing store. The stores only provide samples and delete
 //! the chosen keys.
 //!
-//! A store keeps the keys that may be evicted in the order of their last change. From [`HIGH_PERCENT`] of the limit on,
-//! a node looks at some of them, asks all nodes how often each was used, and evicts those that are
-//! worth least, until the store is at [`LOW_PERCENT`]. The youngest tenth is spared, unless a write
-//! waits and there is nothing else.
+//! A store keeps its evictable keys in the order of their last change. Once it reaches
+//! [`HIGH_PERCENT`] of its limit, a node samples some of them, asks all nodes how often each was
+//! used, and evicts the least valuable ones until the store is at [`LOW_PERCENT`]. The youngest
+//! tenth of the keys is spared, unless a write is waiting and no other key can be evicted.
 //!
-//! Half of a sample comes from the keys that have just ceased to be young, because most keys that nobody reads again
-//! are there. So a scan passes through without displacing what is in use, as in W-TinyLFU.
+//! Half of a sample comes from the keys that have just left the youngest tenth, because most keys
+//! that are never read again are there. A scan therefore does not displace the keys that are in
+//! use, as in W-TinyLFU.
 //!
 //! # Locks
 //! A small value that was set with a TTL, on condition that the key is missing, may be a lock. Such
@@ -37,20 +38,22 @@ pub const PINNED_PERCENT: u64 = 50;
 pub const PINNED_PERCENT_MAX: u64 = 75;
 /// Maximum TTL with which a key counts as short-lived for pinning.
 pub(super) const SHORT_TTL_MAX_MS: u64 = 3_600_000;
-/// Eviction begins at this share of the limit,
+/// The percentage of the limit at which eviction begins.
 pub const HIGH_PERCENT: u64 = 95;
-/// and ends at this one.
+/// The percentage of the limit at which eviction stops.
 pub const LOW_PERCENT: u64 = 92;
 /// Maximum number of keys in a sample: the store does nothing else meanwhile.
 pub const SAMPLE_MAX: u64 = 1_024;
-/// So many keys are looked at for each one that is evicted.
-const CHOICES: u64 = 4;
+/// Number of keys sampled for each eviction.
+const SAMPLES_PER_EVICTION: u64 = 4;
 /// Minimum size of a sample.
 const SAMPLE_MIN: u64 = 64;
-/// Neighbours in the order that are sampled together. They are cheaper, but alike.
-const RUN: u64 = 16;
-/// One of so many keys is young.
-const YOUNG: u64 = 10;
+/// Number of adjacent keys in the eviction order that are sampled together. Adjacent keys are
+/// cheaper to fetch, but tend to be alike.
+const RUN_LENGTH: u64 = 16;
+/// The most recently changed keys count as young. Their share of all evictable keys is one divided
+/// by this number.
+const YOUNG_DIVISOR: u64 = 10;
 
 /// What a full cache does. Append only: the variant's number is stored on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
@@ -161,22 +164,25 @@ impl fmt::Display for Usage {
 pub struct Candidate {
     /// The key.
     pub key: Key,
-    /// Its version.
+    /// The version of the key.
     pub version: u64,
-    /// The memory that it takes.
+    /// The memory that the key uses, in bytes.
     pub bytes: u64,
 }
 
-/// Neighbours in the order of eviction: the rank of the first, counted from the oldest, and their number.
+/// A range of keys in the eviction order: the rank of the first key, counted from the oldest, and
+/// the number of keys.
 pub type Run = (u64, u64);
 
 /// Returns how many of `all` evictable keys are not young.
 pub(super) const fn old_keys(all: u64) -> u64 {
-    all - all.div_ceil(YOUNG)
+    all - all.div_ceil(YOUNG_DIVISOR)
 }
 
-/// Where to look for keys that free so many bytes. `is_urgent`: a write waits, so young keys go if there are no
-/// others. `random` are any bits.
+/// Returns the ranges of keys to sample in order to free `bytes`.
+///
+/// `is_urgent` means that a write is waiting, so young keys are sampled if there are no others.
+/// `random` supplies the random bits.
 pub fn sample(usage: &Usage, bytes: u64, is_urgent: bool, random: u64) -> Vec<Run> {
     let all = usage.evictable;
     let old = old_keys(all);
@@ -184,33 +190,35 @@ pub fn sample(usage: &Usage, bytes: u64, is_urgent: bool, random: u64) -> Vec<Ru
         return if is_urgent && all > 0 { vec![(0, all)] } else { Vec::new() };
     }
     let average = (usage.size.bytes.saturating_sub(usage.pinned_bytes) / all).max(1);
-    let wanted = bytes.div_ceil(average).saturating_mul(CHOICES).clamp(SAMPLE_MIN, SAMPLE_MAX);
+    let wanted = bytes.div_ceil(average).saturating_mul(SAMPLES_PER_EVICTION).clamp(SAMPLE_MIN, SAMPLE_MAX);
     if old <= wanted {
         return vec![(0, old)];
     }
-    let recent = (all / YOUNG).max(wanted / 2);
-    let mut runs = spread((0, old - recent), wanted / 2, random);
-    runs.extend(spread((old - recent, recent), wanted / 2, random.rotate_left(32)));
+    let recent = (all / YOUNG_DIVISOR).max(wanted / 2);
+    let mut runs = spread_runs((0, old - recent), wanted / 2, random);
+    runs.extend(spread_runs((old - recent, recent), wanted / 2, random.rotate_left(32)));
     runs
 }
 
-/// Runs with at most `count` keys in all, at equal distances within a run that is not shorter.
-fn spread((first, length): Run, count: u64, random: u64) -> Vec<Run> {
-    let runs = count / RUN;
+/// Returns evenly spaced runs with at most `count` keys in total. They lie within the given run,
+/// which must have at least `count` keys.
+fn spread_runs((first, length): Run, count: u64, random: u64) -> Vec<Run> {
+    let runs = count / RUN_LENGTH;
     let step = length / runs;
-    let offset = random % (step - RUN + 1);
-    (0..runs).map(|run| (first + run * step + offset, RUN)).collect()
+    let offset = random % (step - RUN_LENGTH + 1);
+    (0..runs).map(|run| (first + run * step + offset, RUN_LENGTH)).collect()
 }
 
 /// Chooses the keys to evict from a sample with recent use counts. Returns enough keys to free
 /// `bytes`, but never more than the least valuable quarter of the sample.
 pub fn victims(mut sample: Vec<(Candidate, u32)>, bytes: u64) -> Vec<Candidate> {
-    // Counts stop at 15 on each node, so that a high one stands for many more reads. Among equals the oldest goes.
+    // Use counts saturate at 15 on each node, so a high count stands for many more reads. Among
+    // keys of equal worth, the oldest is evicted first.
     let worth = |(one, reads): &(Candidate, u32)| {
         ((u128::from(*reads).pow(3) << 20) / u128::from(one.bytes.max(1)), one.version)
     };
     sample.sort_by_cached_key(worth);
-    sample.truncate(sample.len().div_ceil(usize::try_from(CHOICES).unwrap_or(1)));
+    sample.truncate(sample.len().div_ceil(usize::try_from(SAMPLES_PER_EVICTION).unwrap_or(1)));
     let mut freed = 0;
     let is_needed = |one: &Candidate| {
         let before = freed;
@@ -230,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sample_has_no_key_twice_and_no_young_one() {
+    fn sample_has_no_duplicate_or_young_keys() {
         for keys in (0..3_000).chain([1_000_000]) {
             for (bytes, random) in [(1, 0), (20_000, 7), (u64::MAX, u64::MAX)] {
                 let runs = sample(&usage(keys), bytes, false, random);
@@ -248,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn unread_keys_go_first_then_large_ones_then_old_ones() {
+    fn eviction_prefers_unread_then_large_then_old_keys() {
         let one = |version: u64, bytes, reads| {
             let key = Key::parse("key", &version.to_string()).unwrap();
             (Candidate { key, version, bytes }, reads)
@@ -263,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_policy_evict_has_marks() {
+    fn watermarks_apply_only_with_the_evict_policy() {
         let full = usage(1_000);
         assert_eq!(full.above(HIGH_PERCENT), 25_000);
         assert_eq!(Usage { pinned_bytes: 480_000, ..full }.above(HIGH_PERCENT), 1_000);

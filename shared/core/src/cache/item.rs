@@ -27,9 +27,9 @@ pub struct Session {
 /// The state of a key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Item<V> {
-    /// Increases with every change. For an absent key: no later value has a smaller version.
+    /// Increases with every change. If the key is absent, no later value has a smaller version.
     pub version: u64,
-    /// `None`: the key does not exist.
+    /// The value, or `None` if the key does not exist.
     pub value: Option<V>,
 }
 
@@ -63,7 +63,7 @@ pub enum Changed<V> {
 }
 
 impl<V> Changed<V> {
-    /// The item after the change, with this version; `None` if nothing changed.
+    /// Returns the item after the change, with this version, or `None` if nothing changed.
     pub(super) fn item(self, version: u64) -> Option<Item<V>> {
         let value = match self {
             Self::Not => return None,
@@ -74,7 +74,8 @@ impl<V> Changed<V> {
     }
 }
 
-/// The effect of a change on the time to live of a key. Append only: the variant's number is stored on disk.
+/// The effect of a change on the time to live of a key. Append only: the variant's number is stored
+/// on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Expiry {
     /// Unchanged.
@@ -116,13 +117,13 @@ pub trait Operation: Clone {
     /// Evaluates the change: its effect on the key, and the result.
     fn apply(&self, item: &Item<Self::Value>) -> (Changed<Self::Value>, Self::Outcome);
 
-    /// False if the change must go to the backing store immediately, whatever the write policy is
-    /// (for example, if it sets a time to live).
+    /// Returns false if the change must go to the backing store immediately, even with write-back,
+    /// for example because it sets a time to live.
     fn may_wait(&self, _: &Item<Self::Value>) -> bool {
         true
     }
 
-    /// The effect on the time to live, if the change is made.
+    /// Returns the effect on the time to live, if the change is made.
     fn expiry(&self) -> Expiry {
         Expiry::Kept
     }

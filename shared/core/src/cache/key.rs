@@ -36,7 +36,8 @@ impl Key {
         self.0.len() > NAME_MAX
     }
 
-    /// The key as a name, for messages: a long one is cut, and ends with an ellipsis.
+    /// Returns the key as a name for use in messages. A long key is truncated and ends with an
+    /// ellipsis.
     #[doc(hidden)]
     pub fn shortened(&self) -> Name {
         let mut text = Arc::clone(&self.0);
@@ -64,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_a_name_while_it_is_short() {
+    fn only_short_keys_convert_to_names() {
         let key = |text: &str| Key::parse("key", text);
         let short = key(&"x".repeat(NAME_MAX)).unwrap();
         assert_eq!(short.as_name().map(Key::from), Some(short.clone()));

@@ -41,12 +41,12 @@ struct Cached<V> {
     /// When the value expires.
     until: Option<u64>,
     dirty: bool,
-    /// The backing store never assigns versions up to this one again.
+    /// The backing store never again assigns a version up to and including this number.
     base: u64,
 }
 
 impl<V> Cached<V> {
-    /// The version of the next local change.
+    /// Returns the version of the next local change.
     fn next_version(&self) -> u64 {
         self.item.version.max(self.base).saturating_add(1)
     }
@@ -61,7 +61,7 @@ struct Miss {
     floor: Option<GrantId>,
     /// Readers that joined before the first revocation.
     early: Vec<Waiter>,
-    /// Readers that joined after a revocation, or without that session.
+    /// Readers that joined after a revocation, or while the session of the miss was not valid.
     late: Vec<Waiter>,
 }
 
@@ -70,7 +70,7 @@ struct PendingWrite {
     id: u64,
     session: Session,
     waiter: Option<Waiter>,
-    /// The write has the dirty value, with this version.
+    /// The version of the dirty value, if this write flushes one.
     flush: Option<u64>,
 }
 
@@ -105,7 +105,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
     /// Reads the key locally.
     pub fn read(&mut self, env: &mut Env<'_>, waiter: Waiter) -> Effects<V, O> {
         let mut out = Vec::new();
-        self.join(env, waiter, &mut out);
+        self.serve_reader(env, waiter, &mut out);
         out
     }
 
@@ -113,7 +113,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
     pub fn change(&mut self, env: &mut Env<'_>, waiter: Waiter, change: O) -> Effects<V, O> {
         let mut out = Vec::new();
         self.changes.push_back((waiter, change));
-        self.pump(env, &mut out);
+        self.process_changes(env, &mut out);
         out
     }
 
@@ -138,14 +138,15 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
             self.held = Some(Cached { right, item, gid, session, until, dirty: false, base });
         } else {
             for waiter in miss.late {
-                self.join(env, waiter, &mut out);
+                self.serve_reader(env, waiter, &mut out);
             }
         }
-        // Two nodes that asked again could take the key from each other for ever.
+        // Fail instead of retrying, because two nodes could otherwise take the key from each other
+        // forever.
         if revoked && miss.right == Right::Exclusive {
             self.fail_changes(WaitError::Contended, &mut out);
         }
-        self.pump(env, &mut out);
+        self.process_changes(env, &mut out);
         out
     }
 
@@ -160,7 +161,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
         if miss.right == Right::Exclusive {
             self.fail_changes(WaitError::NoGrant, &mut out);
         } else {
-            self.pump(env, &mut out);
+            self.process_changes(env, &mut out);
         }
         out
     }
@@ -172,7 +173,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
         if env.session == Some(revocation.session) {
             self.held_up.push(revocation);
             self.settle_revocations(env, &mut out);
-            self.pump(env, &mut out);
+            self.process_changes(env, &mut out);
         }
         out
     }
@@ -222,9 +223,9 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
         }
         self.settle_revocations(env, &mut out);
         for waiter in std::mem::take(&mut self.behind) {
-            self.join(env, waiter, &mut out);
+            self.serve_reader(env, waiter, &mut out);
         }
-        self.pump(env, &mut out);
+        self.process_changes(env, &mut out);
         out
     }
 
@@ -248,15 +249,15 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
         (idle, out)
     }
 
-    /// Drops what the line got from another session, because that session has ended.
+    /// Handles the end of a session by dropping the value that was granted in it.
     pub fn session_over(&mut self, env: &mut Env<'_>) -> Effects<V, O> {
         let mut out = Vec::new();
         self.lapse(env, &mut out);
         out
     }
 
-    /// Removes a waiter that has given up. A pending write continues; false if the pending write
-    /// belongs to this waiter.
+    /// Removes a waiter that has given up. Returns false if the pending write belongs to this
+    /// waiter. That write still continues.
     pub fn forget(&mut self, waiter: Waiter) -> bool {
         self.behind.retain(|one| *one != waiter);
         self.changes.retain(|(one, _)| *one != waiter);
@@ -268,7 +269,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
         writing.and_then(|writing| writing.waiter.take_if(|one| *one == waiter)).is_none()
     }
 
-    /// The item that can be read locally now.
+    /// Returns the item that can be read locally now.
     pub fn readable(&self, now: u64, session: Option<Session>) -> Option<(&Item<V>, Right)> {
         let changing = self.writing.as_ref().is_some_and(|one| one.flush.is_none());
         if changing && self.is_writing(session) {
@@ -277,7 +278,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
         self.held(now, session).map(|held| (&held.item, held.right))
     }
 
-    /// The state, for reports.
+    /// Returns the line's protocol state, for reports.
     pub fn state(&self) -> LineState {
         match (&self.held, &self.miss, &self.writing) {
             (_, _, Some(PendingWrite { flush: Some(_), .. })) => LineState::Mf,
@@ -292,17 +293,17 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
         }
     }
 
-    /// The held value with its grant, session and expiry, even if it may not be read now.
+    /// Returns the held value with its grant, session and expiry, even if it may not be read now.
     pub fn kept(&self) -> Option<(&Item<V>, GrantId, Session, Option<u64>)> {
         self.held.as_ref().map(|held| (&held.item, held.gid, held.session, held.until))
     }
 
-    /// True while this request has no reply.
+    /// Returns whether `request` is still waiting for the home's reply.
     pub fn awaits(&self, request: u64) -> bool {
         self.miss.as_ref().is_some_and(|miss| miss.request == request)
     }
 
-    /// True while the backing store has not replied to this write.
+    /// Returns whether the write `id` is still waiting for the backing store's reply.
     pub fn awaits_write(&self, id: u64) -> bool {
         self.pending_write_id() == Some(id)
     }
@@ -312,22 +313,22 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
         self.writing.as_ref().map(|writing| writing.id)
     }
 
-    /// True if the value is not in the backing store yet.
+    /// Returns whether the value is not in the backing store yet.
     pub fn is_dirty(&self) -> bool {
         self.held.as_ref().is_some_and(|held| held.dirty)
     }
 
-    /// True if the value was acknowledged here and may not be in the backing store.
+    /// Returns whether the value was acknowledged here and may not be in the backing store.
     pub fn owes(&self) -> bool {
         self.is_dirty() || self.is_flushing()
     }
 
-    /// True while a dirty value is being written to the backing store.
+    /// Returns whether a dirty value is being written to the backing store.
     pub fn is_flushing(&self) -> bool {
         self.writing.as_ref().is_some_and(|writing| writing.flush.is_some())
     }
 
-    /// True if the line has no value and nothing is pending: it can be removed.
+    /// Returns whether the line has no value and nothing pending, so that it can be removed.
     pub fn is_empty(&self) -> bool {
         self.held.is_none() && self.miss.is_none() && self.writing.is_none()
     }
@@ -342,7 +343,7 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
     }
 
     /// Answers a reader, or queues it.
-    fn join(&mut self, env: &mut Env<'_>, waiter: Waiter, out: &mut Effects<V, O>) {
+    fn serve_reader(&mut self, env: &mut Env<'_>, waiter: Waiter, out: &mut Effects<V, O>) {
         if let Some((item, _)) = self.readable(env.now, env.session) {
             let until = self.held.as_ref().and_then(|held| held.until);
             out.push(Effect::Read { waiter, item: item.clone(), until });
@@ -354,11 +355,11 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
             let early = of_session && miss.floor.is_none();
             if early { miss.early.push(waiter) } else { miss.late.push(waiter) }
         } else {
-            self.ask(env, Right::Shared, out, Some(waiter));
+            self.request_line(env, Right::Shared, out, Some(waiter));
         }
     }
 
-    fn ask(
+    fn request_line(
         &mut self,
         env: &mut Env<'_>,
         right: Right,
@@ -376,20 +377,21 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
     }
 
     /// Starts the next change, or requests the right to write.
-    fn pump(&mut self, env: &mut Env<'_>, out: &mut Effects<V, O>) {
+    fn process_changes(&mut self, env: &mut Env<'_>, out: &mut Effects<V, O>) {
         while !self.changes.is_empty() && self.writing.is_none() && self.miss.is_none() {
             let Some(session) = env.session else {
                 return self.fail_changes(WaitError::NoLease, out);
             };
             let held = self.held(env.now, env.session).filter(|h| h.right == Right::Exclusive);
             let Some(held) = held else {
-                return self.ask(env, Right::Exclusive, out, None);
+                return self.request_line(env, Right::Exclusive, out, None);
             };
-            // Some versions may be lost: skip this many.
+            // After a loss the store skips only `SKIP` versions, so assign no more than that
+            // locally.
             let some_left = held.next_version() <= held.base.saturating_add(SKIP);
             let may_wait = env.policy == WritePolicy::Back && held.until.is_none() && some_left;
             let back = |(_, change): &(Waiter, O)| may_wait && change.may_wait(&held.item);
-            if self.changes.front().is_some_and(back) && self.change_here(env, out) {
+            if self.changes.front().is_some_and(back) && self.change_locally(env, out) {
                 continue;
             }
             if self.is_dirty() {
@@ -403,9 +405,9 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
         }
     }
 
-    /// Executes the next change locally; false if the journal cannot record it, and nothing was
-    /// changed.
-    fn change_here(&mut self, env: &mut Env<'_>, out: &mut Effects<V, O>) -> bool {
+    /// Executes the next change locally. Returns false and changes nothing if the journal cannot
+    /// record the change.
+    fn change_locally(&mut self, env: &mut Env<'_>, out: &mut Effects<V, O>) -> bool {
         let (Some(held), Some((waiter, change))) = (&mut self.held, self.changes.front()) else {
             return false;
         };
@@ -473,7 +475,8 @@ impl<V: Clone, O: Operation<Value = V>> Line<V, O> {
         self.held_up = waits;
     }
 
-    /// Drops the value of another session. A pending write may still reach the backing store.
+    /// Drops the held value if its session is no longer valid, and reports a dirty value as lost. A
+    /// value that is being flushed is not reported, because the write may still succeed.
     fn lapse(&mut self, env: &Env<'_>, out: &mut Effects<V, O>) {
         let flushing = self.is_flushing();
         if let Some(held) = self.held.take_if(|held| env.session != Some(held.session))

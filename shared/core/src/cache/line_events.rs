@@ -31,7 +31,7 @@ pub enum Change<V, O> {
 pub struct Revocation {
     /// Id for the acknowledgement.
     pub id: u64,
-    /// The session it applies to.
+    /// The session that the revocation applies to.
     pub session: Session,
     /// All grants up to this one are revoked.
     pub upto: GrantId,
@@ -42,7 +42,7 @@ pub struct Revocation {
 /// A grant by a home.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Grant<V> {
-    /// Id of the request that it answers.
+    /// Id of the request that the grant answers.
     pub request: u64,
     /// The granted right.
     pub right: Right,
@@ -50,18 +50,18 @@ pub struct Grant<V> {
     pub item: Item<V>,
     /// Number of the grant.
     pub gid: GrantId,
-    /// The session it belongs to.
+    /// The session that the grant belongs to.
     pub session: Session,
     /// When the value expires, by the clock of the receiving node.
     pub until: Option<u64>,
-    /// Changes by the node must get later versions than this one.
+    /// The node must assign versions above this number to its changes.
     pub after: u64,
 }
 
 /// The journal in which a node records dirty keys before it acknowledges their changes.
 pub trait DirtyJournal: std::fmt::Debug {
-    /// Records that values from this version on may not be in the backing store. False: the
-    /// journal cannot be written, so the change must first go to the backing store.
+    /// Records that values from this version on may not be in the backing store. Returns false if
+    /// the journal cannot be written, so that the change must be written through.
     fn dirty(&mut self, version: u64) -> bool;
 }
 
@@ -107,7 +107,7 @@ pub enum Effect<V, O: Operation> {
         waiter: Waiter,
         /// The item.
         item: Item<V>,
-        /// When it expires.
+        /// When the item expires.
         until: Option<u64>,
     },
     /// Answer a change.
@@ -137,7 +137,7 @@ pub enum Effect<V, O: Operation> {
     Lost {
         /// Version of the lost value.
         version: u64,
-        /// True if it is certainly lost; false if it is unknown.
+        /// True if the change is certainly lost, and false if that is unknown.
         certain: bool,
     },
 }
@@ -145,7 +145,7 @@ pub enum Effect<V, O: Operation> {
 /// The result of a write to the backing store.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum WriteResult<V, Out> {
-    /// It was executed, now or earlier.
+    /// The write was executed, now or earlier.
     Done {
         /// The item after the write.
         item: Item<V>,
@@ -154,7 +154,7 @@ pub enum WriteResult<V, Out> {
         /// When the value expires, by the clock of this node.
         until: Option<u64>,
     },
-    /// It was not executed, for this reason; the item and the right to write are unchanged.
+    /// The write was not executed, for this reason. The item and the right to write are unchanged.
     Not(Out),
     /// The right to write had been revoked.
     Fenced,
@@ -190,7 +190,7 @@ impl LineState {
     pub const ALL: [Self; 9] =
         [Self::I, Self::S, Self::E, Self::M, Self::IsD, Self::ImD, Self::SmD, Self::Ew, Self::Mf];
 
-    /// The name in JSON and metrics.
+    /// Returns the state's name in JSON and metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::I => "I",

@@ -19,14 +19,14 @@ impl Operation for Set {
     }
 }
 
-/// What was noted, and whether more can be.
+/// A journal that records dirty versions, and fails while `full` is set.
 #[derive(Debug, Default)]
-struct Notes {
+struct TestJournal {
     noted: Vec<u64>,
     full: bool,
 }
 
-impl DirtyJournal for Notes {
+impl DirtyJournal for TestJournal {
     fn dirty(&mut self, version: u64) -> bool {
         if !self.full {
             self.noted.push(version);
@@ -42,7 +42,7 @@ const SECOND: Session = Session { epoch: 1, generation: 2 };
 struct Node {
     line: Line<u8, Set>,
     ids: u64,
-    notes: Notes,
+    notes: TestJournal,
 }
 
 type Effects = Vec<Effect<u8, Set>>;
@@ -64,7 +64,8 @@ impl Node {
         self.step(session, |line, env| line.change(env, 7, Set(to)))
     }
 
-    /// The home gives the key, of that version, when the backing store has had `after`.
+    /// Delivers an exclusive grant of the key at `version`, when the store's version counter is
+    /// `after`.
     fn granted(&mut self, session: Session, version: u64, after: u64) -> Effects {
         let request = self.ids;
         let right = Right::Exclusive;
@@ -80,7 +81,7 @@ fn changed(version: u64) -> Effects {
 }
 
 #[test]
-fn what_cannot_be_noted_is_written_through() {
+fn change_is_written_through_if_the_journal_is_full() {
     let mut node = Node::default();
     node.change(FIRST, 1);
     assert_eq!(node.granted(FIRST, 3, 8), changed(9), "behind all that the memory gave out");
@@ -106,7 +107,7 @@ fn what_cannot_be_noted_is_written_through() {
 }
 
 #[test]
-fn a_change_does_not_ask_again_for_a_key_that_is_taken_before_it_arrives() {
+fn change_fails_as_contended_if_its_grant_is_revoked_before_arrival() {
     let mut node = Node::default();
     node.change(FIRST, 1);
     let upto = GrantId { epoch: 1, seq: 1 };
@@ -119,7 +120,7 @@ fn a_change_does_not_ask_again_for_a_key_that_is_taken_before_it_arrives() {
 }
 
 #[test]
-fn no_more_versions_than_are_passed_over() {
+fn line_flushes_before_assigning_more_versions_than_the_store_skips() {
     let mut node = Node::default();
     node.change(FIRST, 1);
     node.granted(FIRST, 3, 8);
@@ -139,7 +140,7 @@ fn no_more_versions_than_are_passed_over() {
 }
 
 #[test]
-fn what_a_session_took_along_is_told_when_the_next_one_has_the_key() {
+fn dirty_value_of_an_ended_session_is_reported_lost_on_the_next_grant() {
     let mut node = Node::default();
     node.change(FIRST, 1);
     assert_eq!(node.granted(FIRST, 3, 3), changed(4));
@@ -152,9 +153,10 @@ fn what_a_session_took_along_is_told_when_the_next_one_has_the_key() {
     assert_eq!(node.notes.noted, [4, 5 + SKIP]);
 }
 
-/// A flush is on its way when its session ends, and the backing store says that it did nothing, or does not say.
+/// A flush is in flight when its session ends. The value is reported as lost unless the backing
+/// store confirms the write.
 #[test]
-fn a_flush_that_outlives_its_session_and_was_not_done_is_lost() {
+fn failed_flush_is_reported_lost_if_its_session_has_ended() {
     for (written, certain) in [
         (WriteResult::Not(()), Some(true)),
         (WriteResult::Fenced, Some(true)),
@@ -184,7 +186,7 @@ fn a_flush_that_outlives_its_session_and_was_not_done_is_lost() {
         assert_eq!(told, lost.into_iter().collect::<Vec<_>>(), "{written:?}");
         assert!(!node.line.owes());
     }
-    // While the session lasts it stays dirty.
+    // While the session lasts, a value whose flush was refused stays dirty.
     let mut node = Node::default();
     node.change(FIRST, 1);
     node.granted(FIRST, 3, 3);

@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::protocol::name::Name;
 
-/// Long keys are never dirty, so that every client can read the list.
+/// A key in the journal. Long keys are never dirty, so that every client can read the list of
+/// losses.
 type Key = Name;
 
 /// Maximum number of remembered losses, for certain and uncertain ones each.
@@ -41,7 +42,7 @@ pub struct LostKey {
     pub certain: bool,
 }
 
-/// A note.
+/// A record in the write-back journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Note {
@@ -62,7 +63,7 @@ pub struct Losses {
 }
 
 impl Losses {
-    /// Applies a note; false if it changes nothing.
+    /// Applies a note. Returns false if it changes nothing.
     pub fn take(&mut self, note: &Note) -> bool {
         match note {
             Note::Dirty(key, version) => self.dirty.insert(key.clone(), *version) != Some(*version),
@@ -83,13 +84,13 @@ impl Losses {
         }
     }
 
-    /// Dirty keys.
+    /// Returns the number of dirty keys.
     pub fn dirty(&self) -> usize {
         self.dirty.len()
     }
 
-    /// The run of the node that wrote the notes has ended: all dirty keys may be lost. Returns
-    /// their number.
+    /// Marks all dirty keys as possibly lost, because the process that wrote the notes has ended.
+    /// Returns their number.
     pub fn over(&mut self, node: &str, at_ms: u64) -> usize {
         let dirty = std::mem::take(&mut self.dirty);
         let count = dirty.len();
@@ -100,18 +101,18 @@ impl Losses {
         count
     }
 
-    /// The lost changes.
+    /// Returns the certain losses, followed by the possible ones.
     pub fn all(&self) -> impl Iterator<Item = &LostKey> {
         self.certain.iter().chain(&self.possible)
     }
 
-    /// The smallest list of notes with the same result.
+    /// Returns the shortest list of notes that reproduces this state.
     pub fn notes(&self) -> impl Iterator<Item = Note> {
         let lost = self.all().cloned().map(Note::Lost);
         lost.chain(self.dirty.iter().map(|(key, version)| Note::Dirty(key.clone(), *version)))
     }
 
-    /// True if it is worth compacting this many notes.
+    /// Returns whether a file with `written` notes is worth compacting.
     pub fn are_many(&self, written: usize) -> bool {
         let least = self.dirty.len() + self.certain.len() + self.possible.len();
         written > NOTES_MIN.max(least.saturating_mul(4))
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_dirty_at_the_end_may_be_lost() {
+    fn keys_dirty_at_the_end_of_the_journal_count_as_possibly_lost() {
         let mut losses = Losses::default();
         let dirty = |text, version| Note::Dirty(key(text), version);
         for note in [dirty("a", 1), dirty("b", 2), dirty("c", 3), Note::Clean(key("a"))] {
@@ -153,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_go_and_of_each_kind_its_own() {
+    fn certain_and_possible_losses_are_capped_separately() {
         let mut losses = Losses::default();
         losses.take(&Note::Lost(lost("a", 1, true)));
         for version in 0..=10_000 {

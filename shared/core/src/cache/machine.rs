@@ -60,7 +60,8 @@ pub struct BackingMachine {
     /// The pending removals, sorted by id.
     pub(super) removals: Vec<Removal>,
     pub(super) streams: Streams,
-    /// `None`: the cluster has no origin yet, so it is unknown whether it is new.
+    /// The eviction policy. `None` until the cluster has an origin, which shows whether the cluster
+    /// is new.
     pub(super) policy: Option<Policy>,
     /// Number of keys that were evicted so far.
     pub(super) evicted: u64,
@@ -72,12 +73,12 @@ pub struct BackingMachine {
 }
 
 impl BackingMachine {
-    /// An empty store that accepts no writes, with the rules of the latest format.
+    /// Creates an empty store that accepts no writes, with the rules of the latest format.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The active format.
+    /// Returns the active format.
     pub fn format(&self) -> Format {
         self.format
     }
@@ -87,8 +88,8 @@ impl BackingMachine {
         self.format = format;
     }
 
-    /// Continues the versions above the base of the origin, and makes a new cluster evict. Repeating this
-    /// changes nothing.
+    /// Raises the version counter to the origin's base, and makes `Evict` the default policy of a
+    /// new cluster. Repeating this changes nothing.
     pub fn begin(&mut self, origin: Origin) {
         self.gate.took(origin.base);
         let is_new = origin.cluster.format().has(Rule::Eviction);
@@ -106,12 +107,12 @@ impl BackingMachine {
         self.records.count(self.now_ms).saturating_sub(u64::try_from(probes.count()).unwrap_or(0))
     }
 
-    /// Size of all keys, as counted for the limit.
+    /// Returns the size of all keys, as counted for the limit.
     pub fn used(&self) -> u64 {
         if self.is_legacy() { self.records.bytes() } else { self.cost() }
     }
 
-    /// About the size of a snapshot.
+    /// Returns the approximate size of a snapshot.
     pub fn weight(&self) -> u64 {
         self.records.bytes() + self.marks.bytes()
     }
@@ -129,27 +130,27 @@ impl BackingMachine {
         self.policy.unwrap_or_default() == Policy::Legacy
     }
 
-    /// Size limit in bytes; 0: none.
+    /// Returns the size limit in bytes, or 0 if there is none.
     pub fn limit(&self) -> u64 {
         self.limit
     }
 
-    /// Time of the last entry.
+    /// Returns the cluster time of the last applied entry.
     pub fn now_ms(&self) -> u64 {
         self.now_ms
     }
 
-    /// Index of the last entry.
+    /// Returns the index of the last applied entry.
     pub fn index(&self) -> u64 {
         self.index
     }
 
-    /// The current view.
+    /// Returns the current view.
     pub fn view(&self) -> &View {
         &self.view
     }
 
-    /// The epoch in which writes are accepted; 0: none.
+    /// Returns the epoch in which writes are accepted, or 0 if there is none.
     pub fn serving(&self) -> u64 {
         self.gate.serving()
     }
@@ -191,8 +192,8 @@ impl BackingMachine {
             .then_some(Command::SetClock(ahead))
     }
 
-    /// When an empty log entry would remove something. Rounded to seconds, because many keys may
-    /// expire one after the other.
+    /// Returns the time at which an empty log entry would remove something. Expiry times are
+    /// rounded up to seconds, because many keys may expire in quick succession.
     pub fn next_deadline(&self) -> Option<u64> {
         if !self.hiding_removals().is_empty() {
             return Some(self.now_ms);
@@ -234,10 +235,11 @@ impl BackingMachine {
         }
     }
 
-    /// The same, but for no longer than others can wait.
+    /// Like `look`, but does a bounded amount of work, so that other requests are not delayed.
     ///
     /// # Errors
-    /// What to ask next: nothing was found yet, for many keys are there whose time is over.
+    /// Returns the query to continue with if this call skipped many expired keys and found nothing
+    /// yet.
     pub fn look_at_some(&self, now: u64, query: &Query) -> Result<QueryResult, Query> {
         let now = now.max(self.now_ms);
         Ok(match query {
@@ -308,7 +310,7 @@ impl BackingMachine {
         Size { keys: self.records.count(now), bytes: self.used(), limit: self.limit }
     }
 
-    /// How full it is at this cluster time.
+    /// Returns the store's usage at cluster time `now`.
     pub fn usage(&self, now: u64) -> Usage {
         Usage {
             policy: self.policy.unwrap_or_default(),

@@ -1,16 +1,18 @@
-//! What the backing store knows of a key besides its value: its fence, and the load in progress.
+//! The marks that the backing store keeps for a key besides its value: its fence, and the load in
+//! progress.
 //!
 //! Both outlive the value, so they are kept apart from it, and are never evicted.
 //!
 //! # Fences
-//! The fence of a key is the largest token that a change has named. It stays while the key exists, and for
-//! [`FENCE_MS`] after that.
+//! The fence of a key is the largest fencing token that any change has supplied. It is kept while
+//! the key exists, and for [`FENCE_MS`] after that.
 //!
 //! # Loads
-//! Who finds a key missing may claim it, and gets a *ticket*, a number that is never used again. Only the holder of
-//! the ticket can fill the key. Every attempt to change the key ends the load, even a delete of the missing key: the
-//! source of the value may have changed. An invalidation cannot find keys that are missing, so it is remembered
-//! instead, and a fill that it covers is refused.
+//! A client that finds a key missing may claim it, and gets a *ticket*, a number that is never used
+//! again. Only the holder of the ticket can fill the key. Every attempt to change the key ends the
+//! load, even a delete of the missing key, because the source of the value may have changed. An
+//! invalidation cannot find missing keys, so the store remembers it instead, and refuses any fill
+//! that it covers.
 //!
 //! # Source
 //! R. Nishtala et al., "Scaling Memcache at Facebook" (NSDI 2013), section 3.2.1.
@@ -29,25 +31,26 @@ use crate::collections::tree::Tree;
 pub const FENCE_MS: u64 = 3_600_000;
 /// Maximum lease of a load, in milliseconds: an hour.
 pub const LOAD_LEASE_MAX_MS: u64 = 3_600_000;
-/// Number of different invalidations that are remembered. A load that lasts longer than these is not stored.
+/// Number of distinct invalidations that are remembered. If more happen during a load, its result
+/// is not stored.
 pub const INVALIDATIONS_MAX: usize = 1_024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Fence {
     token: u64,
-    /// `None`: the key exists, and does not expire.
+    /// When the fence expires, or `None` if its key exists and does not expire.
     until: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Load {
     pub(super) ticket: u64,
-    /// The request that has claimed it, which gets the same ticket if it is repeated.
+    /// The request that claimed the load. A retry of that request gets the same ticket.
     pub(super) holder: WriteId,
     pub(super) until: u64,
 }
 
-/// The mark of one key. `Default`: it has none.
+/// The fence and the load of one key. The default has neither.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Mark {
     pub(super) fence: Option<Fence>,
@@ -55,11 +58,11 @@ pub(super) struct Mark {
 }
 
 impl Mark {
-    /// Lets an edit pass, and takes note of it. `is_invalidated` tells whether an invalidation since a ticket covers
-    /// the key with a value.
+    /// Checks an edit against the key's fence and load, and updates both. `is_invalidated` returns
+    /// whether an invalidation since the given ticket covers the key with the given value.
     ///
     /// # Errors
-    /// Why the edit is refused. The mark must be stored all the same.
+    /// Returns the reason for refusing the edit. The caller must store the mark even then.
     pub(super) fn pass(
         &mut self,
         edit: &Edit,
@@ -77,7 +80,8 @@ impl Mark {
                     return Err(Outcome::Superseded);
                 }
             }
-            // Readers that extend the life of what they read say nothing about the source.
+            // A touch only extends the time to live. It does not imply that the source has changed,
+            // so the load continues.
             EditKind::Touch => {}
             EditKind::Set(_)
             | EditKind::Store(_)
@@ -93,7 +97,8 @@ impl Mark {
         Ok(())
     }
 
-    /// Makes the fence outlive a key that ends at this time; `None`: never.
+    /// Sets the fence to expire `FENCE_MS` after the key ends at `end`, or never if `end` is
+    /// `None`.
     pub(super) fn outlive(&mut self, end: Option<u64>) {
         if let Some(fence) = &mut self.fence {
             fence.until = end.map(|end| end.saturating_add(FENCE_MS));
@@ -104,8 +109,9 @@ impl Mark {
         *self == Self::default()
     }
 
-    /// When nothing is left of it; `None`: never.
-    fn due(&self) -> Option<u64> {
+    /// Returns when both the fence and the load will have expired, or `None` if the fence never
+    /// expires.
+    fn expires_at(&self) -> Option<u64> {
         let fence = self.fence.map_or(Some(0), |fence| fence.until)?;
         Some(fence.max(self.load.map_or(0, |load| load.until)))
     }
@@ -131,12 +137,12 @@ impl Marks {
         all
     }
 
-    /// Memory in use.
+    /// Returns the memory used by all marks.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// What is left of the mark of a key.
+    /// Returns the mark of a key, without a fence or load that has expired.
     pub(super) fn get(&self, now: u64, key: &Key) -> Mark {
         let Mark { fence, load } = self.by_key.get(key).copied().unwrap_or_default();
         Mark {
@@ -145,7 +151,7 @@ impl Marks {
         }
     }
 
-    /// The memory that a key has for its mark now, and would have for this one.
+    /// Returns the memory that the key's mark uses now, and the memory that it would use as `mark`.
     pub(super) fn sizes(&self, key: &Key, mark: &Mark) -> (u64, u64) {
         let size = |is_there: bool| if is_there { cost::of_mark(key) } else { 0 };
         (size(self.by_key.contains_key(key)), size(!mark.is_empty()))
@@ -155,18 +161,18 @@ impl Marks {
     pub(super) fn put(&mut self, key: &Key, mark: Mark) {
         if let Some(before) = self.by_key.remove(key) {
             self.bytes = self.bytes.saturating_sub(cost::of_mark(key));
-            if let Some(due) = before.due() {
+            if let Some(due) = before.expires_at() {
                 self.due.remove(&(due, key.clone()));
             }
         }
         if !mark.is_empty() {
             self.bytes = self.bytes.saturating_add(cost::of_mark(key));
-            self.due.extend(mark.due().map(|due| (due, key.clone())));
+            self.due.extend(mark.expires_at().map(|due| (due, key.clone())));
             self.by_key.insert(key.clone(), mark);
         }
     }
 
-    /// Removes a mark of which nothing is left; false: there is none.
+    /// Removes one fully expired mark. Returns false if there is none.
     pub(super) fn sweep_one(&mut self, now: u64) -> bool {
         let Some((_, key)) = self.due.first().filter(|(due, _)| *due <= now) else { return false };
         self.put(&key.clone(), Mark::default());
@@ -177,9 +183,9 @@ impl Marks {
 /// The latest invalidations, each with the version counter at its time.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Invalidations {
-    /// Oldest first.
+    /// The version and selector of each invalidation, oldest first.
     latest: Vec<(u64, Selector)>,
-    /// The version of the last one that was forgotten.
+    /// The version of the last invalidation that was forgotten.
     floor: u64,
 }
 
@@ -193,12 +199,13 @@ impl Invalidations {
         }
     }
 
-    /// Covers all tickets up to this version: changes that ended their loads may be lost.
+    /// Invalidates all tickets up to `version`, because changes that ended their loads may have
+    /// been lost.
     pub(super) fn cover_all(&mut self, version: u64) {
         self.floor = version;
     }
 
-    /// Whether one since this ticket may cover the key with this value.
+    /// Returns whether an invalidation since `ticket` may cover the key with this value.
     pub(super) fn cover(&self, ticket: u64, key: &Key, value: &Value) -> bool {
         let mut since = self.latest.iter().rev().take_while(|(version, _)| *version >= ticket);
         self.floor >= ticket || since.any(|(_, of)| of.matches(key.as_str(), &value.tags))

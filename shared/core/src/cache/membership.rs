@@ -42,7 +42,7 @@ pub enum MembershipAction {
 struct Heartbeat {
     incarnation: u64,
     count: u64,
-    /// When it was first seen; `None`: it may be old.
+    /// When this heartbeat was first seen, or `None` if it may be old.
     since: Option<u64>,
 }
 
@@ -53,13 +53,13 @@ pub struct Membership {
     view: View,
     /// When this node first saw the view in the backing store.
     seen_at: u64,
-    /// At the last read, the backing store had this view, and was still the same run.
+    /// Whether the last read found this view in the backing store, and the same run of the store.
     current: bool,
-    /// The node's own lease in the epoch of the view.
+    /// When the node's own lease in the epoch of the view expires.
     until: u64,
     /// Members that use the view.
     ready: BTreeSet<Name>,
-    /// Earlier epochs are fenced off.
+    /// Whether earlier epochs are fenced off.
     taken_over: bool,
     /// When the fence was last requested.
     asked_at: Option<u64>,
@@ -69,7 +69,7 @@ pub struct Membership {
     /// The epoch in which the store reports that a member has taken over, which proves that all
     /// earlier leases have ended.
     served: Option<u64>,
-    /// How often the backing store was read.
+    /// The number of reads of the backing store so far.
     store_reads: u64,
     /// Since when a new view is needed.
     wanted: Option<u64>,
@@ -77,7 +77,7 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// The state of a node that has just started.
+    /// Creates the state of a node that has just started.
     pub fn new(me: Member) -> Self {
         Self {
             me,
@@ -97,39 +97,39 @@ impl Membership {
         }
     }
 
-    /// The view that this node uses.
+    /// Returns the view that this node uses.
     pub fn view(&self) -> &View {
         &self.view
     }
 
-    /// This run of this node.
+    /// Returns the member that represents this process.
     pub fn me(&self) -> &Member {
         &self.me
     }
 
-    /// When the node's own lease in this epoch ends; 0: it has none.
+    /// Returns when the node's own lease in this epoch ends, or 0 if it has no lease.
     pub fn until(&self) -> u64 {
         self.until
     }
 
-    /// The epoch, while the lease is valid.
+    /// Returns the current epoch, or `None` if the node's lease is not valid.
     pub fn epoch(&self, now: u64) -> Option<u64> {
         (now < self.until).then_some(self.view.epoch)
     }
 
-    /// The epoch in which this node may serve as a home.
+    /// Returns the epoch in which this node may serve as a home.
     pub fn serves(&self, now: u64) -> Option<u64> {
         self.epoch(now).filter(|_| self.taken_over)
     }
 
-    /// The address of another live process with the same NODE_ID.
+    /// Returns the address of another live process with the same NODE_ID.
     pub fn duplicate_node(&self, now: u64) -> Option<&str> {
         let (member, life) = self.heartbeats.get(&self.me.node)?;
         let other = member.address != self.me.address;
         (other && is_fresh(member, life, now)).then_some(member.address.as_str())
     }
 
-    /// True unless the node was removed from the view.
+    /// Returns whether `node` is this node, or has a recent heartbeat.
     pub fn is_live(&self, node: &Name, now: u64) -> bool {
         *node == self.me.node
             || self.heartbeats.get(node).is_some_and(|(member, life)| is_fresh(member, life, now))
@@ -143,7 +143,7 @@ impl Membership {
         reply: &HeartbeatReply,
     ) -> Vec<MembershipAction> {
         let mut actions = Vec::new();
-        self.hear(now, reply);
+        self.record_heartbeats(now, reply);
         self.adopt(now, &reply.view, &mut actions);
         let before = self.current;
         self.current = reply.view == self.view && reply.run == self.view.run;
@@ -157,8 +157,8 @@ impl Membership {
         if self.current && self.is_member() && !self.leaving {
             self.until = self.until.max(sent + self.me.lease_ms);
         }
-        self.change(sent, now, reply, &mut actions);
-        self.advance(now, &mut actions);
+        self.propose_view(sent, now, reply, &mut actions);
+        self.take_over_if_safe(now, &mut actions);
         actions
     }
 
@@ -175,7 +175,7 @@ impl Membership {
         let mut actions = Vec::new();
         if epoch == self.view.epoch {
             self.ready.insert(node.clone());
-            self.advance(now, &mut actions);
+            self.take_over_if_safe(now, &mut actions);
         }
         actions
     }
@@ -183,7 +183,7 @@ impl Membership {
     /// Handles the passing of time.
     pub fn tick(&mut self, now: u64) -> Vec<MembershipAction> {
         let mut actions = Vec::new();
-        self.advance(now, &mut actions);
+        self.take_over_if_safe(now, &mut actions);
         actions
     }
 
@@ -192,15 +192,15 @@ impl Membership {
         self.taken_over |= epoch == self.view.epoch;
     }
 
-    /// When [`tick`](Self::tick) should be called next.
+    /// Returns when [`tick`](Self::tick) should be called next.
     pub fn next_tick(&self) -> Option<u64> {
-        let due = self.asked_at.map_or(self.earliest_safe_takeover_time(), |at| at + self.pause());
+        let due = self.asked_at.map_or(self.earliest_safe_takeover_time(), |at| at + self.retry_interval());
         let waits = self.current && self.is_member() && !self.leaving;
         (waits && !self.taken_over).then_some(due)
     }
 
-    /// The node stops: returns the view without it, if it is a member. It must have dropped all
-    /// its lines.
+    /// Gives up the lease because the node is stopping. If the node is a member, returns the
+    /// current epoch and the view without the node. It must have dropped all its lines.
     pub fn leave(&mut self, now: u64) -> Option<(u64, View)> {
         self.leaving = true;
         self.until = 0;
@@ -215,12 +215,12 @@ impl Membership {
         self.view.has(&self.me.node, self.me.incarnation)
     }
 
-    /// Time between two attempts.
-    fn pause(&self) -> u64 {
+    /// Returns the time between two attempts to take over or to replace the view.
+    fn retry_interval(&self) -> u64 {
         self.me.lease_ms / 3 + 1
     }
 
-    /// When all leases of earlier epochs have expired.
+    /// Returns the time by which all leases of earlier epochs have expired.
     fn all_over(&self) -> u64 {
         self.seen_at + with_margin(self.view.longest_lease())
     }
@@ -236,9 +236,9 @@ impl Membership {
         early.unwrap_or(u64::MAX).min(self.all_over())
     }
 
-    /// A node is alive if its heartbeat changes.
-    fn hear(&mut self, now: u64, reply: &HeartbeatReply) {
-        for beat in reply.beats.iter().filter(|beat| !is_run(&beat.member, &self.me)) {
+    /// Records the heartbeats in `reply`. A node counts as alive if its heartbeat changes.
+    fn record_heartbeats(&mut self, now: u64, reply: &HeartbeatReply) {
+        for beat in reply.beats.iter().filter(|beat| !is_same_run(&beat.member, &self.me)) {
             let member = &beat.member;
             let known = self.heartbeats.get(&member.node);
             let same = known.is_some_and(|(_, life)| {
@@ -250,7 +250,7 @@ impl Membership {
             // Two processes with the same name overwrite each other's heartbeats. Only they can
             // detect this; all others treat them as the member, as long as either is alive.
             let hidden = reply.view.member(&member.node).filter(|one| {
-                let apart = !is_run(one, member) && one.address != member.address;
+                let apart = !is_same_run(one, member) && one.address != member.address;
                 apart && member.node != self.me.node
             });
             let heartbeats =
@@ -271,7 +271,7 @@ impl Membership {
         let left = self.view.members.iter().filter(|one| !view.members.contains(one));
         for one in left.filter(|one| !view.silent.contains(one)) {
             if let Some((_, life)) =
-                self.heartbeats.get_mut(&one.node).filter(|(member, _)| is_run(member, one))
+                self.heartbeats.get_mut(&one.node).filter(|(member, _)| is_same_run(member, one))
             {
                 life.since = None;
             }
@@ -281,7 +281,7 @@ impl Membership {
         for one in view.members.iter().filter(|one| one.node != self.me.node) {
             let known = self.heartbeats.get(&one.node);
             if known
-                .is_none_or(|(member, life)| !is_run(member, one) && !is_fresh(member, life, now))
+                .is_none_or(|(member, life)| !is_same_run(member, one) && !is_fresh(member, life, now))
             {
                 let life = Heartbeat { incarnation: one.incarnation, count: 0, since: Some(now) };
                 self.heartbeats.insert(one.node.clone(), (one.clone(), life));
@@ -302,8 +302,8 @@ impl Membership {
         }
     }
 
-    fn advance(&mut self, now: u64, actions: &mut Vec<MembershipAction>) {
-        let asked = self.asked_at.is_some_and(|at| now < at + self.pause());
+    fn take_over_if_safe(&mut self, now: u64, actions: &mut Vec<MembershipAction>) {
+        let asked = self.asked_at.is_some_and(|at| now < at + self.retry_interval());
         // A view that was only reported by others may belong to a backing store that no longer
         // exists.
         if self.taken_over || asked || !self.current || !self.is_member() || self.leaving {
@@ -317,7 +317,7 @@ impl Membership {
 
     /// Proposes a new view if one is needed. The first of the live nodes proposes immediately, the
     /// others later, one after the other; the backing store accepts one of them.
-    fn change(
+    fn propose_view(
         &mut self,
         sent: u64,
         now: u64,
@@ -327,8 +327,8 @@ impl Membership {
         if self.leaving || self.duplicate_node(now).is_some() {
             return;
         }
-        // The backing store has lost its data, or answers late: then it does not accept the
-        // proposal.
+        // The backing store has lost its data, or its reply is outdated. In the latter case it
+        // rejects the proposal.
         let forgotten = !self.current;
         // Nothing is known about the time after the request was sent, so a late answer removes no
         // node.
@@ -354,13 +354,13 @@ impl Membership {
             return;
         }
         let since = *self.wanted.get_or_insert(now);
-        // Another address with this node's own name: its heartbeats are hidden from all others, so
-        // only this node can act.
+        // If the view has this node's name at another address, propose at once. The other nodes
+        // cannot tell the two processes apart, so only this node can act.
         let mine = self.view.member(&self.me.node);
         let alone = mine.is_some_and(|one| one.address != self.me.address);
         let before =
             live.iter().position(|member| *member == self.me).filter(|_| !alone).unwrap_or(0);
-        let turn = u64::try_from(before).unwrap_or(u64::MAX).saturating_mul(self.pause());
+        let turn = u64::try_from(before).unwrap_or(u64::MAX).saturating_mul(self.retry_interval());
         if now >= since.saturating_add(turn) {
             // The first home that serves skips the unknown versions of earlier epochs.
             let served = !self.view.is_anew() || reply.serving == self.view.epoch;
@@ -379,11 +379,11 @@ impl Membership {
     }
 }
 
-/// Recent enough that the member's lease may still be valid.
+/// Returns whether a heartbeat is recent enough that the member's lease may still be valid.
 fn is_fresh(member: &Member, life: &Heartbeat, now: u64) -> bool {
     life.since.is_some_and(|since| now < since + with_margin(member.lease_ms))
 }
 
-fn is_run(one: &Member, other: &Member) -> bool {
+fn is_same_run(one: &Member, other: &Member) -> bool {
     (&one.node, one.incarnation) == (&other.node, other.incarnation)
 }

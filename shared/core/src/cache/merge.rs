@@ -244,7 +244,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nobody_can_tell_that_changes_were_merged(actions in prop::collection::vec(action(), 1..40)) {
+        fn merged_changes_give_the_same_results_as_separate_writes(actions in prop::collection::vec(action(), 1..40)) {
             let ops: Vec<Op> = actions.into_iter().zip(1..).map(|(action, request)| Op { request, action }).collect();
             let mut alone = store();
             let mut together = store();
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repetition_is_not_merged_with_itself_and_hides_no_other_change() {
+    fn retry_is_not_merged_with_its_original_and_does_not_mask_other_changes() {
         let mut store = store();
         write(&mut store, add(1, 1).into());
         let mut group = Group::new(add(2, 10));

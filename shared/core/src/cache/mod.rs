@@ -6,10 +6,10 @@
 //!
 //! In the directory, every key has a *home*: a node that serves all requests for the key, one at a
 //! time. The value is in the *backing store*. A node that has a *cache line* of the key reads it
-//! without asking any other node. The home knows the holders, and revokes their lines before another
-//! node may write. A line is valid only while the lease of its session is valid. So a disconnected
-//! node stops reading by itself, and a home never waits longer than a lease for a node that does not
-//! answer.
+//! without asking any other node. The home knows the holders, and revokes their lines before
+//! another node may write. A line is valid only while the lease of its session is valid. So a
+//! disconnected node stops reading by itself, and a home never waits longer than a lease for a node
+//! that does not answer.
 //!
 //! - [`mod@line`]: a key at a node; [`line_events`]: its inputs and effects.
 //! - [`directory`]: a key at its home.
@@ -21,8 +21,8 @@
 //! - [`edit`]: changes of a value; [`merge`]: several changes in one write; [`marks`]: fences and
 //!   loads; [`eviction`]: which keys a full backing store evicts; [`cost`]: the memory that keys
 //!   use.
-//! - [`machine`]: the backing store in Raft; [`redis`]: the one in Redis; [`pacing`]: how fast commands
-//!   go to a slow one; [`resend`]: how long an unanswered write is sent again.
+//! - [`machine`]: the backing store in Raft; [`redis`]: the one in Redis; [`pacing`]: how fast
+//!   commands go to a slow one; [`resend`]: how long an unanswered write is sent again.
 //!
 //! The model checker in `model_tests` runs this same code.
 

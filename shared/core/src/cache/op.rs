@@ -23,8 +23,10 @@ pub const WAIT_BYTES_MAX: usize = 8 * 1024;
 pub const TAGS_MAX: usize = 16;
 /// Maximum time to live: ten years, in milliseconds.
 pub const TTL_MAX_MS: u64 = 10 * 365 * 24 * 3_600 * 1_000;
-/// What a node takes: ten thousand years. A client of dsync refuses more than [`TTL_MAX_MS`] as a mistake of the unit, but
-/// programs for Redis mean such times.
+/// The maximum time to live that a node accepts: ten thousand years.
+///
+/// A dsync client refuses more than [`TTL_MAX_MS`] as a likely mistake in the unit, but Redis
+/// clients use such times on purpose.
 pub const TTL_STORED_MAX_MS: u64 = 1_000 * TTL_MAX_MS;
 
 /// Bytes that can be shared without copying.
@@ -32,7 +34,7 @@ pub const TTL_STORED_MAX_MS: u64 = 1_000 * TTL_MAX_MS;
 pub struct Bytes(Arc<[u8]>);
 
 impl Bytes {
-    /// The bytes.
+    /// Returns the bytes as a slice.
     pub fn as_slice(&self) -> &[u8] {
         &self.0
     }
@@ -73,7 +75,7 @@ impl<'de> Deserialize<'de> for Bytes {
 pub struct Value {
     /// The bytes.
     pub bytes: Bytes,
-    /// Its tags, sorted and unique.
+    /// The tags of the value, sorted and unique.
     pub tags: Arc<[Tag]>,
 }
 
@@ -94,7 +96,7 @@ pub enum Condition {
 }
 
 impl Condition {
-    /// True if the condition is met.
+    /// Returns whether the condition is met.
     #[doc(hidden)]
     pub const fn holds<V>(self, item: &Item<V>) -> bool {
         match self {
@@ -205,8 +207,8 @@ pub enum Outcome {
     },
     /// The key has seen this larger fencing token; nothing was changed. Only for an [`Edit`].
     StaleFence(u64),
-    /// The key was changed since the load began, or the load's lease has expired; nothing was changed. Only for
-    /// an [`Edit`].
+    /// The key was changed since the load began, or the load's lease has expired; nothing was
+    /// changed. Only for an [`Edit`].
     Superseded,
     /// Between nodes only: other keys must be evicted first, to make room for this many bytes.
     NoRoom(u64),
@@ -219,7 +221,7 @@ pub enum Outcome {
     PinsFull,
 }
 
-/// The message for [`Outcome::Full`].
+/// Returns the message for [`Outcome::Full`].
 pub fn no_room(used: u64, limit: u64) -> String {
     if used == limit {
         // Nodes with STORE=raft use this to report that they refuse writes, regardless of the
@@ -239,9 +241,11 @@ impl Operation for Op {
         self.action.edit().apply(item)
     }
 
-    /// A change can stay dirty only if the key remains with its tags and time to live, needs no
-    /// more space in the backing store than before, and is small: a node must be able to write back
-    /// all dirty values within its lease.
+    /// Returns whether the change may stay dirty. It must keep the key with its tags and time to
+    /// live, and need no more space in the backing store than before.
+    ///
+    /// The value must also be small, because a node must be able to write back all dirty values
+    /// within its lease.
     fn may_wait(&self, item: &Item<Value>) -> bool {
         let fits = |value: &Value, now: &Value| {
             let bytes = value.bytes.as_slice().len();
@@ -274,7 +278,7 @@ pub fn tags_of(mut tags: Vec<Tag>) -> Arc<[Tag]> {
 mod tests {
     use super::*;
 
-    fn held(text: &str) -> Item<Value> {
+    fn item_with_value(text: &str) -> Item<Value> {
         let bytes = Bytes::from(text.as_bytes());
         Item { version: 7, value: Some(Value { bytes, tags: Arc::default() }) }
     }
@@ -283,7 +287,7 @@ mod tests {
         Item { version: 7, value: None }
     }
 
-    fn done(action: Action, item: &Item<Value>) -> (Option<String>, Outcome) {
+    fn apply_action(action: Action, item: &Item<Value>) -> (Option<String>, Outcome) {
         let (changed, outcome) = Op { request: 1, action }.apply(item);
         let text = |value: Value| String::from_utf8(value.bytes.as_slice().to_vec()).unwrap();
         let after = match changed {
@@ -302,42 +306,42 @@ mod tests {
     #[test]
     fn a_change_is_made_if_its_condition_holds() {
         let new = || Some("new".to_owned());
-        assert_eq!(done(set(Condition::Always), &held("x")), (new(), Outcome::Set));
-        assert_eq!(done(set(Condition::Absent), &held("x")), (None, Outcome::Unmet(Some(7))));
-        assert_eq!(done(set(Condition::Absent), &absent()), (new(), Outcome::Set));
-        assert_eq!(done(set(Condition::Present), &absent()), (None, Outcome::Unmet(None)));
-        assert_eq!(done(set(Condition::Version(7)), &held("x")), (new(), Outcome::Set));
-        assert_eq!(done(set(Condition::Version(6)), &held("x")), (None, Outcome::Unmet(Some(7))));
-        // What an absent key has is not a version.
-        assert_eq!(done(set(Condition::Version(7)), &absent()), (None, Outcome::Unmet(None)));
+        assert_eq!(apply_action(set(Condition::Always), &item_with_value("x")), (new(), Outcome::Set));
+        assert_eq!(apply_action(set(Condition::Absent), &item_with_value("x")), (None, Outcome::Unmet(Some(7))));
+        assert_eq!(apply_action(set(Condition::Absent), &absent()), (new(), Outcome::Set));
+        assert_eq!(apply_action(set(Condition::Present), &absent()), (None, Outcome::Unmet(None)));
+        assert_eq!(apply_action(set(Condition::Version(7)), &item_with_value("x")), (new(), Outcome::Set));
+        assert_eq!(apply_action(set(Condition::Version(6)), &item_with_value("x")), (None, Outcome::Unmet(Some(7))));
+        // A version condition never matches an absent key.
+        assert_eq!(apply_action(set(Condition::Version(7)), &absent()), (None, Outcome::Unmet(None)));
         let delete = |condition| Action::Delete { condition };
         let gone = Some("gone".to_owned());
-        assert_eq!(done(delete(Condition::Always), &held("x")), (gone, Outcome::Deleted(true)));
-        assert_eq!(done(delete(Condition::Always), &absent()), (None, Outcome::Deleted(false)));
+        assert_eq!(apply_action(delete(Condition::Always), &item_with_value("x")), (gone, Outcome::Deleted(true)));
+        assert_eq!(apply_action(delete(Condition::Always), &absent()), (None, Outcome::Deleted(false)));
         let unmet = (None, Outcome::Unmet(Some(7)));
-        assert_eq!(done(delete(Condition::Version(6)), &held("x")), unmet);
+        assert_eq!(apply_action(delete(Condition::Version(6)), &item_with_value("x")), unmet);
     }
 
     #[test]
-    fn numbers() {
-        let add = |by, item: &Item<Value>| done(Action::Increment { by }, item);
+    fn increment_accepts_only_canonical_integers_and_detects_overflow() {
+        let add = |by, item: &Item<Value>| apply_action(Action::Increment { by }, item);
         assert_eq!(add(5, &absent()), (Some("5".to_owned()), Outcome::Number(5)));
-        assert_eq!(add(-8, &held("3")), (Some("-5".to_owned()), Outcome::Number(-5)));
+        assert_eq!(add(-8, &item_with_value("3")), (Some("-5".to_owned()), Outcome::Number(-5)));
         for text in ["", "x", " 3", "+3", "03", "3.0", "-0", "9223372036854775808"] {
-            assert_eq!(add(1, &held(text)), (None, Outcome::NotANumber), "{text:?}");
+            assert_eq!(add(1, &item_with_value(text)), (None, Outcome::NotANumber), "{text:?}");
         }
-        assert_eq!(add(1, &held("9223372036854775807")), (None, Outcome::Overflow));
+        assert_eq!(add(1, &item_with_value("9223372036854775807")), (None, Outcome::Overflow));
     }
 
     #[test]
-    fn what_waits_leaves_the_key_where_it_is() {
+    fn only_small_in_place_changes_may_be_written_back() {
         let op = |action| Op { request: 1, action };
-        assert!(op(set(Condition::Always)).may_wait(&held("old")));
-        assert!(!op(set(Condition::Always)).may_wait(&held("x")), "it needs more room");
-        assert!(!op(Action::Increment { by: 1 }).may_wait(&held("9")), "and so does 10");
+        assert!(op(set(Condition::Always)).may_wait(&item_with_value("old")));
+        assert!(!op(set(Condition::Always)).may_wait(&item_with_value("x")), "it needs more room");
+        assert!(!op(Action::Increment { by: 1 }).may_wait(&item_with_value("9")), "and so does 10");
         assert!(!op(set(Condition::Always)).may_wait(&absent()));
-        assert!(!op(Action::Delete { condition: Condition::Always }).may_wait(&held("x")));
-        assert!(op(Action::Increment { by: 1 }).may_wait(&held("1")));
+        assert!(!op(Action::Delete { condition: Condition::Always }).may_wait(&item_with_value("x")));
+        assert!(op(Action::Increment { by: 1 }).may_wait(&item_with_value("1")));
         let long = |bytes| Value { bytes: vec![b'x'; bytes].into(), ..Value::default() };
         let set_to = |value| Action::Set { value, condition: Condition::Always, ttl_ms: None };
         let there = Item { version: 1, value: Some(long(VALUE_MAX)) };
@@ -346,6 +350,6 @@ mod tests {
         let tags = tags_of(vec![Name::parse("tag", "t").unwrap()]);
         let tagged = Value { tags, ..Value::default() };
         let tagged = Action::Set { value: tagged, condition: Condition::Always, ttl_ms: None };
-        assert!(!op(tagged).may_wait(&held("x")), "its tags change");
+        assert!(!op(tagged).may_wait(&item_with_value("x")), "its tags change");
     }
 }

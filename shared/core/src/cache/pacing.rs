@@ -1,58 +1,59 @@
 //! Decides how fast a node sends commands to a backing store that is slow.
 //!
-//! Commands share their connection with the heartbeats. If they or their copies fill it, the node loses its lease; and
-//! if each copy gets the same time as the one before, none is ever answered in time again.
+//! Commands share their connection with the heartbeats. If commands or their retries fill that
+//! connection, the node loses its lease. And if each retry had the same timeout as the attempt
+//! before, none would be answered in time again.
 
 use crate::Effect;
 use crate::protocol::error::CausedFault;
 
-/// Time for the first answer.
-const ANSWER_MS: u64 = 1_000;
-/// The most that this grows to.
-const ANSWER_MAX_MS: u64 = 8_000;
-/// A command is repeated quickly for so long, which covers an election.
-const QUICKLY_MS: u64 = 2_000;
-/// Maximum number of calls under way.
+/// The timeout of the first attempt.
+const FIRST_TIMEOUT_MS: u64 = 1_000;
+/// The maximum timeout of an attempt.
+const TIMEOUT_MAX_MS: u64 = 8_000;
+/// How long a command is retried without backing off. This is long enough to cover an election.
+const QUICK_RETRY_PERIOD_MS: u64 = 2_000;
+/// Maximum number of calls in flight.
 const CALLS_MAX: usize = 8;
-/// A call that takes this much longer than the fastest one has waited behind too many others.
-const DELAY_MS: u64 = 250;
+/// A call that takes this much longer than the fastest call counts as delayed by queueing.
+const QUEUEING_DELAY_MS: u64 = 250;
 
-/// The attempts to send one command.
+/// The retry state of one command.
 #[derive(Debug, Clone, Copy)]
 pub struct Attempts {
-    /// Time for the answer to the next one.
+    /// The timeout of the next attempt.
     pub patience_ms: u64,
-    /// An earlier copy may have been executed, or may still be.
+    /// Whether an earlier attempt may have been executed, or may still be.
     pub is_uncertain: bool,
 }
 
-/// What follows a failed attempt.
+/// What to do after a failed attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Next {
-    /// No further one; nothing was done.
+    /// Stop retrying. The command had no effect.
     GiveUp,
-    /// Another one, after a pause.
+    /// Retry after a pause.
     Repeat,
-    /// The same, but not while the store leaves heartbeats unanswered.
+    /// Retry after a pause, but not while the store leaves heartbeats unanswered.
     RepeatAfterHeartbeat,
 }
 
 impl Default for Attempts {
     fn default() -> Self {
-        Self { patience_ms: ANSWER_MS, is_uncertain: false }
+        Self { patience_ms: FIRST_TIMEOUT_MS, is_uncertain: false }
     }
 }
 
 impl Attempts {
-    /// Notes a failure, `elapsed_ms` after the first attempt began.
+    /// Records a failure `elapsed_ms` after the first attempt began, and returns what to do next.
     pub fn failed(&mut self, fault: &CausedFault, elapsed_ms: u64) -> Next {
         let is_unanswered = fault.effect == Effect::Unknown;
         self.is_uncertain |= is_unanswered;
-        let is_over = elapsed_ms > QUICKLY_MS || !fault.retryable;
+        let is_over = elapsed_ms > QUICK_RETRY_PERIOD_MS || !fault.retryable;
         if is_over && !self.is_uncertain {
             Next::GiveUp
-        } else if is_unanswered && elapsed_ms > QUICKLY_MS {
-            self.patience_ms = (self.patience_ms * 2).min(ANSWER_MAX_MS);
+        } else if is_unanswered && elapsed_ms > QUICK_RETRY_PERIOD_MS {
+            self.patience_ms = (self.patience_ms * 2).min(TIMEOUT_MAX_MS);
             Next::RepeatAfterHeartbeat
         } else {
             Next::Repeat
@@ -60,7 +61,8 @@ impl Attempts {
     }
 }
 
-/// How many calls with gathered writes may be under way to Redis. Several help only if it is far away.
+/// The limit on concurrent calls to Redis with batched writes. Concurrency helps only if the round
+/// trip is long.
 #[derive(Debug, Clone, Copy)]
 pub struct CallWindow {
     size: usize,
@@ -74,18 +76,19 @@ impl Default for CallWindow {
 }
 
 impl CallWindow {
-    /// The number; at least 1.
+    /// Returns how many calls may be in flight, which is at least 1.
     pub fn size(self) -> usize {
         self.size
     }
 
-    /// Notes how long a call took. It widens only if one more call would not be slow either.
+    /// Records how long a call took. The window grows only if one more call would not be slow
+    /// either.
     pub fn took(&mut self, ms: u64) {
         self.fastest_ms = self.fastest_ms.min(ms);
         let delay = ms - self.fastest_ms;
-        if delay > DELAY_MS {
+        if delay > QUEUEING_DELAY_MS {
             self.size = self.size.div_ceil(2);
-        } else if delay < DELAY_MS / 2 {
+        } else if delay < QUEUEING_DELAY_MS / 2 {
             self.size = (self.size + 1).min(CALLS_MAX);
         }
     }
@@ -117,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_calls_narrow_the_window_and_quick_ones_widen_it_however_far_redis_is() {
+    fn call_window_follows_queueing_delay_regardless_of_round_trip_time() {
         for round_trip in [0, 140, 400] {
             let mut window = CallWindow::default();
             let sizes = [1, 900, 900, 900, 900, 200, 100, 1].map(|ms| {

@@ -59,23 +59,25 @@ pub(super) struct Record {
     #[serde(skip)]
     #[record(tag = 4, since = 6)]
     pub(super) accepted_ms: u64,
-    /// The Raft id of the node that sent the value and all later edits of it, or 0 if there is none.
+    /// The Raft id of the node that sent the value and all later edits of it, or 0 if there is
+    /// none.
     #[serde(skip)]
     #[record(tag = 5, since = 6)]
     pub(super) sender: RaftId,
 }
 
-/// What format 3 adds to the record of a key that expires.
+/// The attributes that format 3 adds to the record of a key that expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Traits {
-    /// It may be a lock, and is never evicted.
+    /// Whether the key may be a lock. Such a key is never evicted.
     pub(super) is_lock: bool,
     /// How long the record is kept after it has expired.
     pub(super) stale_ms: u64,
 }
 
 impl Traits {
-    /// Those of a record that was written before format 3: nobody knows on which condition.
+    /// Returns the traits of a record that was written before format 3, when the condition of the
+    /// write was not stored.
     pub(super) fn unknown(record: &Record) -> Self {
         Self { is_lock: record.could_be_lock(), stale_ms: 0 }
     }
@@ -95,9 +97,10 @@ pub(super) struct Tombstone {
 pub(super) struct Records {
     pub(super) by_key: Tree<Key, Record>,
     pub(super) gone: Tree<Key, Tombstone>,
-    /// Of those keys whose traits are not the default.
+    /// The traits of each key whose traits are not the default.
     pub(super) traits: Tree<Key, Traits>,
-    /// `None` is never stored: it comes before all keys of a tag.
+    /// The keys of each tag. `None` is never stored, and only serves as a range bound that sorts
+    /// before all keys of a tag.
     by_tag: BTreeSet<(Tag, Option<Key>)>,
     due: RankMap<(u64, Key), ()>,
     /// Like `due`, but for keys with an absolute expiry, ordered by Unix time.
@@ -106,7 +109,7 @@ pub(super) struct Records {
     pub(super) clock: u64,
     /// Number of keys that have expired so far.
     pub(super) expired: u64,
-    /// The keys that are no locks, by version.
+    /// The keys that are not locks, ordered by version.
     evictable: RankMap<(u64, Key), ()>,
     gone_order: BTreeMap<u64, Key>,
     bytes: u64,
@@ -116,17 +119,17 @@ pub(super) struct Records {
 }
 
 impl Record {
-    /// The memory of the record with this key.
+    /// Returns the memory that the record uses under this key.
     pub(super) fn cost(&self, key: &Key) -> u64 {
         cost::of_record(key, &self.value, self.until.is_some())
     }
 
-    /// Whether it is small, and expires.
+    /// Returns whether the record could be a lock, because its value is small and expires.
     pub(super) fn could_be_lock(&self) -> bool {
         self.until.is_some() && self.value.bytes.as_slice().len() <= LOCK_BYTES_MAX
     }
 
-    /// Size of the record with this key, as the legacy policy counts it.
+    /// Returns the size of the record with this key, as the legacy policy counts it.
     pub(super) fn size(&self, key: &Key) -> u64 {
         let tags: usize = self.value.tags.iter().map(|tag| tag.as_str().len()).sum();
         let bytes = key.as_str().len() + self.value.bytes.as_slice().len() + tags;
@@ -150,12 +153,12 @@ impl Records {
         Some(record.until?.saturating_sub(if record.is_moment { self.clock } else { 0 }))
     }
 
-    /// Remaining time to live.
+    /// Returns the remaining time to live of `record`.
     pub(super) fn ttl_ms(&self, now: u64, record: &Record) -> Option<u64> {
         self.until(record).map(|until| until.saturating_sub(now))
     }
 
-    fn is_over(&self, now: u64, record: &Record) -> bool {
+    fn has_expired(&self, now: u64, record: &Record) -> bool {
         self.until(record).is_some_and(|until| until <= now)
     }
 
@@ -203,22 +206,22 @@ impl Records {
         *self = Self::rebuild(by_key, gone, Some(&self.traits));
     }
 
-    /// Bytes in use, as the legacy policy counts them.
+    /// Returns the bytes in use, as the legacy policy counts them.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The memory of all keys, and that of the locks among them.
+    /// Returns the memory used by all keys, and the part of it that locks use.
     pub(super) fn cost(&self) -> (u64, u64) {
         (self.cost, self.cost_of_locks)
     }
 
-    /// Number of keys that are no locks.
+    /// Returns the number of keys that are not locks.
     pub(super) fn evictable(&self) -> u64 {
         u64::try_from(self.evictable.len()).unwrap_or(u64::MAX)
     }
 
-    /// The keys at these places in the order of eviction.
+    /// Returns the keys at these ranks in the eviction order.
     pub(super) fn sample(&self, runs: &[Run]) -> Vec<Candidate> {
         let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let run = |(first, count): &Run| self.evictable.ranks_from(size(*first)).take(size(*count));
@@ -238,24 +241,24 @@ impl Records {
         keys.find(|key| !is_spared(key)).cloned()
     }
 
-    /// The traits of a key.
+    /// Returns the traits of a key.
     pub(super) fn traits(&self, key: &Key) -> Traits {
         self.traits.get(key).copied().unwrap_or_default()
     }
 
-    /// The record of a key that has expired, if it is kept for readers who wait for a load.
+    /// Returns the record of a key that has expired, if it is kept for readers who wait for a load.
     pub(super) fn expired(&self, now: u64, key: &Key) -> Option<&Record> {
         self.by_key
             .get(key)
-            .filter(|record| self.is_over(now, record) && !self.is_due(now, key, record))
+            .filter(|record| self.has_expired(now, record) && !self.is_due_for_removal(now, key, record))
     }
 
-    fn is_due(&self, now: u64, key: &Key, record: &Record) -> bool {
-        self.is_over(now, record)
-            && self.is_over(now.saturating_sub(self.traits(key).stale_ms), record)
+    fn is_due_for_removal(&self, now: u64, key: &Key, record: &Record) -> bool {
+        self.has_expired(now, record)
+            && self.has_expired(now.saturating_sub(self.traits(key).stale_ms), record)
     }
 
-    /// When the next record is removed.
+    /// Returns when the next record is due for removal.
     pub(super) fn next_due(&self) -> Option<u64> {
         self.next_expiring_key().map(|(until, _)| until)
     }
@@ -267,12 +270,12 @@ impl Records {
         firsts.into_iter().flatten().min()
     }
 
-    /// The record of an existing key.
+    /// Returns the record of an existing key.
     pub(super) fn get(&self, now: u64, key: &Key) -> Option<&Record> {
-        self.by_key.get(key).filter(|record| !self.is_over(now, record))
+        self.by_key.get(key).filter(|record| !self.has_expired(now, record))
     }
 
-    /// The state of a key; `versions` is the version of an absent one.
+    /// Returns the item and the last write of a key. An absent key gets the version `versions`.
     pub(super) fn known(
         &self,
         now: u64,
@@ -287,21 +290,21 @@ impl Records {
         KeyState { item: Item { version: versions, value: None }, last: gone.map(|gone| gone.last) }
     }
 
-    /// Number of existing keys, and of expired ones that are kept.
+    /// Returns the number of existing keys, including expired keys whose value is still kept.
     pub(super) fn count(&self, now: u64) -> u64 {
         let over = self.due.count_while(|(until, _)| *until <= now)
             + self.due_absolute.count_while(|(until, _)| until.saturating_sub(self.clock) <= now);
         u64::try_from(self.by_key.len().saturating_sub(over)).unwrap_or(u64::MAX)
     }
 
-    /// Stores an existing key.
+    /// Inserts or replaces the record of a key, and updates the indexes.
     pub(super) fn put(&mut self, key: Key, record: &Record, traits: Traits) {
         // Reuse the stored key, so that the tree and the indexes share one allocation for it.
         let key = self.by_key.get_key_value(&key).map_or(key, |(known, _)| known.clone());
         if let Some(before) = self.by_key.insert(key.clone(), record.clone()) {
             self.remove_from_indexes(&key, &before);
         }
-        self.forget(&key);
+        self.remove_tombstone(&key);
         self.touched.add(&key);
         let cost = record.cost(&key);
         self.bytes = self.bytes.saturating_add(record.size(&key));
@@ -323,7 +326,7 @@ impl Records {
         }
     }
 
-    /// Records that a key was deleted.
+    /// Removes the record of a key, and updates the indexes.
     pub(super) fn remove(&mut self, key: &Key) {
         if let Some(record) = self.by_key.remove(key) {
             self.touched.add(key);
@@ -353,7 +356,7 @@ impl Records {
 
     /// Remembers the write that deleted a key.
     pub(super) fn remember(&mut self, now: u64, key: &Key, last: LastWrite) {
-        self.forget(key);
+        self.remove_tombstone(key);
         let number = self.last_gone() + 1;
         let gone = Tombstone { number, until: now.saturating_add(GONE_MS), last };
         self.gone.insert(key.clone(), gone);
@@ -365,12 +368,13 @@ impl Records {
         }
     }
 
-    /// The highest sequence number of a deleted key that is still remembered; 0: none.
+    /// Returns the highest sequence number of a deleted key that is still remembered, or 0 if there
+    /// is none.
     pub(super) fn last_gone(&self) -> u64 {
         self.gone_order.last_key_value().map_or(0, |(number, _)| *number)
     }
 
-    fn forget(&mut self, key: &Key) {
+    fn remove_tombstone(&mut self, key: &Key) {
         if let Some(gone) = self.gone.remove(key) {
             self.gone_order.remove(&gone.number);
         }
@@ -378,13 +382,13 @@ impl Records {
 
     /// Removes an expired key.
     pub(super) fn drop_if_over(&mut self, now: u64, key: &Key) {
-        if self.by_key.get(key).is_some_and(|record| self.is_over(now, record)) {
+        if self.by_key.get(key).is_some_and(|record| self.has_expired(now, record)) {
             self.remove(key);
             self.expired = self.expired.saturating_add(1);
         }
     }
 
-    /// Removes expired keys and old records of deleted keys, at most this many of each.
+    /// Removes up to `most` expired keys, and up to `most` expired tombstones.
     pub(super) fn sweep(&mut self, now: u64, most: usize) {
         for _ in 0..most {
             let Some((_, key)) = self.next_expiring_key().filter(|(until, _)| *until <= now) else {
@@ -398,7 +402,7 @@ impl Records {
             if self.gone.get(&key).is_some_and(|gone| gone.until > now) {
                 break;
             }
-            self.forget(&key);
+            self.remove_tombstone(&key);
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Keeps readers from seeing a resent write take effect twice.
 //!
 //! A node resends a write that the backing store has not answered. The store recognizes the copy by
-//! the key's last write id, but it forgets that id when the key expires, and then executes the write
-//! again. To readers this looks like one late write, unless they have seen the first result.
+//! the key's last write id, but it forgets that id when the key expires, and then executes the
+//! write again. To readers this looks like one late write, unless they have seen the first result.
 //!
 //! The key's home makes readers wait while the write is in progress, so only a direct read of the
 //! store can return that result. Such a read therefore accepts only a value that outlives all
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn harmless_copies_are_still_sent() {
+    fn writes_that_are_safe_to_repeat_may_be_resent() {
         let set = |expiry| write(EditKind::Set(Value::default()), expiry);
         assert!(may_resend(&set(Expiry::After(1)), 9_999));
         assert!(may_resend(&set(Expiry::After(300_000)), 280_000));

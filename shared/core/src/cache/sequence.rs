@@ -11,21 +11,21 @@ pub struct Sequences {
 }
 
 impl Sequences {
-    /// Counters for a new epoch.
+    /// Creates the counters for a new epoch.
     pub fn new(epoch: u64) -> Self {
         Self { epoch, grants: 0, revocations: 0 }
     }
 
-    pub(super) fn grant(&mut self) -> GrantId {
+    pub(super) fn next_grant(&mut self) -> GrantId {
         self.grants += 1;
-        self.so_far()
+        self.last_grant()
     }
 
-    pub(super) fn so_far(&self) -> GrantId {
+    pub(super) fn last_grant(&self) -> GrantId {
         GrantId { epoch: self.epoch, seq: self.grants }
     }
 
-    pub(super) fn revocation(&mut self) -> u64 {
+    pub(super) fn next_revocation_id(&mut self) -> u64 {
         self.revocations += 1;
         self.revocations
     }

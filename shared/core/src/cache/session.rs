@@ -7,10 +7,10 @@
 use super::item::Session;
 use crate::collections::vec_map::VecMap;
 
-/// The margin of a home: a twentieth of the lease.
+/// A home adds a margin of the lease divided by this number.
 pub const MARGIN_DIVISOR: u64 = 20;
 
-/// The lease plus margin, in milliseconds.
+/// Returns the lease plus margin, in milliseconds.
 pub const fn with_margin(lease_ms: u64) -> u64 {
     lease_ms + lease_ms.div_ceil(MARGIN_DIVISOR)
 }
@@ -37,23 +37,23 @@ impl NodeLease {
         self.confirmed = self.confirmed.max(sent);
     }
 
-    /// The session, even if its lease has expired.
+    /// Returns the session, even if its lease has expired.
     pub fn of(&self) -> Session {
         self.session
     }
 
-    /// When the lease ends.
+    /// Returns when the lease ends.
     pub fn until(&self) -> u64 {
         self.until
     }
 
-    /// Until when the rights of this session are certainly exclusive. If the session ended before
-    /// its lease, the home may have ended it at any time since the last reply.
+    /// Returns until when the rights of this session were certainly exclusive. If the session ended
+    /// before its lease, the home may have ended it at any time since the last reply.
     pub fn current_until(&self, now: u64) -> u64 {
         if now < self.until { self.confirmed } else { self.until }
     }
 
-    /// The session, while its lease is valid.
+    /// Returns the session, or `None` if its lease has expired.
     pub fn session(&self, now: u64) -> Option<Session> {
         (now < self.until).then_some(self.session)
     }
@@ -95,7 +95,7 @@ pub struct HomeSessions<N> {
 }
 
 impl<N: Ord + Clone> HomeSessions<N> {
-    /// No sessions.
+    /// Creates an empty session table for `epoch`.
     pub fn new(epoch: u64, lease_ms: u64) -> Self {
         let (open, generations, asked) = (VecMap::new(), VecMap::new(), VecMap::new());
         Self { epoch, lease_ms, open, generations, asked }
@@ -125,7 +125,7 @@ impl<N: Ord + Clone> HomeSessions<N> {
         OpenResult::Opened { session, ended }
     }
 
-    /// Renews an open session; false if it has ended.
+    /// Renews an open session. Returns false if the session has ended.
     pub fn renew(&mut self, node: &N, session: Session, now: u64) -> bool {
         let until = now + with_margin(self.lease_ms);
         let Some(open) = self.open.get_mut(node) else {
@@ -155,12 +155,13 @@ impl<N: Ord + Clone> HomeSessions<N> {
         gone.into_iter().map(|(node, open)| (node, open.session)).collect()
     }
 
-    /// When the next session expires.
+    /// Returns when the next session expires.
     pub fn next_end(&self) -> Option<u64> {
         self.open.values().map(|open| open.until).min()
     }
 
-    /// The session of a node, unless it has expired.
+    /// Returns the open session of a node. An expired session counts as open until `run_out` ends
+    /// it.
     pub fn live(&self, node: &N) -> Option<Session> {
         self.open.get(node).map(|open| open.session)
     }
@@ -175,14 +176,14 @@ mod tests {
     const LEASE: u64 = 2_000;
 
     proptest! {
-        /// Whatever was sent when, and however long it took: a node that still reads is not counted
-        /// out, with clocks whose rates differ by up to 4 %.
+        /// For any timing and delay of renewals, the home never expires a session that the node
+        /// still reads with, even if their clock rates differ by up to 4 %.
         #[test]
-        fn a_node_stops_before_its_home_counts_it_out(
+        fn node_stops_reading_before_the_home_expires_its_session(
             rate in 96_u64..=104,
             beats in prop::collection::vec((0_u64..1_500, 0_u64..1_900), 1..20),
         ) {
-            // The node's clock goes `rate` to the home's 100.
+            // The node's clock advances by `rate` while the home's advances by 100.
             let of_node = |home: u64| home * rate / 100;
             let mut home = HomeSessions::new(1, LEASE);
             let mut now = 1_000;
@@ -204,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn another_run_of_a_node_waits_for_the_lease() {
+    fn restarted_node_waits_for_the_lease_of_its_previous_session() {
         let mut home = HomeSessions::new(3, LEASE);
         let first = Session { epoch: 3, generation: 1 };
         assert_eq!(home.open(&"n", (1, 1), 0), OpenResult::Opened { session: first, ended: None });

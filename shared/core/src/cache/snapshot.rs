@@ -32,11 +32,11 @@ const APPENDIX_VERSION: u32 = 4;
 /// from a format 2 snapshot, and therefore refuse it.
 const TAIL_VERSION: u32 = 3;
 const FIRST_VERSION: u32 = 1;
-/// Added to the versions when a backup is restored and the clock does not help, so that versions
-/// assigned after the backup are never used again.
+/// The gap that a restore adds to the version counter if the clock gives no higher floor, so that
+/// versions assigned after the backup are never reused.
 pub const RESTORE_GAP: u64 = 1_000_000_000;
-/// Upper bound for counters in a snapshot. Larger ones are impossible, and would leave too few
-/// numbers.
+/// Upper bound for the counters in a snapshot. No cluster reaches larger values, and they would
+/// leave too little room before overflow.
 const COUNTED_MAX: u64 = u64::MAX / 2;
 /// The run id of a backing store in the nodes, which never loses acknowledged data.
 pub const RAFT_RUN: &str = "raft";
@@ -58,7 +58,7 @@ struct End {
     expired: u64,
 }
 
-/// What all versions have.
+/// The fields that all snapshot versions have.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Head {
     version: u32,
@@ -165,8 +165,8 @@ impl BackingMachine {
         }
     }
 
-    /// A snapshot for a backup at cluster time `now_ms`: the time since the last entry counts as
-    /// elapsed.
+    /// Returns a snapshot for a backup at cluster time `now_ms`. The time since the last entry
+    /// counts as elapsed.
     pub fn backup(&self, now_ms: u64) -> Snapshot {
         let mut backup = self.frozen();
         backup.head.now_ms = self.now_ms.max(now_ms);
@@ -212,7 +212,8 @@ impl BackingMachine {
         })
     }
 
-    /// A copy without keys, which is cheap: all that [`restore_backup`](Self::restore_backup) needs.
+    /// Returns a cheap copy without the keys, which is all that
+    /// [`restore_backup`](Self::restore_backup) needs.
     #[must_use]
     pub fn outline(&self) -> Self {
         Self {
@@ -227,10 +228,12 @@ impl BackingMachine {
         }
     }
 
-    /// Creates a machine from a backup, to replace this one. Time continues, no version is used
-    /// twice, and the directory cannot write until a home of a later epoch takes over, which first
-    /// waits for all leases that may still be valid. Versions are also not below `floor`, which increases
-    /// with time: another cluster may have continued from that backup, and be lost.
+    /// Creates a machine from a backup, to replace this one.
+    ///
+    /// Time continues, no version is used twice, and the directory cannot write until a home of a
+    /// later epoch takes over, which first waits for all leases that may still be valid. Versions
+    /// are also not below `floor`, which increases with time, because another cluster may have been
+    /// restored from the same backup and then been lost.
     ///
     /// # Errors
     /// Same as [`restore`](Self::restore). `Internal`: an impossible counter. This is checked
@@ -242,7 +245,7 @@ impl BackingMachine {
         }
         let mut machine = Self::restore(backup)?;
         if self.format.has(Rule::Eviction) {
-            // Keys that were safe from eviction when they were saved stay so.
+            // A backup without a policy gets `Legacy`, so that its keys remain safe from eviction.
             machine.policy.get_or_insert_default();
         }
         machine.evicted = self.evicted;
@@ -303,7 +306,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_copied_to_freeze_a_state() {
+    fn snapshot_shares_its_trees_with_the_machine() {
         let mut machine = BackingMachine::new();
         for n in 0..500 {
             let key = Key::parse("key", &format!("k{n}")).unwrap();
@@ -316,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn the_keys_of_the_doctor_do_not_count_as_restored() {
+    fn doctor_probe_keys_are_not_counted_after_a_restore() {
         let mut machine = BackingMachine::new();
         for key in ["a", "dsync:doctor/one", "dsync:doctor/two", "dsync:doctors"] {
             let record = Record { version: 1, ..Record::default() };

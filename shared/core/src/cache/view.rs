@@ -24,9 +24,9 @@ pub const ORDERED_RUN: &str = "raft/ordered";
 pub struct Member {
     /// NODE_ID.
     pub node: Name,
-    /// The run.
+    /// Identifies this run of the node.
     pub incarnation: u64,
-    /// Its advertised address.
+    /// The node's advertised address.
     pub address: String,
     /// Length of its leases in milliseconds: its own lease, and those that it grants as a home.
     pub lease_ms: u64,
@@ -50,7 +50,7 @@ pub struct View {
 }
 
 impl View {
-    /// True if this run of this node is a member.
+    /// Returns whether this run of this node is a member.
     pub fn has(&self, node: &Name, incarnation: u64) -> bool {
         self.member(node).is_some_and(|member| member.incarnation == incarnation)
     }
@@ -60,30 +60,30 @@ impl View {
         self.run == ORDERED_RUN && !self.members.iter().any(|member| member.writes_back)
     }
 
-    /// The longest lease of any node in this view or an earlier one.
+    /// Returns the longest lease of any node in this view or an earlier one.
     pub fn longest_lease(&self) -> u64 {
         self.members.iter().chain(&self.silent).map(|member| member.lease_ms).max().unwrap_or(0)
     }
 
-    /// The backing store may have lost its data before this view. So the members also count as
-    /// silent, on behalf of all unknown nodes.
+    /// Returns whether the backing store may have lost its data before this view. The members are
+    /// then also listed as silent, to stand in for all unknown nodes.
     pub fn is_anew(&self) -> bool {
         self.members.iter().any(|member| self.silent.contains(member))
     }
 
-    /// Removed runs that may still have a lease, without the members that count as silent in a view
-    /// that [is anew](Self::is_anew).
+    /// Returns the removed runs that may still have a lease, without the members that count as
+    /// silent in a view that [is anew](Self::is_anew).
     pub fn excluded(&self) -> impl Iterator<Item = &Member> {
         self.silent.iter().filter(|member| !self.members.contains(member))
     }
 
-    /// No earlier member is known: there may have been no view before.
+    /// Returns whether no earlier member is known, so that this may be the first view.
     pub fn is_first(&self) -> bool {
         self.excluded().next().is_none()
     }
 
-    /// All changes were written to the backing store before they were acknowledged, as far as
-    /// known.
+    /// Returns whether all changes are known to reach the backing store before they are
+    /// acknowledged.
     pub fn writes_through(&self) -> bool {
         !self.is_anew() && !self.has_write_back()
     }
@@ -93,7 +93,8 @@ impl View {
         self.members.iter().chain(&self.silent).any(|member| member.writes_back)
     }
 
-    /// Versions to skip when this view replaces the previous one, because some may be lost.
+    /// Returns how many versions to skip when this view replaces the previous one, because some may
+    /// be lost.
     pub fn skip(&self) -> u64 {
         match (self.is_anew(), self.back) {
             (true, _) => SKIP_ANEW,
@@ -102,20 +103,22 @@ impl View {
         }
     }
 
-    /// The same for a backing store that loses no versions, or skips them by itself when it is
-    /// restored: only those of nodes with write-back may be lost.
+    /// Like `skip`, but for a backing store that loses no versions, or skips them itself when it is
+    /// restored. Only the versions of write-back nodes may be lost then.
     pub fn skip_unwritten(&self) -> u64 {
         if self.back { SKIP } else { 0 }
     }
 
-    /// Versions to skip when a session of this node is fenced off.
+    /// Returns how many versions to skip when a session of `node` is fenced off.
     pub fn skip_of(&self, node: &Name) -> u64 {
         if self.member(node).is_some_and(|member| member.writes_back) { SKIP } else { 0 }
     }
 
-    /// Members with write-back that may have had unwritten changes when the `next` view came: they
-    /// are not in it, and did not leave by themselves. `me` knows its own changes. This view was
-    /// last active `unseen_ms` ago.
+    /// Returns the write-back members that may have had unwritten changes when `next` was
+    /// installed: those that are not in it, and did not leave voluntarily.
+    ///
+    /// `me` is left out, because it knows its own changes. This view was last active `unseen_ms`
+    /// ago.
     pub fn lost_with<'a>(
         &'a self,
         next: &'a Self,
@@ -132,18 +135,19 @@ impl View {
         self.members.iter().filter(|one| one.writes_back).filter(gone).filter(silent)
     }
 
-    /// The member with this name.
+    /// Returns the member with this name.
     pub fn member(&self, node: &Name) -> Option<&Member> {
         self.members.iter().find(|member| member.node == *node)
     }
 }
 
-/// The partition of a key. This must never change, because nodes of two versions must agree.
+/// Returns the partition of a key. This must never change, because nodes of two versions must
+/// agree.
 pub fn partition_of(key: &Key) -> u16 {
     partition_of_text(key.as_str())
 }
 
-/// The same for the text of a key.
+/// Like `partition_of`, but takes the key as a string.
 pub fn partition_of_text(key: &str) -> u16 {
     let hash = xxhash_rust::xxh3::xxh3_64(key.as_bytes());
     u16::try_from(hash % u64::from(PARTITIONS)).unwrap_or(0)
@@ -156,7 +160,8 @@ pub struct Homes {
 }
 
 impl Homes {
-    /// Rendezvous hashing: when a node joins or leaves, only its own partitions move.
+    /// Assigns homes by rendezvous hashing, so that only a node's own partitions move when it joins
+    /// or leaves.
     pub fn of(view: &View) -> Self {
         let home = |partition: u16| {
             let weight = |member: &Member| {
@@ -171,18 +176,18 @@ impl Homes {
         Self { of }
     }
 
-    /// The home of a partition; `None`: there are no members.
+    /// Returns the home of a partition, or `None` if there are no members.
     pub fn get(&self, partition: u16) -> Option<usize> {
         self.of.get(usize::from(partition)).copied().map(usize::from)
     }
 
-    /// All partitions that have the same home as this one, in ascending order.
+    /// Returns all partitions that have the same home as `partition`, in ascending order.
     pub fn beside(&self, partition: u16) -> Vec<u16> {
         let home = self.get(partition);
         (0..PARTITIONS).filter(|other| home.is_some() && self.get(*other) == home).collect()
     }
 
-    /// The number of partitions whose home is this member.
+    /// Returns the number of partitions whose home is this member.
     pub fn count(&self, member: usize) -> usize {
         self.of.iter().filter(|home| usize::from(**home) == member).count()
     }
@@ -229,7 +234,7 @@ pub struct News {
     pub expired: u64,
 }
 
-/// Some node in these views, or some live node, uses write-back.
+/// Returns whether any node in these views, or any live node, uses write-back.
 fn back(views: &[&View], live: &VecSet<Member>) -> bool {
     let of_view = |view: &&View| {
         view.back || view.members.iter().chain(&view.silent).any(|one| one.writes_back)
@@ -237,8 +242,8 @@ fn back(views: &[&View], live: &VecSet<Member>) -> bool {
     views.iter().any(of_view) || live.iter().any(|one| one.writes_back)
 }
 
-/// The next view, with exactly the live nodes. `settled`: all leases of removed nodes have
-/// expired.
+/// Returns the next view, whose members are exactly the live nodes. `settled` means that all leases
+/// of removed nodes have expired.
 pub fn next_view(now: &View, live: &VecSet<Member>, settled: bool) -> View {
     let silent: VecSet<Member> = if now.is_anew() && !settled {
         // Unknown leases may still be valid, so the next view inherits this uncertainty.
@@ -256,10 +261,11 @@ pub fn next_view(now: &View, live: &VecSet<Member>, settled: bool) -> View {
     }
 }
 
-/// The next view if the backing store is a different run than in the proposer's view, or has a
-/// different view. All nodes in either view may still have leases, and there may have been others.
-/// So the new view is marked as [anew](View::is_anew), unless the backing store `keeps` its data
-/// and only the proposer is behind.
+/// Returns the next view for a backing store whose run or view differs from the proposer's.
+///
+/// All nodes in either view may still have leases, and there may have been others. So the new view
+/// is marked as [anew](View::is_anew), unless the backing store `keeps` its data and only the
+/// proposer is behind.
 pub fn view_anew(now: &View, found: &View, run: &str, live: &VecSet<Member>, keeps: bool) -> View {
     let before = [&now.members, &now.silent, &found.members, &found.silent].into_iter().flatten();
     let silent: VecSet<Member> = before.chain(live.iter().filter(|_| !keeps)).cloned().collect();
@@ -272,7 +278,7 @@ pub fn view_anew(now: &View, found: &View, run: &str, live: &VecSet<Member>, kee
     }
 }
 
-/// The view without a member that has dropped all its lines.
+/// Returns the next view without `member`, which must have dropped all its lines.
 pub fn view_without(now: &View, member: &Member, settled: bool) -> View {
     let members = now.members.iter().filter(|one| *one != member).cloned().collect();
     let silent = if settled { Vec::new() } else { now.silent.clone() };
@@ -303,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn homes_are_spread_and_move_little() {
+    fn homes_are_balanced_and_move_only_to_a_new_node() {
         for count in 1..=9 {
             let fewer = nodes(count);
             let more = nodes(count + 1);
@@ -323,9 +329,10 @@ mod tests {
         assert_eq!(Homes::of(&view(&[])).get(0), None);
     }
 
-    /// For ever: nodes of two versions in one view must agree.
+    /// These values must never change, because nodes of two releases in one view must agree on
+    /// them.
     #[test]
-    fn golden() {
+    fn partitions_and_homes_match_their_golden_values() {
         let homes = Homes::of(&nodes(3));
         let text: String = (0..48).map(|p| homes.get(p).unwrap().to_string()).collect();
         assert_eq!(text, "020001021011101022001100201121200000100212021212");
@@ -334,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_counted_out_is_remembered_until_it_can_have_no_lease() {
+    fn removed_node_stays_listed_until_its_lease_has_expired() {
         let a = member("a", 1);
         let b = member("b", 1);
         let c = member("c", 1);
@@ -357,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_memory_that_forgot_nobody_is_excused() {
+    fn after_store_data_loss_every_known_node_may_hold_a_lease() {
         let a = member("a", 1);
         let b = member("b", 1);
         let live: VecSet<Member> = [a.clone()].into_iter().collect();
@@ -382,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn who_wrote_back_is_not_forgotten_by_later_views() {
+    fn later_views_remember_that_write_back_was_used() {
         let back = Member { writes_back: true, ..member("b", 1) };
         let a = member("a", 1);
         let c = member("c", 1);
@@ -399,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn those_that_write_back_and_say_nothing_may_take_changes_along() {
+    fn silent_write_back_members_may_have_lost_changes() {
         let back = |name, incarnation| Member { writes_back: true, ..member(name, incarnation) };
         let a = back("a", 1);
         let b = back("b", 1);

@@ -65,7 +65,7 @@ impl Streams {
     }
 }
 
-/// The work that a batch may still do.
+/// The remaining work budget of a batch.
 #[derive(Debug)]
 pub(super) struct Budget {
     pub(super) value_bytes: usize,
@@ -76,7 +76,7 @@ pub(super) struct Budget {
 #[derive(Debug)]
 pub(super) struct Interrupted;
 
-/// What the writes of one request share.
+/// The state shared by the writes of one request.
 #[derive(Debug)]
 pub(super) struct Context<'a> {
     pub(super) budget: &'a mut Budget,
@@ -215,7 +215,8 @@ impl BackingMachine {
                 .map(WriteResult::Removed),
             Write::Refused(keys) => {
                 keys.iter().try_for_each(|key| self.remove_outdated(key, true, context))?;
-                // Equal numbers say that the disk or the memory is full, and not the cache's share.
+                // Reporting `used` as the limit signals that the disk or the memory is full, rather
+                // than the cache's own limit.
                 let used = self.used();
                 Ok(WriteResult::Changed(Outcome::Full { used, limit: used }, 0))
             }
@@ -277,7 +278,8 @@ impl BackingMachine {
         Ok(())
     }
 
-    /// Returns the age of a key's value, or `None` if the key is missing or the request is not late.
+    /// Returns the age of a key's value, or `None` if the key is missing or the request is not
+    /// late.
     pub(super) fn age_of(&self, key: &Key, context: &Context<'_>) -> Option<Age> {
         Some(context.late?.age_of(self.records.get(self.now_ms, key)?))
     }

@@ -28,7 +28,7 @@ const COUNTS_MAX: usize = 1_024;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Sweeps {
     pending: VecMap<u64, Sweep>,
-    /// Oldest first.
+    /// The recently finished removals, oldest first.
     finished: VecDeque<Finished>,
 }
 
@@ -106,8 +106,11 @@ impl BackingMachine {
         (finished.iter().rfind(|one| one.id == id).map_or(0, |one| one.deleted), true)
     }
 
-    /// Does the work of one log entry. The removals take turns, so a large one delays no other.
-    /// But if no further removal can start, writes may be waiting for one to finish.
+    /// Advances one pending removal for the current log entry. Removals take turns, so that a large
+    /// one delays no other.
+    ///
+    /// If no further removal can start, the first one gets every turn, because writes may be
+    /// waiting for one to finish.
     pub(super) fn continue_removals(&mut self) {
         let now = self.now_ms;
         let finished = &mut self.streams.sweeps.finished;
@@ -181,7 +184,8 @@ impl BackingMachine {
         let Some(id) = first.map(|removal| removal.id) else { return };
         if self.records.get(self.now_ms, key).is_some() {
             self.streams.sweeps.pending.get_or_default(id).deleted += 1;
-            // Like any delete, this takes a version, by which a replica can tell that it is current.
+            // Like any delete, this consumes a version, by which a replica can tell that it is
+            // current.
             self.gate.took(self.gate.versions().saturating_add(1));
         }
         self.remove_key(key);

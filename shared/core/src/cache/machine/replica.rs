@@ -1,4 +1,4 @@
-//! What [reads from the replica](crate::cache::readers) need from the machine.
+//! The machine's support for [reads from the replica](crate::cache::readers).
 
 use super::BackingMachine;
 use crate::cache::op::Key;
@@ -6,8 +6,8 @@ use crate::cache::readers::{LeaseLengths, Time, Touched};
 use crate::resp::plan::Held;
 
 impl BackingMachine {
-    /// Reads a key, given an upper bound of the leader's time. Returns `None` if only the leader can
-    /// answer, because the key may have expired or the cache uses the directory.
+    /// Reads a key, given an upper bound of the leader's time. Returns `None` if only the leader
+    /// can answer, because the key may have expired or the cache uses the directory.
     pub fn read_unexpired(&self, time: Time, key: &str) -> Option<Held> {
         if !self.is_ordered() {
             return None;

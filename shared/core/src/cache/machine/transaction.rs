@@ -37,7 +37,7 @@ struct Keys<'a> {
 }
 
 impl<'a> Keys<'a> {
-    fn of(transaction: &'a Transaction) -> Self {
+    fn from_transaction(transaction: &'a Transaction) -> Self {
         let mut groups = Vec::new();
         let mut index = BTreeMap::new();
         for (position, (key, step)) in transaction.steps.iter().enumerate() {
@@ -65,7 +65,7 @@ impl BackingMachine {
         {
             return Ok(WriteResult::WatchFailed);
         }
-        let keys = Keys::of(transaction);
+        let keys = Keys::from_transaction(transaction);
         let evaluations = self.evaluate(&keys, context);
         if context.late.is_some() {
             self.execute_late(&keys, evaluations, context)?;
@@ -139,7 +139,8 @@ impl BackingMachine {
                     || is_harmless_to_skip(&group.steps, age.is_none(), evaluation)
             })
         });
-        // This comes first because it can be repeated if the batch is interrupted.
+        // Handle the skipped keys first, because this step can be repeated if the batch is
+        // interrupted.
         for (at, (group, age)) in keys.groups.iter().zip(ages).enumerate() {
             match evaluations.as_mut().and_then(|all| all.get_mut(at)) {
                 Some(_) if age == Some(Age::Older) => continue,
@@ -151,8 +152,8 @@ impl BackingMachine {
         evaluations.map_or(Ok(()), |all| self.apply_all(keys, &all, context).map(drop))
     }
 
-    /// Handles a key on which late steps do not run. Without `may_delete`, its value stays unless it
-    /// can be evicted.
+    /// Handles a key on which late steps do not run. Without `may_delete`, its value stays unless
+    /// it can be evicted.
     fn skip_late_steps(
         &mut self,
         KeySteps { key, steps, .. }: &KeySteps<'_>,

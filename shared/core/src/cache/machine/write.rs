@@ -1,4 +1,4 @@
-//! The commands that need room or make it: writes, loads and evictions.
+//! The commands that use or free space in the store: writes, loads and evictions.
 
 use super::BackingMachine;
 use crate::cache::backing::WriteDecision;
@@ -18,10 +18,11 @@ use crate::cache::view::partition_of;
 use crate::compat::format::Rule;
 use crate::node::RaftId;
 
-/// Where and when an [ordered write](crate::cache::stream) was accepted. The default is for the directory.
+/// Where and when an [ordered write](crate::cache::stream) was accepted. The default is for the
+/// directory.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Acceptance {
-    /// The node that accepted it.
+    /// The node that accepted the write.
     pub(super) sender: RaftId,
     /// The time by the leader's clock, or 0 if it is unknown.
     pub(super) at_ms: u64,
@@ -116,7 +117,7 @@ impl BackingMachine {
         self.records.get(self.now_ms, key).is_some_and(is_beyond)
     }
 
-    /// Executes an edit that leads to this item, if the mark of the key lets it pass and there is room.
+    /// Stores the result of an edit, if the key's fence and load allow the edit and there is room.
     pub(super) fn take(
         &mut self,
         key: &Key,
@@ -134,7 +135,8 @@ impl BackingMachine {
         }
         let before = self.records.get(now, key);
         match changed {
-            // A write that changed nothing may be executed again, but the previous one may not.
+            // Do not record a write that changed nothing. It is safe to execute again, whereas the
+            // previous write is not.
             None => {
                 if edit.fence.is_some() {
                     mark.outlive(before.map_or(Some(now), |record| self.records.until(record)));
@@ -271,7 +273,8 @@ impl BackingMachine {
         }
     }
 
-    /// Checks that this mark of a key fits, and this record if it gets one. Only what has expired is removed for it.
+    /// Checks that a key's new mark, and its new record if it has one, fit within the limit. Only
+    /// expired entries are removed to make room.
     fn make_room(
         &mut self,
         key: &Key,
@@ -303,7 +306,8 @@ impl BackingMachine {
 
     pub(super) fn claim(&mut self, key: &Key, id: WriteId, lease_ms: u64) -> CommandResult {
         let now = self.now_ms;
-        // Before a view serves, the versions that may be lost are not skipped yet.
+        // Until the current view has been taken over, versions that may be lost have not been
+        // skipped yet.
         let is_serving = self.gate.serving() != 0 && self.gate.serving() == self.view.epoch;
         if !is_serving && !self.is_ordered() {
             return CommandResult::Fenced;
@@ -333,9 +337,10 @@ impl BackingMachine {
         true
     }
 
-    /// Evicted keys get no record of their last write: thousands may go in a second.
+    /// Evicts the given keys. Their last writes are not remembered, because thousands of keys may
+    /// be evicted per second.
     pub(super) fn evict(&mut self, by: &Writer, keys: &[(Key, u64)]) -> CommandResult {
-        if !self.gate.takes(&EVICTING, by) {
+        if !self.gate.accepts_writer(&EVICTING, by) {
             return CommandResult::Fenced;
         }
         let before = self.evicted;
@@ -353,7 +358,8 @@ impl BackingMachine {
         self.evicted = self.evicted.saturating_add(1);
     }
 
-    /// Removes a key without a record of the write. Its fence stays for as long as after a delete.
+    /// Removes a key without remembering its last write. Its fence is kept for as long as after a
+    /// delete.
     pub(super) fn remove_key(&mut self, key: &Key) {
         self.records.remove(key);
         let mut mark = self.marks.get(self.now_ms, key);

@@ -6,15 +6,15 @@ use super::sim::{Fault, Kept, Net, Sim};
 use crate::protocol::name::Name;
 
 const LEASE: u64 = 600;
-const WELL: Net = Net { lost_percent: 0, late_percent: 0, latest: 0 };
+const RELIABLE_NET: Net = Net { lost_percent: 0, late_percent: 0, latest: 0 };
 
-fn three() -> Sim {
-    let mut sim = Sim::new(7, WELL);
+fn three_node_cluster() -> Sim {
+    let mut sim = Sim::new(7, RELIABLE_NET);
     for node in 0..3 {
         sim.start(node, false, LEASE, false);
     }
     sim.advance(sim.now + 5 * LEASE);
-    assert!(sim.agreed().is_some(), "{}", sim.story());
+    assert!(sim.agreed_epoch().is_some(), "{}", sim.failure_report());
     sim
 }
 
@@ -28,7 +28,7 @@ fn member(name: &str, incarnation: u64) -> Member {
     Member { node, incarnation, address, lease_ms: LEASE, writes_back: false }
 }
 
-fn seen(view: &View, beats: &[(&Member, u64)]) -> HeartbeatReply {
+fn heartbeat_reply(view: &View, beats: &[(&Member, u64)]) -> HeartbeatReply {
     let beats =
         beats.iter().map(|(one, count)| MemberHeartbeat { member: (*one).clone(), count: *count });
     HeartbeatReply {
@@ -45,24 +45,24 @@ fn view(epoch: u64, members: &[&Member]) -> View {
     View { epoch, run: "r".to_owned(), members, ..View::default() }
 }
 
-/// The backing store is gone with all it had, and the first to look at the new one never knew the old one:
-/// the others may read what they have for a lease.
+/// The backing store loses all its data, and the first node to read it never knew the old view.
+/// That node must still wait, because the others may read their copies for one more lease.
 #[test]
-fn a_memory_with_nothing_in_it_may_have_had_something() {
-    let mut sim = three();
+fn empty_store_does_not_prove_that_no_leases_exist() {
+    let mut sim = three_node_cluster();
     sim.fault(&Fault::CutOff(0, true));
     sim.fault(&Fault::CutOff(1, true));
     sim.fault(&Fault::CutOff(2, true));
     sim.fault(&Fault::Restart(Kept::Nothing));
     sim.fault(&start(3, false));
     sim.advance(sim.now + 3 * LEASE);
-    assert_eq!(sim.broken, None, "{}", sim.story());
+    assert_eq!(sim.broken, None, "{}", sim.failure_report());
 }
 
-/// The sign of life of a node that is dead is still in the backing store when another one starts.
+/// The heartbeat of a dead node is still in the backing store when another node starts.
 #[test]
-fn who_starts_does_not_take_the_dead_for_living() {
-    let mut sim = three();
+fn starting_node_ignores_the_old_heartbeat_of_a_dead_node() {
+    let mut sim = three_node_cluster();
     let dead = sim.runs[2].standing.me().clone();
     sim.fault(&Fault::Crash(2));
     sim.advance(sim.now + 3 * LEASE);
@@ -70,50 +70,52 @@ fn who_starts_does_not_take_the_dead_for_living() {
     sim.fault(&Fault::Crash(0));
     sim.fault(&start(0, false));
     sim.advance(sim.now + 4 * LEASE);
-    assert!(sim.agreed().is_some(), "{}", sim.story());
+    assert!(sim.agreed_epoch().is_some(), "{}", sim.failure_report());
     let again = sim.views()[before..].iter().any(|view| view.members.contains(&dead));
-    assert!(!again, "{}", sim.story());
+    assert!(!again, "{}", sim.failure_report());
 }
 
-/// Two processes of one name: the first one stays, and the view with it.
+/// If two processes have the same name, the first one remains the member and the view is stable.
 #[test]
-fn a_second_process_of_a_name_changes_nothing() {
-    let mut sim = three();
+fn second_process_with_the_same_name_does_not_change_the_view() {
+    let mut sim = three_node_cluster();
     sim.fault(&start(0, true));
     sim.advance(sim.now + 2 * LEASE);
     let before = sim.views().len();
     sim.advance(sim.now + 20 * LEASE);
-    assert_eq!((sim.views().len(), &sim.broken), (before, &None), "{}", sim.story());
+    assert_eq!((sim.views().len(), &sim.broken), (before, &None), "{}", sim.failure_report());
     let says = |place: usize| {
         let run = &sim.runs[place];
         run.standing.duplicate_node(run.clock(sim.now)).map(str::to_owned)
     };
     assert_eq!(says(3).as_deref(), Some("n0"), "the second one says why it takes no part");
     assert!(says(0).is_some() && says(1).is_none());
-    // And when the first one is gone it takes part.
+    // Once the first process is gone, the second one joins.
     sim.runs.remove(0);
     sim.advance(sim.now + 5 * LEASE);
-    assert!(sim.agreed().is_some(), "{}", sim.story());
+    assert!(sim.agreed_epoch().is_some(), "{}", sim.failure_report());
 }
 
-/// It was paused between the question and the answer, for so long that it knows nothing of anybody.
+/// The node is paused between its request and the reply, for so long that all heartbeats look
+/// expired.
 #[test]
-fn a_late_answer_counts_nobody_out() {
+fn late_heartbeat_reply_removes_no_member() {
     let a = member("a", 1);
     let b = member("b", 1);
     let both = view(3, &[&a, &b]);
     let mut node = Membership::new(member("a", 1));
-    node.on_store_read(0, 10, &seen(&both, &[(&b, 1)]));
-    let late = node.on_store_read(200, 5_000, &seen(&both, &[(&b, 1)]));
+    node.on_store_read(0, 10, &heartbeat_reply(&both, &[(&b, 1)]));
+    let late = node.on_store_read(200, 5_000, &heartbeat_reply(&both, &[(&b, 1)]));
     assert!(!late.iter().any(|one| matches!(one, MembershipAction::Replace(..))), "{late:?}");
     assert_eq!(node.epoch(5_000), None, "no lease comes of it");
-    let dead = node.on_store_read(5_000, 5_010, &seen(&both, &[(&b, 1)]));
+    let dead = node.on_store_read(5_000, 5_010, &heartbeat_reply(&both, &[(&b, 1)]));
     assert!(dead.iter().any(|one| matches!(one, MembershipAction::Replace(..))), "{dead:?}");
 }
 
-/// A node starts anew just when the backing store has another leader, which has heard nobody yet.
+/// A node restarts just when the backing store has a new leader, which has received no heartbeats
+/// yet.
 #[test]
-fn who_starts_counts_nobody_out_of_whom_it_has_heard_nothing_yet() {
+fn starting_node_gives_members_one_lease_to_send_a_heartbeat() {
     let a = member("a", 2);
     let b = member("b", 1);
     let c = member("c", 1);
@@ -128,62 +130,63 @@ fn who_starts_counts_nobody_out_of_whom_it_has_heard_nothing_yet() {
         })
     };
     assert_eq!(
-        next(node.on_store_read(0, 10, &seen(&others, &[]))),
+        next(node.on_store_read(0, 10, &heartbeat_reply(&others, &[]))),
         Some(vec![a.clone(), b.clone(), c])
     );
-    // One of them stays silent.
-    node.on_store_read(LEASE, LEASE + 1, &seen(&others, &[(&b, 1)]));
-    let later = node.on_store_read(2 * LEASE - 200, 2 * LEASE - 190, &seen(&others, &[(&b, 2)]));
+    // Node `c` still sends no heartbeat.
+    node.on_store_read(LEASE, LEASE + 1, &heartbeat_reply(&others, &[(&b, 1)]));
+    let later = node.on_store_read(2 * LEASE - 200, 2 * LEASE - 190, &heartbeat_reply(&others, &[(&b, 2)]));
     assert_eq!(next(later), Some(vec![a, b]));
 }
 
-/// A view that was only told of may be of a backing store that is no more.
+/// A view that only a peer has reported may belong to a backing store that no longer exists.
 #[test]
-fn nobody_takes_over_by_hearsay() {
+fn view_reported_only_by_a_peer_triggers_no_takeover() {
     let a = member("a", 1);
     let mut node = Membership::new(a.clone());
     node.on_peer_view(10, &view(7, &[&a]));
     assert_eq!((node.tick(9_000), node.next_tick()), (Vec::new(), None));
-    let actions = node.on_store_read(9_000, 9_010, &seen(&view(7, &[&a]), &[]));
+    let actions = node.on_store_read(9_000, 9_010, &heartbeat_reply(&view(7, &[&a]), &[]));
     assert_eq!(actions, [MembershipAction::TakeOver(7)]);
 }
 
-/// Nor is it known by hearsay since when no lease of an earlier epoch is renewed.
+/// A peer's report of a view does not show when the leases of earlier epochs stopped being renewed.
 #[test]
-fn leases_are_waited_for_since_the_memory_showed_the_view() {
+fn wait_for_old_leases_starts_when_the_store_confirms_the_view() {
     let a = member("a", 1);
     let b = member("b", 1);
     let mut node = Membership::new(a.clone());
     let view = View { silent: vec![b], ..view(7, &[&a]) };
     node.on_peer_view(10, &view);
-    let actions = node.on_store_read(9_000, 9_010, &seen(&view, &[]));
+    let actions = node.on_store_read(9_000, 9_010, &heartbeat_reply(&view, &[]));
     assert_eq!((actions, node.next_tick()), (Vec::new(), Some(9_010 + LEASE + LEASE / 20)));
     assert_eq!(node.tick(9_010 + LEASE + LEASE / 20), [MembershipAction::TakeOver(7)]);
 }
 
-/// Two views of one number, of two runs of the backing store: by the one no right to the other comes.
+/// Two runs of the backing store may have views with the same epoch. Reading one must not renew a
+/// lease in the other.
 #[test]
-fn a_view_of_another_run_gives_no_lease() {
+fn view_from_a_restarted_store_does_not_renew_the_lease() {
     let a = member("a", 1);
     let mut node = Membership::new(a.clone());
-    node.on_store_read(0, 10, &seen(&view(7, &[&a]), &[]));
+    node.on_store_read(0, 10, &heartbeat_reply(&view(7, &[&a]), &[]));
     assert_eq!(node.until(), LEASE);
-    let other = HeartbeatReply { run: "s".to_owned(), ..seen(&view(7, &[&a]), &[]) };
+    let other = HeartbeatReply { run: "s".to_owned(), ..heartbeat_reply(&view(7, &[&a]), &[]) };
     let actions = node.on_store_read(100, 110, &other);
     assert_eq!(node.until(), LEASE, "it is not renewed");
     let [MembershipAction::Replace(7, next)] = actions.as_slice() else { panic!("{actions:?}") };
     assert_eq!((next.epoch, next.run.as_str(), &next.silent), (8, "s", &vec![a]));
 }
 
-/// A view that was made for a backing store without a past is replaced before anybody has served by it: the next
-/// one still says that versions may have been given out before.
+/// A view that was created for an empty backing store is replaced before any home has served in it.
+/// The next view must still say that versions may have been assigned earlier.
 #[test]
-fn what_may_have_been_is_unknown_until_somebody_serves() {
+fn views_assume_data_loss_until_a_home_has_served() {
     let old = member("a", 1);
     let new = member("b", 1);
     let mut standing = Membership::new(old);
     let mut replaced = |now: u64, view: &View, serving: u64, beats: &[(&Member, u64)]| {
-        let reply = HeartbeatReply { serving, ..seen(view, beats) };
+        let reply = HeartbeatReply { serving, ..heartbeat_reply(view, beats) };
         let actions = standing.on_store_read(now, now, &reply);
         actions.into_iter().find_map(|one| match one {
             MembershipAction::Replace(_, next) => Some(next),
@@ -195,7 +198,7 @@ fn what_may_have_been_is_unknown_until_somebody_serves() {
     let first = replaced(0, &View::default(), 0, &[]).unwrap();
     assert!(first.is_anew());
     assert_eq!(replaced(1, &first, 0, &[]), None);
-    // Long after every lease is over, and just when another node comes.
+    // Another node joins, long after all leases have expired.
     let now = 10 * LEASE;
     let next = replaced(now, &first, 0, &[(&new, 1)]).unwrap();
     assert!(next.is_anew() && next.members.len() == 2, "{next:?}");
@@ -205,8 +208,8 @@ fn what_may_have_been_is_unknown_until_somebody_serves() {
 
 #[test]
 fn homes_wait_for_no_second_lease_after_a_dead_node_is_excluded() {
-    let mut sim = three();
-    // It dies, and comes back while the view still lists its first run as silent.
+    let mut sim = three_node_cluster();
+    // Node 2 crashes, and restarts while the view still lists its first run as silent.
     for fault in [Fault::Crash(2), start(2, false)] {
         let before = sim.views().len();
         sim.fault(&fault);
@@ -214,6 +217,6 @@ fn homes_wait_for_no_second_lease_after_a_dead_node_is_excluded() {
             sim.advance(sim.now + 1);
         }
         sim.advance(sim.now + LEASE * 3 / 4);
-        assert!(sim.agreed().is_some() && sim.broken.is_none(), "{}", sim.story());
+        assert!(sim.agreed_epoch().is_some() && sim.broken.is_none(), "{}", sim.failure_report());
     }
 }

@@ -16,7 +16,7 @@ const LONGEST: u64 = 1_200;
 struct Plan {
     seed: u64,
     nodes: usize,
-    /// All leases are of one length.
+    /// Whether all nodes have the same lease length.
     even: bool,
     net: Net,
     faults: Vec<(u64, Fault)>,
@@ -25,7 +25,7 @@ struct Plan {
 fn faults(even: bool) -> impl Strategy<Value = Vec<(u64, Fault)>> {
     let node = 0_usize..5;
     let lease = if even { vec![600] } else { LEASES.to_vec() };
-    // With leases of different lengths a backing store must not forget.
+    // If lease lengths differ, the protocol requires a backing store that loses no data.
     let kept = if even { vec![Kept::All, Kept::Older, Kept::Nothing] } else { vec![Kept::All] };
     let fault = prop_oneof![
         4 => (node.clone(), 50_u64..3_000).prop_map(|(node, ms)| Fault::Pause(node, ms)),
@@ -57,7 +57,7 @@ fn plans() -> impl Strategy<Value = Plan> {
     })
 }
 
-/// What is broken, and how it came to it.
+/// Runs a plan. On failure, returns the violated invariant and the trace that led to it.
 fn run(plan: &Plan) -> Result<u64, String> {
     let mut sim = Sim::new(plan.seed, plan.net);
     for node in 0..plan.nodes {
@@ -74,22 +74,23 @@ fn run(plan: &Plan) -> Result<u64, String> {
     sim.heal();
     sim.advance(sim.now + 6 * LONGEST);
     if let Some(why) = &sim.broken {
-        return Err(format!("{why}\n{}", sim.story()));
+        return Err(format!("{why}\n{}", sim.failure_report()));
     }
     if sim.runs.is_empty() {
         return Ok(sim.served);
     }
-    let Some(agreed) = sim.agreed() else {
-        return Err(format!("they do not all serve in one view\n{}", sim.story()));
+    let Some(agreed) = sim.agreed_epoch() else {
+        return Err(format!("they do not all serve in one view\n{}", sim.failure_report()));
     };
     sim.advance(sim.now + 3 * LONGEST);
-    match sim.agreed() {
+    match sim.agreed_epoch() {
         Some(still) if still == agreed => Ok(sim.served),
-        _ => Err(format!("the view changes without need\n{}", sim.story())),
+        _ => Err(format!("the view changes without need\n{}", sim.failure_report())),
     }
 }
 
-/// Fewer plans miss `tests/suites/mutants/cache-lost-view-ignored.patch`; `PROPTEST_CASES` for more of them.
+/// With fewer plans, this test misses `tests/suites/mutants/cache-lost-view-ignored.patch`. Set
+/// `PROPTEST_CASES` to run more.
 #[test]
 fn rights_of_two_views_never_overlap() {
     let given = Config::default();

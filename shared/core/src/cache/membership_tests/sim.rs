@@ -15,12 +15,12 @@ use super::super::view::{HeartbeatReply, Member, MemberHeartbeat, View};
 use crate::protocol::name::Name;
 use crate::raft::LogPosition;
 
-/// How long a node waits for an answer of the backing store, in parts of its lease.
-const PATIENCE: u64 = 2;
-/// Between two questions whether a member acts by the view.
-const ASK_AGAIN: u64 = 100;
+/// A node waits for a reply from the backing store for its lease divided by this number.
+const REPLY_TIMEOUT_DIVISOR: u64 = 2;
+/// The interval at which a node asks a member again whether it uses the view.
+const PREPARE_RETRY_MS: u64 = 100;
 
-/// One process.
+/// One simulated node process.
 #[derive(Debug)]
 pub(super) struct Run {
     pub(super) standing: Membership,
@@ -28,11 +28,11 @@ pub(super) struct Run {
     offset: u64,
     paused_until: u64,
     count: u64,
-    /// When the next sign of life is due, by its clock.
+    /// When the next heartbeat is due, by the node's clock.
     beat_at: u64,
-    /// The sign of life that is out: its number, and when it was sent.
+    /// The number and the send time of the heartbeat in flight.
     out: Option<(u64, u64)>,
-    /// Who has not said yet that it acts by the view, and when they are asked again.
+    /// The members that have not confirmed the view yet. They are asked again at `ask_at`.
     unready: Vec<Member>,
     ask_at: u64,
     /// The run of the backing store that answered last.
@@ -42,7 +42,7 @@ pub(super) struct Run {
 }
 
 #[derive(Debug, Clone)]
-enum What {
+enum Payload {
     Live { count: u64, sent: u64, leaves: bool },
     Seen { count: u64, sent: u64, seen: HeartbeatReply },
     Do(Command),
@@ -55,14 +55,14 @@ enum What {
 #[derive(Debug, Clone)]
 struct Message {
     from: Member,
-    /// `None`: the backing store.
+    /// The recipient, or `None` for the backing store.
     to: Option<Member>,
-    /// The run of the backing store that it is for.
+    /// The run of the backing store that the message is addressed to.
     run: Option<String>,
-    what: What,
+    what: Payload,
 }
 
-/// How messages travel.
+/// The loss and delay of the simulated network.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Net {
     pub(super) lost_percent: u64,
@@ -70,12 +70,14 @@ pub(super) struct Net {
     pub(super) latest: u64,
 }
 
-/// What goes wrong. Nodes are named by their place; one that is not there is left alone.
+/// A fault to inject. Nodes are identified by their number, and a fault for a node that is not
+/// running is ignored.
 #[derive(Debug, Clone)]
 pub(super) enum Fault {
     Pause(usize, u64),
     Crash(usize),
-    /// A new run of a node, beside an old one if there is one; at another address, or the same.
+    /// Starts a new process for a node, at the same or another address. An existing process keeps
+    /// running.
     Start {
         node: usize,
         elsewhere: bool,
@@ -84,7 +86,7 @@ pub(super) enum Fault {
     },
     Leave(usize),
     CutOff(usize, bool),
-    /// Another run of the backing store: with all it had, with what it had then, or with nothing.
+    /// Restarts the backing store with all its data, with older data, or empty.
     Restart(Kept),
     MemoryDown(u64),
 }
@@ -107,14 +109,14 @@ pub(super) struct Sim {
     beats: BTreeMap<Name, MemberHeartbeat>,
     net: BTreeMap<(u64, u64), Message>,
     sent: u64,
-    /// Things done at this very time.
+    /// The number of steps taken at the current instant, to detect livelocks.
     steps: u32,
     pub(super) travel: Net,
     random: u64,
     incarnations: u64,
-    /// Every view that was in force, in that order.
+    /// Every view that was installed, in order.
     views: Vec<View>,
-    /// Times that a node began to serve.
+    /// The number of invariant checks at which some node was serving.
     pub(super) served: u64,
     pub(super) broken: Option<String>,
     pub(super) trace: Vec<String>,
@@ -143,7 +145,7 @@ impl Sim {
         }
     }
 
-    /// `SplitMix64`: below `most`.
+    /// Returns a pseudorandom number below `most`, using `SplitMix64`.
     fn random(&mut self, most: u64) -> u64 {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.random;
@@ -152,7 +154,7 @@ impl Sim {
         (z ^ (z >> 31)) % most.max(1)
     }
 
-    fn say(&mut self, text: &str) {
+    fn log_event(&mut self, text: &str) {
         self.trace.push(format!("{:>6} {text}", self.now));
     }
 
@@ -162,7 +164,7 @@ impl Sim {
         let name = Name::parse("node", &format!("n{node}")).unwrap();
         let address = if elsewhere { format!("n{node}-{incarnation}") } else { format!("n{node}") };
         let me = Member { node: name, incarnation, address, lease_ms: lease, writes_back: back };
-        self.say(&format!("start {me:?}"));
+        self.log_event(&format!("start {me:?}"));
         let rate = 96 + self.random(5);
         let offset = self.random(1_000_000);
         let mut run = Run {
@@ -183,16 +185,16 @@ impl Sim {
         self.runs.push(run);
     }
 
-    fn place(&self, node: usize) -> Option<usize> {
+    fn index_of_node(&self, node: usize) -> Option<usize> {
         let name = format!("n{node}");
         self.runs.iter().rposition(|run| run.standing.me().node.as_str() == name)
     }
 
     pub(super) fn fault(&mut self, fault: &Fault) {
-        self.say(&format!("{fault:?}"));
+        self.log_event(&format!("{fault:?}"));
         match *fault {
             Fault::Start { node, elsewhere, lease, back } => {
-                // Two processes have no address in common.
+                // Two processes cannot share an address.
                 let taken = |run: &Run| run.standing.me().address == format!("n{node}");
                 let elsewhere = elsewhere || self.runs.iter().any(taken);
                 self.start(node, elsewhere, lease, back);
@@ -211,22 +213,22 @@ impl Sim {
             }
             Fault::MemoryDown(ms) => self.down_until = self.now + ms,
             Fault::Pause(node, ms) => {
-                if let Some(place) = self.place(node) {
+                if let Some(place) = self.index_of_node(node) {
                     self.runs[place].paused_until = self.now + ms;
                 }
             }
             Fault::Crash(node) => {
-                if let Some(place) = self.place(node) {
+                if let Some(place) = self.index_of_node(node) {
                     self.runs.remove(place);
                 }
             }
             Fault::Leave(node) => {
-                if let Some(place) = self.place(node) {
+                if let Some(place) = self.index_of_node(node) {
                     self.leave(place);
                 }
             }
             Fault::CutOff(node, is) => {
-                if let Some(place) = self.place(node) {
+                if let Some(place) = self.index_of_node(node) {
                     self.runs[place].cut_off = is;
                 }
             }
@@ -242,15 +244,14 @@ impl Sim {
         let next = run.standing.leave(run.clock(self.now));
         let count = u64::MAX;
         if let Some((epoch, view)) = next {
-            self.send(place, None, What::Do(Command::Replace { epoch, view }));
+            self.send(place, None, Payload::Do(Command::Replace { epoch, view }));
         }
-        self.send(place, None, What::Live { count, sent: 0, leaves: true });
+        self.send(place, None, Payload::Live { count, sent: 0, leaves: true });
     }
 
-    /// Nothing goes wrong from now on: who is paused goes on, and of several processes of one name
-    /// the last one is left.
+    /// Ends all faults. Paused nodes resume, and only the last process of each name keeps running.
     pub(super) fn heal(&mut self) {
-        self.say("all is well");
+        self.log_event("all is well");
         self.travel = Net { lost_percent: 0, late_percent: 0, latest: 0 };
         self.down_until = 0;
         let mut seen = BTreeSet::new();
@@ -264,9 +265,9 @@ impl Sim {
         self.runs = runs;
     }
 
-    fn send(&mut self, place: usize, to: Option<Member>, what: What) {
+    fn send(&mut self, place: usize, to: Option<Member>, what: Payload) {
         let run = &self.runs[place];
-        let of_run = matches!(what, What::Do(_)).then(|| run.backing.clone());
+        let of_run = matches!(what, Payload::Do(_)).then(|| run.backing.clone());
         let message = Message { from: run.standing.me().clone(), to, run: of_run, what };
         if !run.cut_off {
             self.post(message);
@@ -283,7 +284,7 @@ impl Sim {
         self.net.insert((self.now + trip, self.sent), message);
     }
 
-    /// Goes on until that time, or until a promise is broken.
+    /// Runs the simulation until the time `until`, or until an invariant is violated.
     pub(super) fn advance(&mut self, until: u64) {
         while self.broken.is_none() {
             let message = self.net.keys().next().map_or(u64::MAX, |(at, _)| *at);
@@ -303,14 +304,14 @@ impl Sim {
                 self.deliver(message);
             } else {
                 for place in 0..self.runs.len() {
-                    self.timers(place);
+                    self.fire_timers(place);
                 }
             }
             self.check();
         }
     }
 
-    fn timers(&mut self, place: usize) {
+    fn fire_timers(&mut self, place: usize) {
         let now = self.now;
         let run = &mut self.runs[place];
         let clock = run.clock(now);
@@ -318,8 +319,8 @@ impl Sim {
             return;
         }
         let lease = run.standing.me().lease_ms;
-        if run.out.is_some_and(|(_, sent)| clock >= sent + lease / PATIENCE) {
-            // No answer came.
+        if run.out.is_some_and(|(_, sent)| clock >= sent + lease / REPLY_TIMEOUT_DIVISOR) {
+            // The heartbeat has timed out.
             run.out = None;
         }
         if run.out.is_none() && clock >= run.beat_at && !run.leaves {
@@ -328,15 +329,15 @@ impl Sim {
             let sent = clock;
             run.out = Some((count, sent));
             run.beat_at = clock + lease / 3;
-            self.send(place, None, What::Live { count, sent, leaves: false });
+            self.send(place, None, Payload::Live { count, sent, leaves: false });
         }
         let run = &mut self.runs[place];
         if clock >= run.ask_at && !run.unready.is_empty() {
-            run.ask_at = clock + ASK_AGAIN;
+            run.ask_at = clock + PREPARE_RETRY_MS;
             let view = run.standing.view().clone();
             let members = run.unready.clone();
             for member in members {
-                self.send(place, Some(member), What::Prepare(view.clone()));
+                self.send(place, Some(member), Payload::Prepare(view.clone()));
             }
         }
         let run = &mut self.runs[place];
@@ -348,12 +349,12 @@ impl Sim {
 
     fn deliver(&mut self, message: Message) {
         let Message { from, to, run, what } = message;
-        let Some(to) = to else { return self.at_memory(from, run.as_deref(), what) };
+        let Some(to) = to else { return self.deliver_to_store(from, run.as_deref(), what) };
         let Some(place) = self.runs.iter().position(|run| *run.standing.me() == to) else { return };
         let now = self.now;
         let run = &mut self.runs[place];
         if run.paused_until > now {
-            // It is handled when the node goes on.
+            // Defer the message until the node resumes.
             let at = (run.paused_until, self.sent + 1);
             self.sent += 1;
             self.net.insert(at, Message { from, to: Some(to), run: None, what });
@@ -364,7 +365,7 @@ impl Sim {
         }
         let clock = run.clock(now);
         let actions = match what {
-            What::Seen { count, sent, seen } => {
+            Payload::Seen { count, sent, seen } => {
                 if run.out.is_none_or(|(number, _)| number != count) {
                     return;
                 }
@@ -372,26 +373,26 @@ impl Sim {
                 run.backing.clone_from(&seen.run);
                 run.standing.on_store_read(sent, clock, &seen)
             }
-            What::TookOver(epoch) => {
+            Payload::TookOver(epoch) => {
                 run.standing.took_over(epoch);
                 Vec::new()
             }
-            What::Replaced => {
+            Payload::Replaced => {
                 run.beat_at = clock;
                 Vec::new()
             }
-            What::Prepare(view) => {
+            Payload::Prepare(view) => {
                 let actions = run.standing.on_peer_view(clock, &view);
-                let acts = What::Acts(run.standing.view().clone());
+                let acts = Payload::Acts(run.standing.view().clone());
                 self.perform(place, actions);
                 return self.send(place, Some(from), acts);
             }
-            What::Acts(view) if view.epoch == run.standing.view().epoch => {
+            Payload::Acts(view) if view.epoch == run.standing.view().epoch => {
                 run.unready.retain(|one| *one != from);
                 run.standing.ready(clock, &from.node, view.epoch)
             }
-            What::Acts(view) => run.standing.on_peer_view(clock, &view),
-            What::Live { .. } | What::Do(_) => Vec::new(),
+            Payload::Acts(view) => run.standing.on_peer_view(clock, &view),
+            Payload::Live { .. } | Payload::Do(_) => Vec::new(),
         };
         self.perform(place, actions);
     }
@@ -405,22 +406,22 @@ impl Sim {
                     (run.unready, run.ask_at) = (others, 0);
                 }
                 MembershipAction::TakeOver(epoch) => {
-                    self.send(place, None, What::Do(Command::TakeOver { epoch, skip: 0 }));
+                    self.send(place, None, Payload::Do(Command::TakeOver { epoch, skip: 0 }));
                 }
                 MembershipAction::Replace(epoch, view) => {
-                    self.send(place, None, What::Do(Command::Replace { epoch, view }));
+                    self.send(place, None, Payload::Do(Command::Replace { epoch, view }));
                 }
             }
         }
     }
 
-    fn at_memory(&mut self, from: Member, of_run: Option<&str>, what: What) {
+    fn deliver_to_store(&mut self, from: Member, of_run: Option<&str>, what: Payload) {
         let run = format!("r{}", self.memory_run);
         if self.now < self.down_until || of_run.is_some_and(|of| of != run) {
             return;
         }
         let answer = match what {
-            What::Live { count, leaves, sent } => {
+            Payload::Live { count, leaves, sent } => {
                 let before = self.beats.get(&from.node).cloned();
                 if !leaves {
                     let beat = MemberHeartbeat { member: from.clone(), count };
@@ -429,7 +430,8 @@ impl Sim {
                     self.beats.remove(&from.node);
                 }
                 let view = self.backing.view().clone();
-                // What the sign of life took the place of is shown, not itself.
+                // The reply contains the node's previous heartbeat, not the one that has just
+                // replaced it.
                 let others = self.beats.values().filter(|beat| beat.member.node != from.node);
                 let beats = others.cloned().chain(before).collect();
                 let stamp = |(node, beat): (&Name, _)| (node.clone(), hash_of(0, &(&run, beat)));
@@ -437,22 +439,22 @@ impl Sim {
                 let serving = self.backing.serving();
                 let news = Some(status);
                 let seen = HeartbeatReply { view, serving, run, beats, news };
-                What::Seen { count, sent, seen }
+                Payload::Seen { count, sent, seen }
             }
-            What::Do(command) => match self.execute_command(&command) {
+            Payload::Do(command) => match self.execute_command(&command) {
                 Some(answer) => answer,
                 None => return,
             },
-            What::Seen { .. }
-            | What::TookOver(_)
-            | What::Replaced
-            | What::Prepare(_)
-            | What::Acts(_) => return,
+            Payload::Seen { .. }
+            | Payload::TookOver(_)
+            | Payload::Replaced
+            | Payload::Prepare(_)
+            | Payload::Acts(_) => return,
         };
         self.post(Message { from: from.clone(), to: Some(from), run: None, what: answer });
     }
 
-    fn execute_command(&mut self, command: &Command) -> Option<What> {
+    fn execute_command(&mut self, command: &Command) -> Option<Payload> {
         let before = self.backing.serving();
         if self.random(4) == 0 {
             self.older = self.backing.clone();
@@ -464,18 +466,18 @@ impl Sim {
         if let Command::Replace { .. } = command {
             if is_done {
                 let view = self.backing.view().clone();
-                self.say(&format!("in force: {}", invariants::brief(&view)));
+                self.log_event(&format!("in force: {}", invariants::format_view(&view)));
                 self.views.push(view);
             }
-            return Some(What::Replaced);
+            return Some(Payload::Replaced);
         }
         let (&Command::TakeOver { epoch, .. }, true) = (command, is_done) else { return None };
         if epoch > before {
-            self.say(&format!("take over {epoch}"));
+            self.log_event(&format!("take over {epoch}"));
             let view = self.backing.view().clone();
-            self.no_lease_before(&view, "the memory fenced");
+            self.check_no_lease_before(&view, "the memory fenced");
         }
-        Some(What::TookOver(epoch))
+        Some(Payload::TookOver(epoch))
     }
 }
 
@@ -484,21 +486,21 @@ impl Run {
         self.offset + now * self.rate / 100
     }
 
-    /// The first time at which its clock shows that.
-    fn when(&self, clock: u64) -> u64 {
+    /// Returns the first global time at which the node's clock shows `clock`.
+    fn global_time_of(&self, clock: u64) -> u64 {
         (clock.saturating_sub(self.offset) * 100).div_ceil(self.rate)
     }
 
-    /// When it has something to do by itself.
+    /// Returns the global time at which the node's next timer fires.
     fn next(&self, now: u64) -> u64 {
         let lease = self.standing.me().lease_ms;
-        let answer = self.out.map(|(_, sent)| sent + lease / PATIENCE);
+        let answer = self.out.map(|(_, sent)| sent + lease / REPLY_TIMEOUT_DIVISOR);
         let beat = answer.unwrap_or(self.beat_at);
-        let beat = (!self.leaves).then(|| self.when(beat));
-        let ask = (!self.unready.is_empty()).then(|| self.when(self.ask_at));
-        let tick = self.standing.next_tick().map(|at| self.when(at));
+        let beat = (!self.leaves).then(|| self.global_time_of(beat));
+        let ask = (!self.unready.is_empty()).then(|| self.global_time_of(self.ask_at));
+        let tick = self.standing.next_tick().map(|at| self.global_time_of(at));
         let due = [beat, ask, tick].into_iter().flatten().min().unwrap_or(u64::MAX);
-        // One that is over is done now, or when the node goes on.
+        // An overdue timer fires now, or when the node resumes.
         due.max(now.max(self.paused_until))
     }
 }

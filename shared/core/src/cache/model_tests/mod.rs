@@ -19,7 +19,7 @@ use std::fmt::Write as _;
 
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
-use self::world::{Act, At, Budget, Setup, World, Wrong};
+use self::world::{Act, NodeState, Budget, Setup, World, Wrong};
 use super::item::Right;
 use super::line_events::WritePolicy;
 
@@ -28,7 +28,7 @@ impl Model for Setup {
     type Action = Act;
 
     fn init_states(&self) -> Vec<World> {
-        vec![self.begin()]
+        vec![self.initial_state()]
     }
 
     fn actions(&self, world: &World, acts: &mut Vec<Act>) {
@@ -37,8 +37,8 @@ impl Model for Setup {
         }
         let used = &world.used;
         let most = &self.most;
-        // Nodes are alike: the first one to change something, or to fail, is called 0. Else each order would be tried
-        // again with the names exchanged.
+        // The nodes are symmetric, so only node 0 may be the first to write or to fail. Otherwise
+        // every order would be explored again with the nodes swapped.
         let begun = used.writes + used.executes + used.expiries + used.crashes > 0;
         for (node, at) in world.nodes.iter().enumerate() {
             acts.push(Act::Read(node));
@@ -81,7 +81,7 @@ impl Model for Setup {
         if used.home_moves < most.home_moves {
             acts.push(Act::HomeMoves);
         }
-        let old = |at: &At| at.live().is_some_and(|session| session.epoch < world.epoch);
+        let old = |at: &NodeState| at.live().is_some_and(|session| session.epoch < world.epoch);
         let waits = self.wrong != Some(Wrong::NoWait) && world.nodes.iter().any(old);
         if !world.ready && !waits {
             acts.push(Act::HomeReady);
@@ -109,7 +109,7 @@ impl Model for Setup {
             }),
             Property::always("C5 nothing is lost silently", |_, world: &World| {
                 let on_its_way = world.nodes.iter().any(|at| at.line.is_flushing());
-                world.told_lost || on_its_way || world.acknowledged <= world.current()
+                world.told_lost || on_its_way || world.acknowledged <= world.lowest_readable()
             }),
             Property::sometimes("two share", |_, world: &World| {
                 world.nodes.iter().filter(|at| at.line.readable(0, at.live()).is_some()).count() > 1
@@ -124,8 +124,8 @@ impl Model for Setup {
 const ALWAYS: [&str; 3] =
     ["C1 no stale read", "C2 one writer, or readers", "C5 nothing is lost silently"];
 
-/// What was found, over all orders of events. No time limit: the checker would call a search that it has cut
-/// short complete.
+/// Explores all orders of events, and returns the violated properties and a report. There is no
+/// time limit, because the checker would report a truncated search as complete.
 fn search(setup: &Setup) -> (Vec<&'static str>, String) {
     let checker = setup.clone().checker().threads(2).finish_when(HasDiscoveries::AnyFailures);
     let found = checker.spawn_bfs().join();
@@ -155,89 +155,90 @@ fn setup(nodes: usize, most: Budget) -> Setup {
     Setup { nodes, policy: WritePolicy::Through, most, wrong: None }
 }
 
-fn holds(setup: &Setup) {
+fn assert_properties_hold(setup: &Setup) {
     let (broken, text) = search(setup);
     assert!(broken.is_empty(), "{text}");
     assert!(text.is_empty(), "{text}");
 }
 
-fn few(writes: u8, requests: u8) -> Budget {
+fn budget(writes: u8, requests: u8) -> Budget {
     Budget { writes, requests, ..Budget::default() }
 }
 
 #[test]
 fn two_nodes_without_faults() {
-    holds(&setup(2, few(2, 4)));
+    assert_properties_hold(&setup(2, budget(2, 4)));
 }
 
 #[test]
 fn two_nodes_with_leases_that_end() {
-    holds(&setup(2, Budget { expiries: 1, ..few(2, 3) }));
+    assert_properties_hold(&setup(2, Budget { expiries: 1, ..budget(2, 3) }));
 }
 
 #[test]
-fn two_nodes_with_a_crash() {
-    holds(&setup(2, Budget { crashes: 1, ..few(2, 3) }));
+fn two_nodes_stay_coherent_after_a_crash() {
+    assert_properties_hold(&setup(2, Budget { crashes: 1, ..budget(2, 3) }));
 }
 
 #[test]
 fn two_nodes_with_a_home_that_moves() {
-    holds(&setup(2, Budget { home_moves: 1, expiries: 1, ..few(1, 3) }));
+    assert_properties_hold(&setup(2, Budget { home_moves: 1, expiries: 1, ..budget(1, 3) }));
 }
 
 #[test]
-fn two_nodes_with_a_home_that_executes() {
-    holds(&setup(2, Budget { executes: 1, expiries: 1, ..few(1, 2) }));
+fn two_nodes_stay_coherent_when_the_home_executes_a_write() {
+    assert_properties_hold(&setup(2, Budget { executes: 1, expiries: 1, ..budget(1, 2) }));
 }
 
 #[test]
 fn two_nodes_whose_requests_for_sessions_come_late() {
-    holds(&setup(2, Budget { opens: 4, expiries: 1, ..few(1, 2) }));
+    assert_properties_hold(&setup(2, Budget { opens: 4, expiries: 1, ..budget(1, 2) }));
 }
 
 #[test]
 fn two_nodes_whose_renewals_come_late() {
-    holds(&setup(2, Budget { opens: 4, renewals: 1, expiries: 1, ..few(1, 2) }));
+    assert_properties_hold(&setup(2, Budget { opens: 4, renewals: 1, expiries: 1, ..budget(1, 2) }));
 }
 
 #[test]
-fn three_nodes_without_faults() {
-    holds(&setup(3, few(1, 3)));
+fn three_nodes_stay_coherent_without_faults() {
+    assert_properties_hold(&setup(3, budget(1, 3)));
 }
 
 #[test]
-fn three_nodes_with_a_lease_that_ends_and_a_crash() {
-    holds(&setup(3, Budget { expiries: 1, crashes: 1, ..few(1, 2) }));
+fn three_nodes_stay_coherent_after_a_lease_expiry_and_a_crash() {
+    assert_properties_hold(&setup(3, Budget { expiries: 1, crashes: 1, ..budget(1, 2) }));
 }
 
 #[test]
-fn two_nodes_with_every_fault() {
-    holds(&setup(2, Budget { expiries: 1, crashes: 1, home_moves: 1, ..few(1, 2) }));
+fn two_nodes_stay_coherent_with_all_faults_combined() {
+    assert_properties_hold(&setup(2, Budget { expiries: 1, crashes: 1, home_moves: 1, ..budget(1, 2) }));
 }
 
 #[test]
 fn two_nodes_that_write_back_and_a_lease_that_ends() {
-    let back = Setup { policy: WritePolicy::Back, ..setup(2, Budget { expiries: 1, ..few(2, 2) }) };
-    holds(&back);
+    let back = Setup { policy: WritePolicy::Back, ..setup(2, Budget { expiries: 1, ..budget(2, 2) }) };
+    assert_properties_hold(&back);
 }
 
 #[test]
 fn two_nodes_that_write_back_a_crash_and_a_home_that_moves() {
-    let most = Budget { crashes: 1, home_moves: 1, ..few(2, 2) };
-    holds(&Setup { policy: WritePolicy::Back, ..setup(2, most) });
+    let most = Budget { crashes: 1, home_moves: 1, ..budget(2, 2) };
+    assert_properties_hold(&Setup { policy: WritePolicy::Back, ..setup(2, most) });
 }
 
 #[test]
 fn two_nodes_that_write_back() {
-    holds(&Setup { policy: WritePolicy::Back, ..setup(2, few(2, 4)) });
+    assert_properties_hold(&Setup { policy: WritePolicy::Back, ..setup(2, budget(2, 4)) });
 }
 
-/// Each wrong assumption about the environment is found. `tests/suites/mutants` has the bugs in the code.
+/// The checker must find a violation for each wrong assumption about the environment.
+/// `tests/suites/mutants` does the same for bugs in the code.
 #[test]
-fn bugs_are_found() {
-    let lease = Budget { expiries: 1, ..few(1, 2) };
-    let moves = Budget { home_moves: 1, expiries: 1, ..few(1, 2) };
-    let late = Budget { opens: 4, renewals: 1, expiries: 1, ..few(1, 2) };
+fn checker_finds_a_violation_for_each_wrong_assumption() {
+    let lease = Budget { expiries: 1, ..budget(1, 2) };
+    let moves = Budget { home_moves: 1, expiries: 1, ..budget(1, 2) };
+    let late = Budget { opens: 4, renewals: 1, expiries: 1, ..budget(1, 2) };
     let mut missed = Vec::new();
     for (wrong, most) in [
         (Wrong::NoLease, lease),

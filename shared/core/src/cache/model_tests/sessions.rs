@@ -8,9 +8,9 @@ use super::super::directory::{Entry, Sequences};
 use super::super::item::Session;
 use super::super::line::Line;
 use super::super::session::{HomeSessions, OpenResult};
-use super::world::{At, LEASE, Message, Node, Setup, World, Wrong};
+use super::world::{NodeState, LEASE, Message, Node, Setup, World, Wrong};
 
-/// What a node and its home say of a session.
+/// A session message between a node and its home.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Lease {
     Open { number: u64, epoch: u64 },
@@ -19,50 +19,52 @@ pub(super) enum Lease {
     Renewed(Session),
 }
 
-impl At {
-    /// The session, while the node's lease holds.
+impl NodeState {
+    /// Returns the node's session if its lease is still valid.
     pub(super) fn live(&self) -> Option<Session> {
         self.session.filter(|_| !self.lapsed)
     }
 }
 
 impl Setup {
-    /// Requests for sessions are messages; else they are answered at once.
-    fn sends(&self) -> bool {
+    /// Returns whether session requests travel through the network. Otherwise they are answered at
+    /// once.
+    fn has_session_messages(&self) -> bool {
         self.most.opens > 0
     }
 
     pub(super) fn may_open(&self, world: &World, node: Node) -> bool {
-        let may = !self.sends() || world.used.opens < self.most.opens;
+        let may = !self.has_session_messages() || world.used.opens < self.most.opens;
         may && world.ready && world.nodes[node].live().is_none()
     }
 
-    /// A node asks for a session. What an earlier one gave is of no use to it any more.
+    /// Makes a node request a session, after giving up its earlier session and the line granted in
+    /// it.
     pub(super) fn open(&self, world: &mut World, node: Node) {
         let epoch = world.epoch;
         if self.wrong != Some(Wrong::NotGivenUp) {
-            self.give_up(world, node);
+            self.give_up_session(world, node);
         }
         let at = &mut world.nodes[node];
         at.opened += 1;
         let number = at.opened;
-        if self.sends() {
+        if self.has_session_messages() {
             world.used.opens += 1;
             at.opening = Some(number);
             world.net.insert(Message::Lease(node, Lease::Open { number, epoch }));
-        } else if let Some(session) = self.opened(world, node, number) {
+        } else if let Some(session) = self.open_at_home(world, node, number) {
             world.nodes[node].session = Some(session);
         }
     }
 
-    fn give_up(&self, world: &mut World, node: Node) {
+    fn give_up_session(&self, world: &mut World, node: Node) {
         if world.nodes[node].session.is_some() {
             self.end_session(world, node);
         }
     }
 
-    /// The home opens one.
-    fn opened(&self, world: &mut World, node: Node, number: u64) -> Option<Session> {
+    /// Opens a session at the home. Returns `None` if the home refuses the request.
+    fn open_at_home(&self, world: &mut World, node: Node, number: u64) -> Option<Session> {
         let opening = world.sessions.open(&node, (0, number), 0);
         let OpenResult::Opened { session, ended } = opening else { return None };
         if let Some(ended) = ended {
@@ -71,8 +73,9 @@ impl Setup {
         Some(session)
     }
 
-    /// The lease of a node ends. Where renewals are on their way, one of them may bring it back.
-    pub(super) fn lease_over(&self, world: &mut World, node: Node) {
+    /// Expires a node's lease. If the model has renewals, one that is in flight may revive the
+    /// lease.
+    pub(super) fn expire_lease(&self, world: &mut World, node: Node) {
         world.used.expiries += 1;
         if self.most.renewals > 0 {
             world.nodes[node].lapsed = true;
@@ -81,7 +84,7 @@ impl Setup {
         }
     }
 
-    pub(super) fn counted_out(&self, world: &mut World, node: Node) -> Option<()> {
+    pub(super) fn expire_session_at_home(&self, world: &mut World, node: Node) -> Option<()> {
         if self.wrong == Some(Wrong::NoLease) {
             world.used.expiries += 1;
         }
@@ -102,13 +105,13 @@ impl Setup {
         Some(())
     }
 
-    /// A message of a session comes.
-    pub(super) fn of_lease(&self, world: &mut World, node: Node, lease: Lease) {
+    /// Delivers a session message.
+    pub(super) fn deliver_session_message(&self, world: &mut World, node: Node, lease: Lease) {
         let at = &mut world.nodes[node];
         let answer = match lease {
             Lease::Open { number, epoch } => {
                 let serves = world.ready && epoch == world.epoch;
-                let opened = serves.then(|| self.opened(world, node, number)).flatten();
+                let opened = serves.then(|| self.open_at_home(world, node, number)).flatten();
                 opened.map(|session| Lease::Opened { number, session })
             }
             Lease::Renew(session) => {
@@ -142,7 +145,7 @@ impl Setup {
 }
 
 impl World {
-    /// Another home begins anew.
+    /// Moves the key to a new home, which starts with an empty directory in the next epoch.
     pub(super) fn move_home(&mut self) {
         self.used.home_moves += 1;
         self.epoch += 1;
@@ -155,8 +158,8 @@ impl World {
         }
     }
 
-    /// False for a message of a session that will only be thrown away.
-    pub(super) fn is_of_use(&self, node: Node, lease: Lease) -> bool {
+    /// Returns false for a session message that its recipient would ignore.
+    pub(super) fn can_have_effect(&self, node: Node, lease: Lease) -> bool {
         match lease {
             Lease::Open { number, epoch } => {
                 let opening = self.sessions.clone().open(&node, (0, number), 0);

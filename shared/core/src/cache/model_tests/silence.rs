@@ -1,6 +1,9 @@
-//! A node that may fall silent, two Raft nodes that lead in turns, and an observer. Heartbeats are late, lost and
-//! doubled, and the node is excluded and taken back at any time. `two_homes` assumes what this shows: when a new home
-//! serves, no lease of an earlier view holds. `membership_tests` adds clocks that drift.
+//! Models a node that may stop sending heartbeats, two Raft nodes that take turns as leader, and an
+//! observer.
+//!
+//! Heartbeats can be delayed, lost and duplicated, and the node can be excluded and readmitted at
+//! any time. The model shows that no lease of an earlier view is valid when a new home serves,
+//! which `two_homes` assumes. `membership_tests` adds clock drift.
 
 use stateright::{Checker, Model, Property};
 
@@ -8,23 +11,23 @@ use crate::cache::silence::{Silence, Stamps};
 use crate::cache::view::{Member, View};
 use crate::protocol::name::Name;
 
-/// A step of time is half a lease with its margin.
+/// The lease length. One `STEP` of time is half a lease with its margin.
 const LEASE: u64 = 40;
 const STEP: u64 = 21;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 struct World {
     now: u64,
-    /// The node is a member in the even ones.
+    /// The epoch of the current view. The node is a member in even epochs.
     epoch: u64,
     term: u64,
     leaders: [Stamps; 2],
     heartbeats: u8,
-    /// A heartbeat that a leader has counted, and not answered yet: when it was sent, and that leader.
+    /// The send time and the leader of a heartbeat that was counted but not answered yet.
     counted: Option<(u64, usize)>,
     /// The end of the node's lease in each epoch.
     leases: [u64; 4],
-    /// The answer to the observer, on its way.
+    /// The reply that is in flight to the observer.
     answer: Option<(u64, Vec<(Name, u64)>)>,
     observed_epoch: u64,
     silence: Silence,
@@ -35,7 +38,8 @@ struct World {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Act {
     Tick,
-    /// One that is late, or a copy, would only give a shorter lease.
+    /// A leader counts a heartbeat. Delayed and duplicated heartbeats need no action of their own,
+    /// because they would only give a shorter lease.
     Count,
     Renew,
     Elect,
@@ -140,14 +144,14 @@ impl Model for Setup {
 const SAFE: &str = "no lease of an earlier view holds at a takeover";
 
 #[test]
-fn an_old_stamp_proves_that_a_lease_is_over() {
+fn unchanged_heartbeat_stamp_proves_that_the_lease_has_expired() {
     let checked = Setup::Right.checker().spawn_bfs().join();
     println!("{} states", checked.unique_state_count());
     checked.assert_properties();
 }
 
 #[test]
-fn wrong_assumptions_are_found() {
+fn checker_detects_stamps_without_a_term_and_ignored_views() {
     for wrong in [Setup::StampsWithoutTerm, Setup::MissedViewsIgnored] {
         assert!(wrong.checker().spawn_bfs().join().discovery(SAFE).is_some(), "{wrong:?}");
     }

@@ -5,11 +5,11 @@ use std::fmt::Write as _;
 
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
-use super::two_homes_world::{Act, At, Budget, Message, Said, Setup, World, Wrong, place, rank};
+use super::two_homes_world::{Act, NodeState, Budget, Message, Said, Setup, World, Wrong, home_index, rank};
 use crate::cache::item::Right;
 
 impl Setup {
-    fn acts_of(&self, world: &World, node: usize, acts: &mut Vec<Act>) {
+    fn add_node_actions(&self, world: &World, node: usize, acts: &mut Vec<Act>) {
         let used = &world.used;
         let most = &self.most;
         let at = &world.nodes[node];
@@ -66,7 +66,7 @@ impl Setup {
         }
     }
 
-    fn acts_of_message(&self, world: &World, message: &Message, acts: &mut Vec<Act>) {
+    fn add_message_actions(&self, world: &World, message: &Message, acts: &mut Vec<Act>) {
         let used = &world.used;
         let most = &self.most;
         acts.push(Act::Deliver(message.clone()));
@@ -92,7 +92,7 @@ impl Model for Setup {
     type Action = Act;
 
     fn init_states(&self) -> Vec<World> {
-        vec![self.begin()]
+        vec![self.initial_state()]
     }
 
     fn actions(&self, world: &World, acts: &mut Vec<Act>) {
@@ -100,7 +100,7 @@ impl Model for Setup {
             return;
         }
         for node in 0..world.nodes.len() {
-            self.acts_of(world, node, acts);
+            self.add_node_actions(world, node, acts);
         }
         let used = &world.used;
         let most = &self.most;
@@ -118,14 +118,14 @@ impl Model for Setup {
             acts.push(Act::Expire);
         }
         for message in &world.net {
-            self.acts_of_message(world, message, acts);
+            self.add_message_actions(world, message, acts);
         }
         self.add_recent_acts(world, acts);
     }
 
     fn next_state(&self, last: &World, act: Act) -> Option<World> {
         let mut world = last.clone();
-        let stale = matches!(act, Act::Direct(_)) && rank(world.backing.item()) < world.current();
+        let stale = matches!(act, Act::Direct(_)) && rank(world.backing.item()) < world.lowest_readable();
         if stale {
             world.bad = Some("a stale read of the memory");
         }
@@ -138,7 +138,7 @@ impl Model for Setup {
         vec![
             Property::always("no stale read", |_, world: &World| world.bad.is_none()),
             Property::always("one writer, or readers", |_, world: &World| {
-                let rights: Vec<Right> = world.nodes.iter().filter_map(At::right).collect();
+                let rights: Vec<Right> = world.nodes.iter().filter_map(NodeState::right).collect();
                 rights.len() < 2 || !rights.contains(&Right::Exclusive)
             }),
             Property::sometimes("two share", |_, world: &World| {
@@ -156,7 +156,7 @@ impl Model for Setup {
                 world.nodes.iter().any(|at| at.epoch == 2 && at.right().is_some())
             }),
             Property::sometimes("a write of the old epoch is refused", |_, world: &World| {
-                world.backing.gate.serving() == 2 && told(world, Said::Fenced)
+                world.backing.gate.serving() == 2 && has_store_reply_in_flight(world, Said::Fenced)
             }),
             Property::sometimes("a value is over and known to be", |_, world: &World| {
                 world.seen > 1 && world.seen % 2 == 1
@@ -166,13 +166,13 @@ impl Model for Setup {
                     && world.nodes.iter().any(|at| at.right().is_some())
             }),
             Property::sometimes(RECALLED, |_, world: &World| world.used.recalls > 0),
-            Property::sometimes("nobody knows", |_, world: &World| told(world, Said::Unknown)),
-            Property::sometimes("not done", |_, world: &World| told(world, Said::Not)),
+            Property::sometimes("nobody knows", |_, world: &World| has_store_reply_in_flight(world, Said::Unknown)),
+            Property::sometimes("not done", |_, world: &World| has_store_reply_in_flight(world, Said::Not)),
         ]
     }
 }
 
-fn told(world: &World, what: Said) -> bool {
+fn has_store_reply_in_flight(world: &World, what: Said) -> bool {
     world.net.iter().any(|one| matches!(one, Message::Written { said, .. } if *said == what))
 }
 
@@ -189,7 +189,7 @@ const RECALLED: &str = "a home answers with its recent item";
 const NOT: &str = "not done";
 
 impl World {
-    /// Takes away messages that will only be thrown away.
+    /// Removes the messages that their recipients would ignore, to keep the state space small.
     pub(super) fn prune(&mut self) {
         let mut net = std::mem::take(&mut self.net);
         net.retain(|message| match message {
@@ -198,7 +198,7 @@ impl World {
                 !home.gone && home.sessions.get(node) == Some(session)
             }
             Message::Execute { epoch } | Message::HomeReads { epoch } => !self.home(*epoch).gone,
-            Message::Acknowledge { epoch, .. } => *epoch > 0 && !self.homes[place(*epoch)].gone,
+            Message::Acknowledge { epoch, .. } => *epoch > 0 && !self.homes[home_index(*epoch)].gone,
             Message::HomeFences { epoch, .. } => {
                 *epoch == self.backing.gate.serving() && !self.home(*epoch).gone
             }
@@ -213,7 +213,8 @@ impl World {
     }
 }
 
-/// What is broken, with the way to it; and what was never seen.
+/// Explores all orders of events. Returns a report of the violations with their traces, and the
+/// situations that were never reached.
 fn search(setup: &Setup) -> (String, Vec<&'static str>) {
     let checker = setup.clone().checker().threads(2).finish_when(HasDiscoveries::AnyFailures);
     let found = checker.spawn_bfs().join();
@@ -239,81 +240,83 @@ fn setup(most: Budget) -> Setup {
     Setup { nodes: 2, most, direct: most.expiries == 0, wrong: None }
 }
 
-/// Nothing is broken in any order, and each of those is seen.
-fn holds(setup: &Setup, seen: &[&'static str]) {
+/// Asserts that no order of events violates an invariant, and that each situation in `seen` is
+/// reached.
+fn assert_properties_hold(setup: &Setup, seen: &[&'static str]) {
     let (broken, never) = search(setup);
     assert!(broken.is_empty(), "{broken}");
     let missed: Vec<_> = seen.iter().filter(|name| never.contains(name)).collect();
     assert!(missed.is_empty(), "never seen: {missed:?}");
 }
 
-fn few(writes: u8, requests: u8) -> Budget {
+fn budget(writes: u8, requests: u8) -> Budget {
     Budget { writes, requests, ..Budget::default() }
 }
 
 #[test]
 fn two_homes() {
-    holds(&setup(Budget { views: 1, ..few(1, 2) }), &[CACHES, OLD, NEW, REFUSED]);
+    assert_properties_hold(&setup(Budget { views: 1, ..budget(1, 2) }), &[CACHES, OLD, NEW, REFUSED]);
 }
 
 #[test]
-fn two_homes_and_a_change_that_a_home_makes() {
-    holds(&setup(Budget { views: 1, executes: 1, ..few(0, 2) }), &[CACHES, OLD, NEW]);
+fn write_at_a_home_stays_coherent_across_a_view_change() {
+    assert_properties_hold(&setup(Budget { views: 1, executes: 1, ..budget(0, 2) }), &[CACHES, OLD, NEW]);
 }
 
 #[test]
 fn a_home_that_crashes_with_its_lines() {
-    holds(&setup(Budget { views: 1, crashes: 1, ..few(1, 2) }), &[CACHES, NEW]);
+    assert_properties_hold(&setup(Budget { views: 1, crashes: 1, ..budget(1, 2) }), &[CACHES, NEW]);
 }
 
 #[test]
 fn leases_that_end_and_come_back() {
-    holds(&setup(Budget { lapses: 2, ..few(1, 2) }), &[SHARE, CACHES]);
+    assert_properties_hold(&setup(Budget { lapses: 2, ..budget(1, 2) }), &[SHARE, CACHES]);
 }
 
 #[test]
 fn values_that_are_over() {
-    holds(&setup(Budget { expiries: 2, ..few(1, 3) }), &[SHARE, OVER, APART]);
+    assert_properties_hold(&setup(Budget { expiries: 2, ..budget(1, 3) }), &[SHARE, OVER, APART]);
 }
 
 #[test]
 fn answers_that_are_lost() {
-    let most = Budget { lost: 1, full: 1, unread: 1, lapses: 1, ..few(1, 2) };
-    holds(&setup(most), &[UNKNOWN, NOT]);
+    let most = Budget { lost: 1, full: 1, unread: 1, lapses: 1, ..budget(1, 2) };
+    assert_properties_hold(&setup(most), &[UNKNOWN, NOT]);
 }
 
 #[test]
 fn recent_items_with_expiry() {
-    holds(&setup(Budget { recalls: 2, expiries: 2, ..few(1, 3) }), &[RECALLED, OVER]);
+    assert_properties_hold(&setup(Budget { recalls: 2, expiries: 2, ..budget(1, 3) }), &[RECALLED, OVER]);
 }
 
 #[test]
 fn recent_items_with_writes_at_the_home_and_flushes() {
-    holds(&setup(Budget { recalls: 2, executes: 2, ..few(0, 2) }), &[RECALLED, OVER]);
+    assert_properties_hold(&setup(Budget { recalls: 2, executes: 2, ..budget(0, 2) }), &[RECALLED, OVER]);
 }
 
 /// This needs two writes: the key starts out absent, and a home does not cache an absent key.
 #[test]
 fn recent_items_that_an_owner_overwrites() {
-    holds(&setup(Budget { recalls: 1, executes: 1, ..few(1, 2) }), &[RECALLED]);
+    assert_properties_hold(&setup(Budget { recalls: 1, executes: 1, ..budget(1, 2) }), &[RECALLED]);
 }
 
 #[test]
 fn recent_items_with_an_expired_owner() {
-    holds(&setup(Budget { recalls: 1, executes: 1, lapses: 1, ..few(1, 2) }), &[RECALLED]);
+    assert_properties_hold(&setup(Budget { recalls: 1, executes: 1, lapses: 1, ..budget(1, 2) }), &[RECALLED]);
 }
 
 #[test]
 fn recent_items_with_a_view_change_and_a_restore() {
-    holds(&setup(Budget { recalls: 2, views: 1, executes: 1, ..few(0, 2) }), &[RECALLED, OLD, NEW]);
+    assert_properties_hold(&setup(Budget { recalls: 2, views: 1, executes: 1, ..budget(0, 2) }), &[RECALLED, OLD, NEW]);
 }
 
-/// Each wrong assumption about the environment is found. `tests/suites/mutants` has the bugs in the code.
+/// The checker must find a violation for each wrong assumption about the environment.
+/// `tests/suites/mutants` does the same for bugs in the code.
 #[test]
-fn bugs_are_found() {
-    let views = Budget { views: 1, ..few(1, 2) };
-    let over = Budget { expiries: 1, ..few(1, 2) };
-    let lost = Budget { lost: 1, ..few(1, 2) };
+fn checker_finds_a_violation_for_each_wrong_assumption() {
+    let views = Budget { views: 1, ..budget(1, 2) };
+    let over = Budget { expiries: 1, ..budget(1, 2) };
+    let lost = Budget { lost: 1, ..budget(1, 2) };
     let wrong = |wrong, most, direct| Setup { wrong: Some(wrong), direct, ..setup(most) };
     let setups = [
         wrong(Wrong::NoWait, views, true),

@@ -17,35 +17,35 @@ use super::super::directory::{HomeEffect, HomeRequest, Request, Sequences};
 use super::super::item::{GrantId, Item, Right, Session};
 use super::super::line::{Env, Line};
 use super::super::line_events::{Change, Effect, Grant, Revocation, WritePolicy, WriteResult};
-use super::world::{Home as Entry, KeyLine, Node, Noted, Touch};
+use super::world::{Home as Entry, KeyLine, Node, InfallibleJournal, Touch};
 
-/// A node.
+/// The state of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct At {
+pub(super) struct NodeState {
     pub(super) epoch: u64,
-    /// Its own lease holds.
+    /// Whether the node's membership lease is valid.
     pub(super) own: bool,
-    /// It was started anew, and is in no view yet.
+    /// Whether the node has restarted and is not in any view yet.
     pub(super) new: bool,
     pub(super) session: Option<Session>,
-    /// The lease of the session holds, by its clock.
+    /// Whether the session's lease is valid by the node's clock.
     pub(super) live: bool,
     pub(super) line: KeyLine,
     pub(super) ids: u64,
     pub(super) asked: Option<u64>,
-    /// Readers: what had been there or seen when they began.
+    /// For each pending reader, the lowest rank that it may return.
     pub(super) readers: BTreeMap<u64, u64>,
     pub(super) now: u64,
 }
 
-/// The home in one epoch, at the node of that place.
+/// The key's home in one epoch. It runs on the node `host`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Home {
     pub(super) host: Node,
     pub(super) serving: bool,
     pub(super) gone: bool,
     entry: Entry,
-    /// The item that it has just written or read.
+    /// The item that the home has most recently written or read.
     recent: Option<Item<()>>,
     numbers: Sequences,
     pub(super) sessions: BTreeMap<Node, Session>,
@@ -54,7 +54,7 @@ pub(super) struct Home {
     requests: u64,
 }
 
-/// What the backing store said.
+/// The backing store's reply to a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Said {
     Done(u64),
@@ -68,15 +68,15 @@ pub(super) struct World {
     pub(super) backing: OneKey<Node, (), ()>,
     pub(super) view: u64,
     pub(super) homes: [Home; 2],
-    pub(super) nodes: Vec<At>,
+    pub(super) nodes: Vec<NodeState>,
     pub(super) net: BTreeSet<Message>,
     pub(super) used: Budget,
-    /// The highest rank that anybody was told.
+    /// The highest rank that was returned to any client.
     pub(super) seen: u64,
     pub(super) bad: Option<&'static str>,
 }
 
-/// What may happen how often.
+/// A count for each kind of event, used both as a limit and as a tally.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub(super) struct Budget {
     pub(super) writes: u8,
@@ -85,11 +85,11 @@ pub(super) struct Budget {
     pub(super) crashes: u8,
     pub(super) lapses: u8,
     pub(super) views: u8,
-    /// Values that are over at the backing store, or at a node.
+    /// Expiries of the value, at the backing store or at a node.
     pub(super) expiries: u8,
     /// Answers of the backing store that are lost.
     pub(super) lost: u8,
-    /// Writes that the backing store does not do.
+    /// Writes that the backing store refuses because it is full.
     pub(super) full: u8,
     /// Reads that the backing store does not answer.
     pub(super) unread: u8,
@@ -100,7 +100,7 @@ pub(super) struct Budget {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum Act {
     Read(Node),
-    /// A read of the backing store, past all lines.
+    /// A direct read of the backing store, which bypasses the cache lines.
     Direct(Node),
     Write(Node),
     Execute(Node),
@@ -123,18 +123,18 @@ pub(super) enum Act {
     Full(Message),
     Unread(u64),
     Recent(RecentAct),
-    /// Delivered, and a copy comes later.
+    /// Delivers the message, and leaves a duplicate in the network.
     Twice(Message),
 }
 
-/// What is wrong, beside the steps.
+/// A deliberately wrong assumption about the environment, which the checker must detect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wrong {
-    /// The second home serves while leases of the first epoch may hold.
+    /// The second home serves while leases of the first epoch may still be valid.
     NoWait,
     /// A copy of a write comes after the write was answered.
     LateCopies,
-    /// The backing store is read past all lines though values may be over.
+    /// Nodes read the backing store directly, although values may expire.
     DirectOfExpiring,
 }
 
@@ -142,17 +142,18 @@ pub(super) enum Wrong {
 pub(super) struct Setup {
     pub(super) nodes: usize,
     pub(super) most: Budget,
-    /// Nodes without a session read the backing store.
+    /// Whether nodes without a session read the backing store directly.
     pub(super) direct: bool,
     pub(super) wrong: Option<Wrong>,
 }
 
-/// Place of what is told in the order of all there was: a value is over after it was there.
+/// Returns the position of an item in the key's history. An expired value ranks just after the same
+/// version before it expired.
 pub(super) fn rank(item: &Item<()>) -> u64 {
     2 * item.version + u64::from(item.value.is_none())
 }
 
-impl At {
+impl NodeState {
     pub(super) fn usable(&self) -> Option<Session> {
         self.session.filter(|_| self.own && self.live)
     }
@@ -179,22 +180,22 @@ impl Home {
     }
 }
 
-/// Place of an epoch's home.
-pub(super) fn place(epoch: u64) -> usize {
+/// Returns the index of an epoch's home in `World::homes`.
+pub(super) fn home_index(epoch: u64) -> usize {
     usize::from(epoch > 1)
 }
 
 impl World {
-    /// What a read that begins now must not be behind.
-    pub(super) fn current(&self) -> u64 {
+    /// Returns the lowest rank that a read which begins now may return.
+    pub(super) fn lowest_readable(&self) -> u64 {
         self.seen.max(2 * self.backing.item().version)
     }
 
     pub(super) fn home(&self, epoch: u64) -> &Home {
-        &self.homes[place(epoch)]
+        &self.homes[home_index(epoch)]
     }
 
-    /// It takes requests.
+    /// Returns whether the home of `epoch` accepts requests.
     pub(super) fn serves(&self, epoch: u64) -> bool {
         let home = self.home(epoch);
         let host = &self.nodes[home.host];
@@ -204,13 +205,13 @@ impl World {
     fn end_home(&mut self, epoch: u64) {
         let host = self.home(epoch).host;
         let gone = Home { gone: true, serving: false, ..Home::new(host, epoch) };
-        self.homes[place(epoch)] = gone;
+        self.homes[home_index(epoch)] = gone;
     }
 }
 
 impl Setup {
-    pub(super) fn begin(&self) -> World {
-        let at = At {
+    pub(super) fn initial_state(&self) -> World {
+        let at = NodeState {
             epoch: 1,
             own: true,
             new: false,
@@ -236,8 +237,9 @@ impl Setup {
         }
     }
 
-    /// A step of a node's line. `None`: the budget does not allow it.
-    fn at(
+    /// Runs one step of a node's line and performs its effects. Returns `None` if that exceeds the
+    /// budget.
+    fn step_line(
         &self,
         world: &mut World,
         node: Node,
@@ -249,7 +251,7 @@ impl Setup {
         let policy = WritePolicy::Through;
         let now = at.now;
         let ids = &mut at.ids;
-        let noting = &mut Noted;
+        let noting = &mut InfallibleJournal;
         let effects = step(&mut at.line, &mut Env { now, session, ids, policy, noting });
         for effect in effects {
             match effect {
@@ -275,7 +277,7 @@ impl Setup {
                 Effect::Fail { waiter, .. } => drop(world.nodes[node].readers.remove(&waiter)),
                 Effect::Acknowledge { id, kept } => {
                     let epoch = world.nodes[node].session.map_or(0, |session| session.epoch);
-                    let item = self.item_at(world, node).filter(|_| kept);
+                    let item = self.item_for_acknowledgement(world, node).filter(|_| kept);
                     world.net.insert(Message::Acknowledge { node, id, kept, epoch, item });
                 }
                 Effect::Lost { .. } => world.bad = Some("something is lost"),
@@ -284,7 +286,7 @@ impl Setup {
         Some(())
     }
 
-    /// A step of a home; what it wants of the backing store is on its way then.
+    /// Runs one step of a home, and sends the resulting messages.
     fn home(
         world: &mut World,
         epoch: u64,
@@ -294,7 +296,7 @@ impl Setup {
             &dyn Fn(&Node) -> Option<Session>,
         ) -> Vec<HomeEffect<Node, (), Touch>>,
     ) {
-        let home = &mut world.homes[place(epoch)];
+        let home = &mut world.homes[home_index(epoch)];
         if home.gone {
             return;
         }
@@ -331,7 +333,7 @@ impl Setup {
         asks: (Node, u64, Option<Session>),
         want: HomeRequest<Touch>,
     ) {
-        let home = &mut world.homes[place(epoch)];
+        let home = &mut world.homes[home_index(epoch)];
         home.requests += 1;
         let id = home.requests;
         home.asked.insert(id, asks);
@@ -358,13 +360,13 @@ impl Setup {
             }
             Message::Revoke { node, revocation } => {
                 if world.nodes[node].session == Some(revocation.session) {
-                    self.at(world, node, true, |line, env| line.revoke(env, revocation))?;
+                    self.step_line(world, node, true, |line, env| line.revoke(env, revocation))?;
                 }
             }
             Message::Acknowledge { node, id, kept, epoch, item } => {
-                let entry = &mut world.homes[place(epoch)].entry;
+                let entry = &mut world.homes[home_index(epoch)].entry;
                 if let Some(item) = item.filter(|it| entry.record_version(&node, id, it.version)) {
-                    self.keep(world, epoch, item);
+                    self.remember_item(world, epoch, item);
                 }
                 Self::home(world, epoch, |entry, _, _| entry.acknowledged(&node, id, kept));
             }
@@ -372,7 +374,7 @@ impl Setup {
                 let until = (self.most.expiries > 0).then(|| world.nodes[node].now + 1);
                 let after = item.version;
                 let grant = Grant { request, right, item, gid, session, until, after };
-                self.at(world, node, false, |line, env| line.granted(env, grant))?;
+                self.step_line(world, node, false, |line, env| line.granted(env, grant))?;
             }
             Message::Write { node, id, session, again } => {
                 let said = Self::write(world, &Writer::Holder(node, session), (node, id));
@@ -390,18 +392,18 @@ impl Setup {
                     Said::Fenced => WriteResult::Fenced,
                     Said::Unknown => WriteResult::Unknown,
                 };
-                self.at(world, node, false, |line, env| line.written(env, id, written))?;
+                self.step_line(world, node, false, |line, env| line.written(env, id, written))?;
             }
             Message::HomeReads { epoch } => {
                 let item = world.backing.item().clone();
-                self.keep(world, epoch, item.clone());
+                self.remember_item(world, epoch, item.clone());
                 Self::home(world, epoch, |entry, numbers, live| entry.read(numbers, &live, &item));
             }
             Message::HomeWrites { epoch, request } => {
-                let by = (self.nodes + place(epoch), request);
+                let by = (self.nodes + home_index(epoch), request);
                 if let Said::Done(version) = Self::write(world, &Writer::Home(epoch), by) {
                     world.seen = world.seen.max(2 * version);
-                    self.keep(world, epoch, Item { version, value: Some(()) });
+                    self.remember_item(world, epoch, Item { version, value: Some(()) });
                 }
                 Self::home(world, epoch, |entry, numbers, live| entry.executed(numbers, &live));
             }
@@ -425,27 +427,28 @@ impl Setup {
     pub(super) fn step(&self, world: &mut World, act: Act) -> Option<()> {
         match act {
             Act::Read(node) => {
-                let least = world.current();
+                let least = world.lowest_readable();
                 let readers = &mut world.nodes[node].readers;
-                // One that began no earlier says nothing new.
+                // A pending reader with at least this lower bound already checks everything that a
+                // new reader would.
                 if readers.values().any(|known| *known >= least) {
                     return None;
                 }
                 let waiter = (1..100).find(|number| !readers.contains_key(number))?;
                 readers.insert(waiter, least);
-                self.at(world, node, false, |line, env| line.read(env, waiter))?;
+                self.step_line(world, node, false, |line, env| line.read(env, waiter))?;
             }
             Act::Direct(_) => world.seen = world.seen.max(rank(world.backing.item())),
             Act::Write(node) => {
                 world.used.writes += 1;
-                self.at(world, node, false, |line, env| line.change(env, 0, Touch))?;
+                self.step_line(world, node, false, |line, env| line.change(env, 0, Touch))?;
             }
             Act::Execute(node) => {
                 world.used.executes += 1;
                 let epoch = world.nodes[node].epoch;
                 world.net.insert(Message::Execute { epoch });
             }
-            Act::Evict(node) => self.at(world, node, false, |line, env| line.evict(env).1)?,
+            Act::Evict(node) => self.step_line(world, node, false, |line, env| line.evict(env).1)?,
             Act::Expire => {
                 world.used.expiries += 1;
                 world.backing.expire();
@@ -468,7 +471,7 @@ impl Setup {
             }
             Act::AnswerLost(Message::HomeWrites { epoch, request }) => {
                 world.used.lost += 1;
-                Self::write(world, &Writer::Home(epoch), (self.nodes + place(epoch), request));
+                Self::write(world, &Writer::Home(epoch), (self.nodes + home_index(epoch), request));
             }
             Act::Full(message) => {
                 world.used.full += 1;
@@ -482,7 +485,7 @@ impl Setup {
                 Self::home(world, epoch, |entry, numbers, live| entry.unread(numbers, &live));
             }
             Act::Recent(act) => self.recent_step(world, act)?,
-            other => Self::lease(world, &other)?,
+            other => Self::step_lease(world, &other)?,
         }
         Some(())
     }

@@ -25,7 +25,7 @@ impl Operation for Touch {
     }
 }
 
-/// Leases here have a length, and there is no time.
+/// An arbitrary lease length. The sessions need one, but time never advances in this model.
 pub(super) const LEASE: u64 = 1;
 
 pub(super) type Node = usize;
@@ -33,18 +33,18 @@ pub(super) type KeyLine = Line<(), Touch>;
 pub(super) type Home = Entry<Node, Touch>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct At {
+pub(super) struct NodeState {
     pub(super) session: Option<Session>,
-    /// The lease of the session is over; a renewal may still come.
+    /// Whether the session's lease has expired. A renewal may still arrive.
     pub(super) lapsed: bool,
-    /// The request for a session that is out, and how many there were.
+    /// The number of the session request in flight. `opened` counts all such requests.
     pub(super) opening: Option<u64>,
     pub(super) opened: u64,
     pub(super) line: KeyLine,
     pub(super) ids: u64,
-    /// The request that is out.
+    /// The id of the line request in flight.
     pub(super) asked: Option<u64>,
-    /// Readers: what the key had when they began.
+    /// For each pending reader, the key's version when the read began.
     pub(super) readers: BTreeMap<u64, u64>,
 }
 
@@ -63,11 +63,11 @@ pub(super) enum Message {
 /// The version of the key, and that of the backing store.
 pub(super) type Items = (u64, u64);
 
-/// Everything can be noted.
+/// A journal of dirty keys that never fails.
 #[derive(Debug)]
-pub(super) struct Noted;
+pub(super) struct InfallibleJournal;
 
-impl DirtyJournal for Noted {
+impl DirtyJournal for InfallibleJournal {
     fn dirty(&mut self, _: u64) -> bool {
         true
     }
@@ -81,23 +81,24 @@ pub(super) struct World {
     pub(super) home: Home,
     pub(super) numbers: Sequences,
     pub(super) sessions: HomeSessions<Node>,
-    /// Requests that the home serves: whose they are.
+    /// The sender of each request that the home is serving.
     pub(super) asked: BTreeMap<u64, (Node, u64, Option<Session>)>,
     pub(super) requests: u64,
-    pub(super) nodes: Vec<At>,
+    pub(super) nodes: Vec<NodeState>,
     pub(super) net: BTreeSet<Message>,
     pub(super) used: Budget,
     /// Highest version that was acknowledged to a writer.
     pub(super) acknowledged: u64,
-    /// All of them (write-back only).
+    /// All versions that were acknowledged to writers. Only used with write-back.
     pub(super) told: BTreeSet<u64>,
     pub(super) told_lost: bool,
-    /// A node lost its right to write while it had something to write (write-back only).
+    /// Whether a node lost its right to write while it had a dirty value. Only used with
+    /// write-back.
     pub(super) may_lose: bool,
     pub(super) bad: Option<&'static str>,
 }
 
-/// What may happen how often.
+/// A count for each kind of event, used both as a limit and as a tally.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub(super) struct Budget {
     pub(super) writes: u8,
@@ -106,7 +107,8 @@ pub(super) struct Budget {
     pub(super) crashes: u8,
     pub(super) home_moves: u8,
     pub(super) expiries: u8,
-    /// Requests for sessions that are messages; 0: they all are answered at once.
+    /// Session requests that travel through the network. With a limit of 0, all are answered at
+    /// once.
     pub(super) opens: u8,
     pub(super) renewals: u8,
 }
@@ -130,12 +132,12 @@ pub(super) enum Act {
     Deliver(Message),
 }
 
-/// A bug outside of the steps.
+/// A deliberately wrong assumption about the environment, which the checker must detect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wrong {
-    /// A session that does not answer is counted out though its lease may hold.
+    /// The home ends an unresponsive session although its lease may still be valid.
     NoLease,
-    /// A new home serves while leases of the old one may hold.
+    /// A new home serves while leases of the old home may still be valid.
     NoWait,
     /// The backing store compares versions, and nothing else.
     VersionOnly,
@@ -152,8 +154,8 @@ pub(super) struct Setup {
 }
 
 impl Setup {
-    pub(super) fn begin(&self) -> World {
-        let at = At {
+    pub(super) fn initial_state(&self) -> World {
+        let at = NodeState {
             session: None,
             lapsed: false,
             opening: None,
@@ -185,24 +187,25 @@ impl Setup {
         }
     }
 
-    /// Versions that are passed over where some may be lost.
+    /// Returns how many versions to skip when some may be lost.
     fn skip(&self) -> u64 {
         if self.policy == WritePolicy::Back { SKIP } else { 0 }
     }
 
-    /// A step of a node's line, and what it wants done. `None`: the budget does not allow it.
-    fn at(
+    /// Runs one step of a node's line and performs its effects. Returns `None` if that exceeds the
+    /// budget.
+    fn step_line(
         &self,
         world: &mut World,
         node: Node,
         step: impl FnOnce(&mut KeyLine, &mut Env<'_>) -> Vec<Effect<(), Touch>>,
     ) -> Option<()> {
         let session = world.nodes[node].live();
-        self.at_by(world, node, session, step)
+        self.step_line_in_session(world, node, session, step)
     }
 
-    /// The same, by that session.
-    fn at_by(
+    /// Like `step_line`, but with the given session instead of the node's live session.
+    fn step_line_in_session(
         &self,
         world: &mut World,
         node: Node,
@@ -212,7 +215,7 @@ impl Setup {
         let base = world.version_at(node);
         let at = &mut world.nodes[node];
         let ids = &mut at.ids;
-        let noting = &mut Noted;
+        let noting = &mut InfallibleJournal;
         let mut env = Env { now: 0, session, ids, policy: self.policy, noting };
         let effects = step(&mut at.line, &mut env);
         for effect in effects {
@@ -234,7 +237,8 @@ impl Setup {
                     world.net.insert(Message::Write { node, id, session, put, base });
                 }
                 Effect::Read { waiter, item, .. } => {
-                    // Who wrote back and lost its lease may have lost what it wrote.
+                    // A write-back node that lost its lease may have lost its writes, so an older
+                    // version is then allowed.
                     if let Some(least) = world.nodes[node].readers.remove(&waiter)
                         && item.version < least
                         && !world.may_lose
@@ -254,7 +258,8 @@ impl Setup {
         Some(())
     }
 
-    /// A version is told, and never again.
+    /// Records that a version was acknowledged. With write-back, also checks that none is
+    /// acknowledged twice.
     fn acknowledge(&self, world: &mut World, version: u64) {
         world.acknowledged = world.acknowledged.max(version);
         if self.policy == WritePolicy::Back && !world.told.insert(version) {
@@ -262,7 +267,7 @@ impl Setup {
         }
     }
 
-    /// A step of the home, and what it wants done.
+    /// Runs one step of the home and performs its effects.
     pub(super) fn home(
         &self,
         world: &mut World,
@@ -344,9 +349,10 @@ impl Setup {
                 }
             }
             Message::Revoke { node, revocation } => {
-                // A lease that is over may be renewed: what it covers is given back all the same.
+                // An expired lease may still be renewed, so the node must give up the line even
+                // then.
                 let session = world.nodes[node].session;
-                self.at_by(world, node, session, |line, env| line.revoke(env, revocation))?;
+                self.step_line_in_session(world, node, session, |line, env| line.revoke(env, revocation))?;
             }
             Message::Acknowledge { node, id, kept, epoch } => {
                 if epoch == world.epoch {
@@ -356,7 +362,7 @@ impl Setup {
             Message::Granted { node, request, right, items: (version, after), gid, session } => {
                 let item = Item { version, value: Some(()) };
                 let grant = Grant { request, right, item, gid, session, until: None, after };
-                self.at(world, node, |line, env| line.granted(env, grant))?;
+                self.step_line(world, node, |line, env| line.granted(env, grant))?;
             }
             Message::Write { node, id, session, put, base } => {
                 let version = self.write(world, (node, id), session, put, base);
@@ -369,9 +375,9 @@ impl Setup {
                     outcome: (!put).then_some(()),
                     until: None,
                 });
-                self.at(world, node, |line, env| line.written(env, id, written))?;
+                self.step_line(world, node, |line, env| line.written(env, id, written))?;
             }
-            Message::Lease(node, lease) => self.of_lease(world, node, lease),
+            Message::Lease(node, lease) => self.deliver_session_message(world, node, lease),
         }
         Some(())
     }
@@ -404,26 +410,27 @@ impl Setup {
         let line = &world.nodes[node].line;
         world.may_lose |= line.is_dirty() || line.is_flushing();
         (world.nodes[node].session, world.nodes[node].lapsed) = (None, false);
-        let done = self.at(world, node, KeyLine::session_over);
+        let done = self.step_line(world, node, KeyLine::session_over);
         debug_assert!(done.is_some(), "it asks for nothing");
     }
 
     pub(super) fn step(&self, world: &mut World, act: Act) -> Option<()> {
         match act {
             Act::Read(node) => {
-                let least = world.current();
-                // One that began no earlier says nothing new.
+                let least = world.lowest_readable();
+                // A pending reader with at least this lower bound already checks everything that a
+                // new reader would.
                 let readers = &mut world.nodes[node].readers;
                 if readers.values().any(|known| *known >= least) {
                     return None;
                 }
                 let waiter = (1..100).find(|number| !readers.contains_key(number))?;
                 readers.insert(waiter, least);
-                self.at(world, node, |line, env| line.read(env, waiter))?;
+                self.step_line(world, node, |line, env| line.read(env, waiter))?;
             }
             Act::Write(node) => {
                 world.used.writes += 1;
-                self.at(world, node, |line, env| line.change(env, 0, Touch))?;
+                self.step_line(world, node, |line, env| line.change(env, 0, Touch))?;
             }
             Act::Execute(node) => {
                 world.used.executes += 1;
@@ -432,14 +439,14 @@ impl Setup {
             }
             Act::Open(node) => self.open(world, node),
             Act::Renew(node) => Self::renew(world, node)?,
-            Act::LeaseOver(node) => self.lease_over(world, node),
+            Act::LeaseOver(node) => self.expire_lease(world, node),
             Act::Adopt(node) => self.end_session(world, node),
-            Act::CountedOut(node) => self.counted_out(world, node)?,
-            Act::Evict(node) => self.at(world, node, |line, env| line.evict(env).1)?,
-            Act::Flush(node) => self.at(world, node, KeyLine::flush)?,
+            Act::CountedOut(node) => self.expire_session_at_home(world, node)?,
+            Act::Evict(node) => self.step_line(world, node, |line, env| line.evict(env).1)?,
+            Act::Flush(node) => self.step_line(world, node, KeyLine::flush)?,
             Act::TimeOut(node) => {
                 let request = world.nodes[node].asked.take()?;
-                self.at(world, node, |line, env| line.refused(env, request))?;
+                self.step_line(world, node, |line, env| line.refused(env, request))?;
             }
             Act::Crash(node) => Self::crash(world, node),
             Act::HomeMoves => world.move_home(),
@@ -454,8 +461,8 @@ impl Setup {
 }
 
 impl World {
-    /// What a read that begins now must not be behind.
-    pub(super) fn current(&self) -> u64 {
+    /// Returns the lowest version that a read which begins now may return.
+    pub(super) fn lowest_readable(&self) -> u64 {
         let dirty = (0..self.nodes.len()).filter(|node| self.nodes[*node].line.is_dirty());
         let dirty = dirty.filter_map(|node| self.version_at(node)).max().unwrap_or(0);
         self.backing.item().version.max(dirty)
@@ -466,7 +473,7 @@ impl World {
         at.line.readable(0, at.live()).map(|(item, _)| item.version)
     }
 
-    /// Takes away messages that will only be thrown away.
+    /// Removes the messages that their recipients would ignore, to keep the state space small.
     pub(super) fn prune(&mut self) {
         let mut net = std::mem::take(&mut self.net);
         net.retain(|message| match message {
@@ -485,7 +492,7 @@ impl World {
             Message::Written { node, id, .. } => self.nodes[*node].line.awaits_write(*id),
             Message::Execute { epoch, .. } => *epoch == self.epoch,
             Message::Write { .. } => true,
-            Message::Lease(node, lease) => self.is_of_use(*node, *lease),
+            Message::Lease(node, lease) => self.can_have_effect(*node, *lease),
         });
         self.net = net;
         for at in &mut self.nodes {

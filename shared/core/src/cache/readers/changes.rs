@@ -1,4 +1,4 @@
-//! Which log index a result depends on.
+//! Tracks which log index a result depends on.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,7 +12,7 @@ use crate::limits::tunable_limit::TunableLimit;
 static TRACKED_MAX: TunableLimit = TunableLimit::new("cache: unstable changes", 1, 16_384);
 
 /// The keys that the last log entry has changed. This is not part of the replicated state, so all
-/// values are equal.
+/// instances compare equal.
 #[derive(Debug, Clone, Default)]
 pub(in crate::cache) struct Touched {
     hashes: Vec<u64>,
@@ -110,7 +110,7 @@ impl Changes {
             Query::Keys { .. } | Query::KeysAndExpired { .. } | Query::Size | Query::Removal(_) => {
                 machine.index()
             }
-            // Eviction uses these, and must go on while writes wait.
+            // Eviction uses these queries, and must continue while writes wait.
             Query::Usage | Query::Sample(_) => 0,
         }
     }

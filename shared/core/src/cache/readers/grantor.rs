@@ -21,7 +21,7 @@ pub struct Inheritance<'a> {
     pub members: &'a [RaftId],
     /// When this node applied the last change of the membership, or else when it started.
     pub members_changed_at: u64,
-    /// The logged lengths.
+    /// The lease lengths that are recorded in the log.
     pub lengths: &'a LeaseLengths,
 }
 
@@ -33,12 +33,12 @@ pub struct Grantor {
     /// The last entry of this term that the leader has applied.
     applied: u64,
     stable: u64,
-    /// Until then, a node that was removed may have a lease from an earlier leader.
+    /// Until this time, a node that was removed may have a lease from an earlier leader.
     removed_until: u64,
     holders: VecMap<RaftId, Holder>,
     /// When the leader applied which index, for the last [`LAG_MS`], oldest first.
     recent: VecDeque<(u64, u64)>,
-    /// The last index that is older than those.
+    /// The last index that the leader applied before those in `recent`.
     overdue: u64,
 }
 

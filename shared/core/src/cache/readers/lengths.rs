@@ -8,8 +8,8 @@ use crate::cache::stream::SenderId;
 use crate::collections::vec_map::VecMap;
 use crate::node::RaftId;
 
-/// The length of a lease unless `CACHE_LEASE_MS` is set. It is short because a node that dies delays
-/// all writes for this long, and because a node loses nothing when its lease ends.
+/// The length of a lease unless `CACHE_LEASE_MS` is set. It is short because a node that dies
+/// delays all writes for this long, and because a node loses nothing when its lease ends.
 pub const DEFAULT_LEASE_MS: u64 = 500;
 
 /// The nodes that may have longer leases than the default. This is part of the replicated state.

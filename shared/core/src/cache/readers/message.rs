@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::cache::stream::SenderId;
 
-/// Tells the leader how far a node has applied the log, and asks for something.
+/// Tells the leader how far a node has applied the log, and carries a request about its lease or
+/// the stable index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Report {
     /// The node.
@@ -24,7 +25,7 @@ pub enum Wish {
     Lease {
         /// Increases with each request and each release of the sender.
         number: u64,
-        /// The length that the node would like.
+        /// The lease length that the node asks for.
         lease_ms: u64,
     },
     /// Gives up the leases of all requests with lower numbers, including unanswered ones.

@@ -1,6 +1,7 @@
 //! A model checker for leases. It runs the real reader and grantor on an abstract Raft log, and
 //! tries every order of deliveries, applied entries, snapshots, elections, removals and restarts.
-//! Any step can be delayed for ever, which covers paused nodes and links that work in one direction.
+//! Any step can be delayed for ever, which covers paused nodes and links that work in one
+//! direction.
 
 #![expect(clippy::print_stdout, reason = "how much was searched belongs to a test's output")]
 
@@ -48,42 +49,43 @@ fn check(setup: Setup) {
     checker.assert_properties();
 }
 
-/// One write and one request of a follower, with these further events.
-fn follower(events: Budget) -> Setup {
+/// Returns a setup in which a follower reads, with one write, one lease request and the additional
+/// `events`.
+fn follower_setup(events: Budget) -> Setup {
     let budget = Budget { writes: events.writes + 1, requests: events.requests + 1, ..events };
     Setup { reader: 2, lease_ms: DEFAULT_LEASE_MS, budget }
 }
 
 #[test]
 fn renewals_reports_and_expiry() {
-    check(follower(Budget { writes: 1, requests: 1, reports: 1, ticks: 2, ..Budget::default() }));
+    check(follower_setup(Budget { writes: 1, requests: 1, reports: 1, ticks: 2, ..Budget::default() }));
 }
 
 #[test]
 fn releases_and_restarts() {
-    check(follower(Budget { requests: 1, releases: 1, restarts: 1, ..Budget::default() }));
+    check(follower_setup(Budget { requests: 1, releases: 1, restarts: 1, ..Budget::default() }));
 }
 
 #[test]
 fn elections() {
     let election = Budget { elections: 1, ..Budget::default() };
-    check(follower(Budget { reports: 1, ticks: 2, ..election }));
-    check(Setup { lease_ms: 800, ..follower(Budget { ticks: 3, ..election }) });
-    check(follower(Budget { elections: 2, ..election }));
+    check(follower_setup(Budget { reports: 1, ticks: 2, ..election }));
+    check(Setup { lease_ms: 800, ..follower_setup(Budget { ticks: 3, ..election }) });
+    check(follower_setup(Budget { elections: 2, ..election }));
 }
 
 #[test]
 fn releases_around_an_election() {
-    check(follower(Budget { elections: 1, releases: 2, ..Budget::default() }));
+    check(follower_setup(Budget { elections: 1, releases: 2, ..Budget::default() }));
 }
 
 #[test]
-fn a_leader_that_reads_and_is_deposed() {
+fn deposed_leader_never_reads_a_stale_replica() {
     let events = Budget { elections: 1, reports: 1, ticks: 2, ..Budget::default() };
-    check(Setup { reader: 0, ..follower(events) });
+    check(Setup { reader: 0, ..follower_setup(events) });
 }
 
 #[test]
 fn a_holder_that_is_removed() {
-    check(follower(Budget { elections: 1, removals: 1, ticks: 2, ..Budget::default() }));
+    check(follower_setup(Budget { elections: 1, removals: 1, ticks: 2, ..Budget::default() }));
 }

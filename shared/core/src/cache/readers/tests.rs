@@ -1,5 +1,5 @@
-//! What the model does not reach: the dependencies of results on the real machine, lag, and the
-//! lengths of leases.
+//! Tests of what the model does not cover: the dependencies of results on the real machine, lag,
+//! and the lengths of leases.
 
 use super::grantor::{LAG_MS, PROBATION_MS};
 use super::{Changes, DEFAULT_LEASE_MS, Grantor, LeaseLengths, Reader, Time};
@@ -160,7 +160,7 @@ fn no_holder_contradicts_a_result_whose_index_is_stable() {
 }
 
 #[test]
-fn a_key_that_may_have_expired_is_left_to_the_leader() {
+fn replica_does_not_answer_reads_of_possibly_expired_keys() {
     let mut history = History::new();
     history.write(set("relative", 1, End::In(100)));
     history.apply(vec![Command::SetClock(5_000)], 0);

@@ -9,7 +9,7 @@ use crate::cache::removal::{Removal, covers};
 use crate::limits::tunable_limit;
 
 /// Maximum number of expired keys that one request for a page skips.
-static LOOKS: tunable_limit::TunableLimit =
+static SKIPPED_KEYS_MAX: tunable_limit::TunableLimit =
     tunable_limit::TunableLimit::new("cache: keys passed over", 1, 4_096);
 
 impl Records {
@@ -52,11 +52,14 @@ impl Records {
         }
     }
 
-    /// One page of `records`, without those that a removal in `hiding` covers, and whether there are
-    /// more. `with_expired`: also those that are kept after they have expired.
+    /// Returns one page of `records`, and whether more follow.
+    ///
+    /// Skips the records that a removal in `hiding` covers. With `with_expired`, includes the
+    /// records that are kept after they have expired.
     ///
     /// # Errors
-    /// The key to continue after: all keys up to it have expired or are hidden, and there are more.
+    /// Returns the key to continue after, if the limit on skipped keys is reached before any key is
+    /// found.
     pub(in crate::cache) fn page<'a>(
         &self,
         now: u64,
@@ -67,9 +70,9 @@ impl Records {
     ) -> Result<(Vec<KeyView>, bool), Key> {
         let is_gone = |key: &Key, record: &Record| {
             let is_over = if with_expired {
-                self.is_due(now, key, record)
+                self.is_due_for_removal(now, key, record)
             } else {
-                self.is_over(now, record)
+                self.has_expired(now, record)
             };
             is_over || covers(hiding, key.as_str(), &record.value.tags, record.version)
         };
@@ -91,7 +94,7 @@ fn page<'a>(
     for (key, record) in records {
         if is_gone(key, record) {
             over += 1;
-            if over < LOOKS.get() {
+            if over < SKIPPED_KEYS_MAX.get() {
                 continue;
             }
             return if keys.is_empty() { Err(key.clone()) } else { Ok((keys, true)) };

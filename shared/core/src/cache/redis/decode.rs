@@ -17,19 +17,20 @@ use crate::redis::reply::{Read, Reply};
 
 const ONLY_ON_RAFT: &str = "ordered cache writes need STORE=raft";
 
-/// Decodes the reply to the call that [`encode`](super::encode) created from `request`. `run` is the
-/// run of the server that sent it.
+/// Decodes the reply to the call that [`encode`](super::encode) created from `request`. `run` is
+/// the run of the server that sent it.
 ///
 /// # Errors
-/// A reply that the script never sends; the text is for the log. It is unknown what the call did.
+/// Returns a message for the log if the reply is not one that the script sends. The effect of the
+/// call is then unknown.
 pub fn decode(request: &StoreRequest, run: &str, reply: Reply) -> Result<StoreReply, String> {
     Ok(match request {
         StoreRequest::Do(Command::Write { write, .. }) => {
-            StoreReply::Done(executed(Some(write), reply)?)
+            StoreReply::Done(decode_command_result(Some(write), reply)?)
         }
         StoreRequest::Do(
             Command::Evict { .. } | Command::Claim { .. } | Command::BeginRemoval { .. },
-        ) => StoreReply::Done(executed(None, reply)?),
+        ) => StoreReply::Done(decode_command_result(None, reply)?),
         StoreRequest::Do(
             Command::Fence { .. }
             | Command::Replace { .. }
@@ -43,37 +44,37 @@ pub fn decode(request: &StoreRequest, run: &str, reply: Reply) -> Result<StoreRe
         ) => StoreReply::Done(CommandResult::Is(reply.count()? > 0)),
         StoreRequest::Do(Command::Batch(_) | Command::RecordLease { .. })
         | StoreRequest::Report(_) => return Err(ONLY_ON_RAFT.to_owned()),
-        StoreRequest::Live(_) => StoreReply::Seen(seen(run, reply)?),
-        StoreRequest::Look(query) => StoreReply::Found(found(query, reply)?),
+        StoreRequest::Live(_) => StoreReply::Seen(decode_heartbeat_reply(run, reply)?),
+        StoreRequest::Look(query) => StoreReply::Found(decode_query_result(query, reply)?),
     })
 }
 
-fn found(query: &Query, reply: Reply) -> Read<QueryResult> {
+fn decode_query_result(query: &Query, reply: Reply) -> Read<QueryResult> {
     Ok(match query {
         Query::Get(_) => {
-            let (versions, held) = item(reply)?;
+            let (versions, held) = decode_item(reply)?;
             let (item, ttl_ms) = held.unwrap_or((Item { version: versions, value: None }, None));
             QueryResult::Item { item, ttl_ms, versions }
         }
         Query::Loading(_) => {
-            let (claims, held) = item(reply)?;
+            let (claims, held) = decode_item(reply)?;
             let expired = held.map(|(item, since)| (item, since.unwrap_or(0)));
             QueryResult::Loading { is_claimed: claims > 0, expired }
         }
         Query::Keys { .. } | Query::KeysAndExpired { .. } => {
             let [more, keys, _] = reply.array()?;
-            let keys = keys.list()?.into_iter().map(key_view).collect::<Read<_>>()?;
+            let keys = keys.list()?.into_iter().map(decode_key_view).collect::<Read<_>>()?;
             QueryResult::Keys { keys, more: more.count()? > 0 }
         }
-        Query::Size => QueryResult::Size(usage(reply)?.size),
-        Query::Usage => QueryResult::Usage(usage(reply)?),
-        Query::Sample(_) => QueryResult::Sample(sample(reply)?),
+        Query::Size => QueryResult::Size(decode_usage(reply)?.size),
+        Query::Usage => QueryResult::Usage(decode_usage(reply)?),
+        Query::Sample(_) => QueryResult::Sample(decode_sample(reply)?),
         Query::ValueVersion(_) => QueryResult::ValueVersion(reply.count_or_none()?),
         Query::Items(_) | Query::Removal(_) => return Err(ONLY_ON_RAFT.to_owned()),
     })
 }
 
-fn usage(reply: Reply) -> Read<Usage> {
+fn decode_usage(reply: Reply) -> Read<Usage> {
     let [keys, bytes, limit, policy, counted, pinned, evictable, evicted] = reply.array()?;
     let name = policy.text()?;
     let policy = Policy::ALL.into_iter().find(|policy| policy.as_str() == name);
@@ -87,7 +88,7 @@ fn usage(reply: Reply) -> Read<Usage> {
     })
 }
 
-fn sample(reply: Reply) -> Read<Vec<Candidate>> {
+fn decode_sample(reply: Reply) -> Read<Vec<Candidate>> {
     let mut parts = reply.list()?.into_iter();
     let mut all = Vec::new();
     while let (Some(name), Some(version), Some(traits)) = (parts.next(), parts.next(), parts.next())
@@ -96,19 +97,20 @@ fn sample(reply: Reply) -> Read<Vec<Candidate>> {
         let bytes = traits.split('+').next().and_then(|bytes| bytes.parse().ok());
         let bytes = bytes
             .ok_or_else(|| format!("the cache script returned an invalid size: {traits:?}"))?;
-        all.push(Candidate { key: key(name)?, version: version.count()?, bytes });
+        all.push(Candidate { key: decode_key(name)?, version: version.count()?, bytes });
     }
     Ok(all)
 }
 
-/// The next call, if this one found no matching key in its part of the keys, and more keys follow.
+/// Returns the request that continues a listing, if this call found no matching key in its range
+/// and more keys follow.
 pub fn go_on(request: &StoreRequest, reply: &Reply) -> Option<StoreRequest> {
     let StoreRequest::Look(query @ (Query::Keys { .. } | Query::KeysAndExpired { .. })) = request
     else {
         return None;
     };
     let Reply::List(parts) = reply else { return None };
-    let at = key(parts.get(2)?.clone()).ok()?;
+    let at = decode_key(parts.get(2)?.clone()).ok()?;
     let mut next = query.clone();
     if let Query::Keys { after, .. } | Query::KeysAndExpired { after, .. } = &mut next {
         *after = Some(at);
@@ -116,8 +118,8 @@ pub fn go_on(request: &StoreRequest, reply: &Reply) -> Option<StoreRequest> {
     Some(StoreRequest::Look(next))
 }
 
-/// The value in a write.
-fn sent(write: &WritePayload) -> Value {
+/// Returns the value that was sent with a write.
+fn sent_value(write: &WritePayload) -> Value {
     let kind = match write {
         WritePayload::Put { value, .. } => return value.clone(),
         WritePayload::Apply(op) | WritePayload::Merged(Merged { op, .. }) => op.action.edit().kind,
@@ -131,7 +133,7 @@ fn sent(write: &WritePayload) -> Value {
     }
 }
 
-fn executed(write: Option<&WritePayload>, reply: Reply) -> Read<CommandResult> {
+fn decode_command_result(write: Option<&WritePayload>, reply: Reply) -> Read<CommandResult> {
     let mut parts = reply.list()?.into_iter();
     let mut next = || parts.next().unwrap_or(Reply::Nil);
     let kind = next().text()?;
@@ -151,22 +153,22 @@ fn executed(write: Option<&WritePayload>, reply: Reply) -> Read<CommandResult> {
     let outcome = outcome(&next().text()?)?;
     let ttl_ms = if kind == "a" { None } else { next().count_or_none()? };
     let value = match kind.as_str() {
-        "s" => Some(sent(write)),
-        "h" => Some(value(next(), next())?),
+        "s" => Some(sent_value(write)),
+        "h" => Some(decode_value(next(), next())?),
         _ => None,
     };
     Ok(CommandResult::Written { item: Item { version, value }, outcome, ttl_ms })
 }
 
-fn value(bytes: Reply, of: Reply) -> Read<Value> {
+fn decode_value(bytes: Reply, of: Reply) -> Read<Value> {
     Ok(Value { bytes: bytes.bytes()?.into(), tags: tags(&of.text()?)? })
 }
 
-/// An item with a time.
+/// An item with its remaining time to live, or with the time since it expired.
 type Timed = (Item<Value>, Option<u64>);
 
-/// A number, and perhaps an item.
-fn item(reply: Reply) -> Read<(u64, Option<Timed>)> {
+/// Decodes a reply that consists of a number and an optional item.
+fn decode_item(reply: Reply) -> Read<(u64, Option<Timed>)> {
     let mut parts = reply.list()?.into_iter();
     let mut next = || parts.next();
     let number = next().unwrap_or(Reply::Nil).count()?;
@@ -174,18 +176,18 @@ fn item(reply: Reply) -> Read<(u64, Option<Timed>)> {
         return Ok((number, None));
     };
     let version = version.count()?;
-    let value = Some(value(bytes, of)?);
+    let value = Some(decode_value(bytes, of)?);
     Ok((number, Some((Item { version, value }, ms.count_or_none()?))))
 }
 
-fn key(reply: Reply) -> Read<Key> {
+fn decode_key(reply: Reply) -> Read<Key> {
     Key::parse("key", &reply.text()?).map_err(|fault| fault.message)
 }
 
-fn key_view(reply: Reply) -> Read<KeyView> {
+fn decode_key_view(reply: Reply) -> Read<KeyView> {
     let [name, version, bytes, ttl, of] = reply.array()?;
     Ok(KeyView {
-        key: key(name)?,
+        key: decode_key(name)?,
         version: version.count()?,
         bytes: bytes.count()?,
         ttl_ms: ttl.count_or_none()?,
@@ -193,13 +195,13 @@ fn key_view(reply: Reply) -> Read<KeyView> {
     })
 }
 
-fn seen(run: &str, reply: Reply) -> Read<HeartbeatReply> {
+fn decode_heartbeat_reply(run: &str, reply: Reply) -> Read<HeartbeatReply> {
     let [view_is, serving, all, more] = reply.array()?;
     let mut beats = Vec::new();
     for (count, of) in decode_pairs(all)? {
         beats.push(MemberHeartbeat { member: member(&of.bytes()?)?, count: count.count()? });
     }
-    // Redis does not sort them.
+    // Redis returns the heartbeats in no particular order.
     beats.sort();
     let view = view(&view_is.bytes()?)?;
     let news =

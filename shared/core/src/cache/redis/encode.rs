@@ -16,12 +16,12 @@ use crate::redis::Call;
 
 type Args = Vec<Vec<u8>>;
 
-/// The call of the [script](super::script) that executes a request in one atomic step. `limit`: the bytes that
-/// all keys may take; 0: any.
+/// Returns the call of the [script](super::script) that executes a request in one atomic step.
+/// `limit` is the maximum size of all keys in bytes, or 0 for no limit.
 pub fn encode(request: &StoreRequest, limit: u64) -> Call {
     let args = match request {
         StoreRequest::Do(command) => encode_command(command, limit),
-        StoreRequest::Live(heartbeat) => encode_sign(heartbeat),
+        StoreRequest::Live(heartbeat) => encode_heartbeat(heartbeat),
         StoreRequest::Look(query) => encode_query(query, limit),
         // Only a Raft leader grants leases. `K` does nothing.
         StoreRequest::Report(_) => vec![b"K".to_vec()],
@@ -34,18 +34,18 @@ fn encode_command(command: &Command, limit: u64) -> Args {
         Command::Write { key, by, id, write } => encode_write(key, by, *id, write, limit),
         Command::Fence { partition, node, session, skip } => vec![
             b"F".to_vec(),
-            fence(*partition, node),
+            encode_fence(*partition, node),
             number(session.epoch),
             number(session.generation),
             number(*skip),
         ],
         Command::Replace { epoch, view } => {
-            vec![b"R".to_vec(), number(*epoch), number(view.epoch), view_bytes(view), names(view)]
+            vec![b"R".to_vec(), number(*epoch), number(view.epoch), view_bytes(view), encode_member_names(view)]
         }
         Command::TakeOver { epoch, skip } => vec![b"T".to_vec(), number(*epoch), number(*skip)],
         Command::Evict { by, keys } => {
             let keys = keys.iter().flat_map(|(key, version)| [text(key), number(*version)]);
-            [b"E".to_vec()].into_iter().chain(writer(by, EVICTING)).chain(keys).collect()
+            [b"E".to_vec()].into_iter().chain(encode_writer(by, EVICTING)).chain(keys).collect()
         }
         Command::SetPolicy { policy, if_none } => {
             vec![b"P".to_vec(), policy.as_str().into(), flag(*if_none)]
@@ -86,22 +86,22 @@ fn number(number: u64) -> Vec<u8> {
     number.to_string().into_bytes()
 }
 
-/// The fence of a node for a partition.
-fn fence(partition: u16, node: &Name) -> Vec<u8> {
+/// Encodes the name of a node's fence for a partition.
+fn encode_fence(partition: u16, node: &Name) -> Vec<u8> {
     format!("{partition} {node}").into_bytes()
 }
 
-/// The members' names, separated by line feeds, which names cannot contain.
-fn names(view: &View) -> Vec<u8> {
+/// Encodes the members' names, separated by line feeds, which names cannot contain.
+fn encode_member_names(view: &View) -> Vec<u8> {
     let names = view.members.iter().flat_map(|member| ["\n", member.node.as_str()]);
     names.chain(["\n"]).collect::<String>().into_bytes()
 }
 
-/// The epoch, the fence and the generation of a writer.
-fn writer(by: &Writer, partition: u16) -> [Vec<u8>; 3] {
+/// Encodes the epoch, the fence and the generation of a writer.
+fn encode_writer(by: &Writer, partition: u16) -> [Vec<u8>; 3] {
     match by {
         Writer::Holder(node, session) => {
-            [number(session.epoch), fence(partition, node), number(session.generation)]
+            [number(session.epoch), encode_fence(partition, node), number(session.generation)]
         }
         Writer::Home(epoch) => [number(*epoch), Vec::new(), number(0)],
     }
@@ -145,10 +145,10 @@ fn encode_write(key: &Key, by: &Writer, id: WriteId, write: &WritePayload, limit
     let token = edit.fence.map(|token| format!("{token:020}").into_bytes()).unwrap_or_default();
     let mut args = Vec::with_capacity(16);
     args.extend([b"W".to_vec(), text(key)]);
-    args.extend(writer(by, partition_of(key)));
+    args.extend(encode_writer(by, partition_of(key)));
     args.extend([id.to_be_bytes().to_vec(), vec![kind], encode_condition(edit.condition)]);
     args.extend([value, tags, expiry, token, number(own_number), number(stale_ms)]);
-    // What was acknowledged must be taken.
+    // A write-back value was already acknowledged, so it is stored regardless of the limit.
     args.push(number(if put.is_some() { 0 } else { limit }));
     args
 }
@@ -162,7 +162,7 @@ fn encode_condition(condition: Condition) -> Vec<u8> {
     }
 }
 
-fn encode_sign(HeartbeatRequest { member, count, leaves }: &HeartbeatRequest) -> Args {
+fn encode_heartbeat(HeartbeatRequest { member, count, leaves }: &HeartbeatRequest) -> Args {
     let leaves = flag(*leaves);
     vec![b"L".to_vec(), member.node.as_str().into(), number(*count), member_bytes(member), leaves]
 }
@@ -172,7 +172,7 @@ fn encode_query(query: &Query, limit: u64) -> Args {
         Query::Get(key) => vec![b"G".to_vec(), text(key)],
         Query::Loading(key) => vec![b"L".to_vec(), text(key)],
         Query::ValueVersion(key) => vec![b"C".to_vec(), text(key)],
-        // Redis is never asked the last two, and `decode` refuses their replies.
+        // `Items` and `Removal` are never sent to Redis, and `decode` rejects their replies.
         Query::Size | Query::Usage | Query::Items(_) | Query::Removal(_) => {
             vec![b"Z".to_vec(), number(limit)]
         }

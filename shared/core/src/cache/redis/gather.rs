@@ -4,9 +4,9 @@
 use super::KEY;
 use crate::redis::{Call, Reply};
 
-/// Maximum number of writes in a call: Redis serves nobody else meanwhile.
+/// Maximum number of writes in a call, because Redis serves no other client while the script runs.
 const WRITES_MAX: usize = 64;
-/// A call takes no further write when it has this size.
+/// No further write is added to a call once it has this size.
 const BYTES_MAX: usize = 128 * 1024;
 
 /// A batch of writes, or a batch of reads, for one script call.
@@ -18,7 +18,7 @@ pub struct Gathered {
 }
 
 impl Gathered {
-    /// Whether it takes another write.
+    /// Returns whether another write fits into the batch.
     pub const fn has_room(&self) -> bool {
         self.writes < WRITES_MAX && self.bytes < BYTES_MAX
     }
@@ -30,13 +30,15 @@ impl Gathered {
         self.args.extend(write.args);
     }
 
-    /// The call. For one write, it is the call of that write.
+    /// Converts the batch into a script call. A batch of one write gives the same call as that
+    /// write alone.
     pub fn into_call(self) -> Call {
         Call { keys: vec![KEY.as_bytes().to_vec()], args: self.args }
     }
 }
 
-/// The reply to each of so many writes; `None`: it was not executed, and must be sent by itself.
+/// Splits the reply to a batch into one reply per write. `None` means that the write was not
+/// executed, and must be sent separately.
 pub fn gathered_replies(reply: Reply, writes: usize) -> Vec<Option<Reply>> {
     if writes == 1 {
         return vec![Some(reply)];

@@ -8,8 +8,8 @@
 //!   sure that no request of an epoch reaches another run than that of the epoch's view.
 //! - Redis's clock is used. It only determines when keys expire and repeated requests are
 //!   forgotten.
-//! - `Full` is also returned when Redis reports that its memory is full. Then only writes with a value
-//!   are refused.
+//! - `Full` is also returned when Redis reports that its memory is full. Then only writes with a
+//!   value are refused.
 //! - Keys count for the memory that they take in Redis, against the limit of the node that writes.
 //! - Versions and epochs are exact up to 2^53.
 //!
@@ -55,20 +55,20 @@ pub const READS: &str = concat!(
     include_str!("lua/read.lua")
 );
 
-/// The key that all others are derived from.
+/// The Redis key from which the names of all other Redis keys of the cache are derived.
 pub const KEY: &str = "dsync:{dsync-cache}:s";
 
-/// The key with the heartbeats, before format 3.
+/// The Redis key that holds the heartbeats before format 3.
 pub const HEARTBEAT_KEYS: &str = "dsync:{dsync-cache}:b";
 
-/// The member that sent a heartbeat; `None`: it cannot be read.
+/// Decodes the member from a stored heartbeat. Returns `None` if the heartbeat is malformed.
 pub(crate) fn sign(value: &[u8]) -> Option<Member> {
-    // The time and the counter, each followed by a space.
+    // Skip the time and the counter, each of which is followed by a space.
     let of = value.splitn(3, |byte| *byte == b' ').nth(2)?;
     record::member(of).ok()
 }
 
-/// The script for the call that [`encode`] creates.
+/// Returns the script for the call that [`encode`] creates.
 pub fn script(request: &StoreRequest) -> &'static str {
     match request {
         StoreRequest::Do(_) | StoreRequest::Live(_) | StoreRequest::Report(_) => COMMANDS.as_str(),
@@ -89,7 +89,7 @@ mod tests {
     use crate::redis::errors::KnownError;
 
     #[test]
-    fn a_script_says_what_the_constants_say() {
+    fn lua_constants_match_the_rust_constants() {
         assert!(KnownError::find(ROLLBACK) == Some(KnownError::RolledBack));
         for line in [
             format!("PINNED_PERCENT = {PINNED_PERCENT}\n"),

@@ -11,7 +11,7 @@ use crate::redis::bytes::{Bytes, put, put_sized};
 use crate::redis::reply::Read;
 
 /// The first byte of a view: the version of its format.
-const FORM: u64 = 1;
+const VIEW_FORMAT: u64 = 1;
 
 fn put_text(into: &mut Vec<u8>, text: &str) {
     put_sized(into, 2, text.len());
@@ -50,7 +50,7 @@ pub(super) fn member(bytes: &[u8]) -> Read<Member> {
 
 pub(super) fn view_bytes(view: &View) -> Vec<u8> {
     let mut bytes = Vec::new();
-    put(&mut bytes, 1, FORM);
+    put(&mut bytes, 1, VIEW_FORMAT);
     put(&mut bytes, 8, view.epoch);
     put_text(&mut bytes, &view.run);
     for list in [&view.members, &view.silent] {
@@ -63,14 +63,14 @@ pub(super) fn view_bytes(view: &View) -> Vec<u8> {
     bytes
 }
 
-/// Reads the view that [`view_bytes`] wrote; without bytes, the view before the first one.
+/// Reads the view that [`view_bytes`] wrote. Empty input gives the default view, with epoch 0.
 pub(super) fn view(bytes: &[u8]) -> Read<View> {
     if bytes.is_empty() {
         return Ok(View::default());
     }
     let mut bytes = Bytes(bytes);
     let form = bytes.number(1)?;
-    if form != FORM {
+    if form != VIEW_FORMAT {
         return Err(format!(
             "the cache view in Redis has format {form}: another version of dsd wrote it"
         ));
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn records_round_trip_and_malformed_input_is_rejected() {
         let members = vec![a_member("a b", true), a_member("ü", false)];
         let one = View {
             epoch: 7,

@@ -9,7 +9,7 @@ impl<K: Hash + Eq, V> Shard<K, V> {
     /// Checks the whole shard. For tests: O(n).
     ///
     /// # Errors
-    /// A description of the problem.
+    /// Returns a description of the first inconsistency.
     pub fn audit(&self) -> Result<(), String> {
         let mut linked = 0;
         for segment in Segment::ALL {

@@ -75,18 +75,18 @@ pub(super) struct SegmentCapacity {
 }
 
 impl SegmentCapacity {
-    const ENDLESS: Self = Self { bytes: u64::MAX, entries: u64::MAX };
+    const UNLIMITED: Self = Self { bytes: u64::MAX, entries: u64::MAX };
 
     pub(super) const fn exceeded(self, bytes: u64, entries: u64) -> bool {
         bytes > self.bytes || entries > self.entries
     }
 
     const fn percent(self, percent: u64) -> Self {
-        Self { bytes: part(self.bytes, percent), entries: part(self.entries, percent) }
+        Self { bytes: percent_of(self.bytes, percent), entries: percent_of(self.entries, percent) }
     }
 }
 
-const fn part(of: u64, percent: u64) -> u64 {
+const fn percent_of(of: u64, percent: u64) -> u64 {
     if of == u64::MAX { of } else { of / 100 * percent + of % 100 * percent / 100 }
 }
 
@@ -113,21 +113,21 @@ impl Capacities {
         if policy == Policy::Lru {
             return Self {
                 all,
-                window: SegmentCapacity::ENDLESS,
-                protected: SegmentCapacity::ENDLESS,
+                window: SegmentCapacity::UNLIMITED,
+                protected: SegmentCapacity::UNLIMITED,
             };
         }
         let share = all.percent(WINDOW_PERCENT);
         let window = SegmentCapacity { entries: share.entries.max(1), ..share };
         let main = SegmentCapacity {
-            bytes: rest(all.bytes, window.bytes),
-            entries: rest(all.entries, window.entries),
+            bytes: subtract_from_limit(all.bytes, window.bytes),
+            entries: subtract_from_limit(all.entries, window.entries),
         };
         Self { all, window, protected: main.percent(PROTECTED_PERCENT) }
     }
 }
 
-const fn rest(of: u64, taken: u64) -> u64 {
+const fn subtract_from_limit(of: u64, taken: u64) -> u64 {
     if of == u64::MAX { of } else { of.saturating_sub(taken) }
 }
 
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares() {
+    fn capacity_is_split_between_the_window_and_the_protected_segment() {
         let limits = Limits { bytes: Some(1_000_050), entries: None };
         let capacities = Capacities::new(Policy::TinyLfu, limits);
         assert_eq!(capacities.window, SegmentCapacity { bytes: 10_000, entries: u64::MAX });
@@ -145,6 +145,6 @@ mod tests {
         let capacities = Capacities::new(Policy::TinyLfu, few);
         assert_eq!(capacities.window, SegmentCapacity { bytes: u64::MAX, entries: 1 });
         assert_eq!(capacities.protected, SegmentCapacity { bytes: u64::MAX, entries: 0 });
-        assert_eq!(Capacities::new(Policy::Lru, few).window, SegmentCapacity::ENDLESS);
+        assert_eq!(Capacities::new(Policy::Lru, few).window, SegmentCapacity::UNLIMITED);
     }
 }

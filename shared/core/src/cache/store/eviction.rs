@@ -17,7 +17,7 @@ pub enum Verdict {
 pub enum Cause {
     /// To free space.
     Evicted,
-    /// It is new, and was not used more often than the entry it would displace.
+    /// The entry is new, and was not used more often than the entry it would displace.
     Rejected,
 }
 
@@ -26,13 +26,13 @@ pub enum Cause {
 pub enum Proposed<K, V> {
     /// The entry was evicted.
     Gone {
-        /// Its key.
+        /// The key of the evicted entry.
         key: K,
-        /// Its value.
+        /// The value of the evicted entry.
         value: V,
         /// Freed bytes.
         weight: u64,
-        /// Why it was proposed.
+        /// Why the entry was proposed.
         cause: Cause,
     },
     /// The owner declined.
@@ -52,7 +52,7 @@ impl<K, V> Shard<K, V> {
         &mut self,
         decide: impl FnOnce(&K, &mut V) -> Verdict,
     ) -> Option<Proposed<K, V>> {
-        let Some((slot, cause)) = self.next() else {
+        let Some((slot, cause)) = self.next_proposal() else {
             self.begin_round();
             return None;
         };
@@ -60,14 +60,14 @@ impl<K, V> Shard<K, V> {
         match decide(&entry.key, &mut entry.value) {
             Verdict::Evict => self.evict_slot(slot, cause),
             Verdict::Decline => {
-                self.defer(slot);
+                self.mark_declined(slot);
                 Some(Proposed::Declined)
             }
         }
     }
 
-    /// Shows some entries to `decide`, in turn and independent of their use, and removes those that
-    /// it rejects. This removes useless entries before space is needed.
+    /// Passes the entries in the next `most` slots to `decide`, regardless of their use, and
+    /// removes those that it rejects. This removes useless entries before space is needed.
     pub fn inspect(
         &mut self,
         most: usize,
@@ -95,7 +95,7 @@ impl<K, V> Shard<K, V> {
         Some(Proposed::Gone { key, value, weight, cause })
     }
 
-    fn defer(&mut self, slot: u32) {
+    fn mark_declined(&mut self, slot: u32) {
         let round = self.round;
         let Some(entry) = self.slab.get_mut(slot) else { return };
         entry.declined = round;
@@ -103,13 +103,13 @@ impl<K, V> Shard<K, V> {
         self.slab.move_to_head(slot, segment);
     }
 
-    fn next(&mut self) -> Option<(u32, Cause)> {
+    fn next_proposal(&mut self) -> Option<(u32, Cause)> {
         if !self.is_over() {
-            self.settle();
+            self.drain_window();
             return None;
         }
-        let victim = self.last(Segment::Probation).or_else(|| self.last(Segment::Protected));
-        let candidate = if self.window_is_over() { self.last(Segment::Window) } else { None };
+        let victim = self.oldest_undeclined(Segment::Probation).or_else(|| self.oldest_undeclined(Segment::Protected));
+        let candidate = if self.window_is_over() { self.oldest_undeclined(Segment::Window) } else { None };
         match (candidate, victim) {
             (Some(candidate), Some(victim))
                 if self.frequency(candidate) > self.frequency(victim) =>
@@ -118,18 +118,18 @@ impl<K, V> Shard<K, V> {
             }
             (Some(candidate), Some(_)) => Some((candidate, Cause::Rejected)),
             (None, Some(victim)) => Some((victim, Cause::Evicted)),
-            (_, None) => self.last(Segment::Window).map(|slot| (slot, Cause::Evicted)),
+            (_, None) => self.oldest_undeclined(Segment::Window).map(|slot| (slot, Cause::Evicted)),
         }
     }
 
-    /// The least recently used entry of a segment that was not declined. Declined entries move to
-    /// the head, so if the last one was declined, all were.
-    fn last(&self, segment: Segment) -> Option<u32> {
+    /// Returns the least recently used entry of a segment that was not declined. Declined entries
+    /// move to the head, so if the last one was declined, all were.
+    fn oldest_undeclined(&self, segment: Segment) -> Option<u32> {
         let slot = self.slab.list(segment).tail;
         (slot != NONE && self.slab.get(slot)?.declined != self.round).then_some(slot)
     }
 
-    /// Estimated number of recent uses of the key in a slot.
+    /// Returns the estimated number of recent uses of the key in a slot.
     pub(super) fn frequency(&self, slot: u32) -> u64 {
         let hash = self.slab.get(slot).map_or(0, |slot| slot.hash);
         self.sketch.as_ref().map_or(0, |sketch| sketch.count(hash))

@@ -4,8 +4,8 @@ use std::hash::{Hash, Hasher};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// The hash of a key. To distribute keys over shards, use a different seed than in the shards;
-/// otherwise the keys of a shard would have similar hashes.
+/// Returns the hash of a key. To distribute keys over shards, use a different seed than in the
+/// shards; otherwise the keys of a shard would have similar hashes.
 pub fn hash_of<Q: Hash + ?Sized>(seed: u64, key: &Q) -> u64 {
     let mut hasher = Chained(seed);
     key.hash(&mut hasher);
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn borrowed_and_owned_keys_are_one() {
+    fn borrowed_and_owned_keys_hash_equally() {
         assert_eq!(hash_of(7, "key"), hash_of(7, &String::from("key")));
         assert_eq!(hash_of(7, b"key".as_slice()), hash_of(7, &b"key".to_vec()));
         assert_ne!(hash_of(7, "key"), hash_of(8, "key"));

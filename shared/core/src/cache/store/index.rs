@@ -1,6 +1,7 @@
 //! Finds the slot of a key by its hash.
 //!
-//! Keys are stored only in the slots. The table has 32 bits of each hash, so that it grows without reading the keys.
+//! Keys are stored only in the slots. The table has 32 bits of each hash, so that it grows without
+//! reading the keys.
 
 use hashbrown::HashTable;
 
@@ -42,7 +43,8 @@ fn tag_of(hash: u64) -> u32 {
     u32::try_from(hash >> 32).unwrap_or(u32::MAX)
 }
 
-/// The hash table picks a bucket by the lowest bits, and compares entries by the highest.
+/// Copies the tag into both halves of a hash, because the hash table picks a bucket by the lowest
+/// bits and compares entries by the highest.
 fn spread(tag: u32) -> u64 {
     u64::from(tag) << 32 | u64::from(tag)
 }

@@ -1,20 +1,20 @@
 //! Listing the entries of a shard.
 
 use super::shard::Shard;
-use super::slab::{Segment, wide};
+use super::slab::{Segment, to_index};
 
 /// An entry in a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EntryView<'a, K, V> {
-    /// Its slot, which never changes.
+    /// The entry's slot, which never changes.
     pub slot: u32,
-    /// Its key.
+    /// The entry's key.
     pub key: &'a K,
-    /// Its value.
+    /// The entry's value.
     pub value: &'a V,
-    /// Its size with overhead.
+    /// The entry's size, including overhead.
     pub weight: u64,
-    /// Its segment in the eviction policy.
+    /// The entry's segment in the eviction policy.
     pub segment: Segment,
     /// Estimated number of recent uses, 0 to 15; 0 with LRU.
     pub frequency: u64,
@@ -25,14 +25,14 @@ pub struct EntryView<'a, K, V> {
 pub struct Page<'a, K, V> {
     /// Entries, sorted by slot.
     pub entries: Vec<EntryView<'a, K, V>>,
-    /// Start of the next page; `None`: this is the last one.
+    /// The slot at which the next page starts, or `None` if this is the last page.
     pub next: Option<u32>,
 }
 
 impl<K, V> Shard<K, V> {
-    /// All entries from this slot on.
+    /// Returns all entries from this slot on.
     pub fn entries_from(&self, slot: u32) -> impl Iterator<Item = EntryView<'_, K, V>> {
-        self.slab.slots().iter().skip(wide(slot)).zip(slot..).filter_map(|(held, slot)| {
+        self.slab.slots().iter().skip(to_index(slot)).zip(slot..).filter_map(|(held, slot)| {
             let entry = held.entry.as_ref()?;
             Some(EntryView {
                 slot,
@@ -45,7 +45,7 @@ impl<K, V> Shard<K, V> {
         })
     }
 
-    /// At most `limit` entries from this slot on; the first page starts at 0.
+    /// Returns at most `limit` entries from this slot on. The first page starts at slot 0.
     ///
     /// # Consistency
     /// An entry that exists during the whole listing is listed exactly once, whatever happens to

@@ -36,7 +36,7 @@ impl<K, V> Shard<K, V> {
         slot + 80
     };
 
-    /// An empty shard.
+    /// Creates an empty shard.
     pub fn new(config: Config) -> Self {
         Self {
             config,
@@ -50,37 +50,37 @@ impl<K, V> Shard<K, V> {
         }
     }
 
-    /// The configuration, with the current limits.
+    /// Returns the configuration, with the current limits.
     pub const fn config(&self) -> Config {
         self.config
     }
 
-    /// Number of entries.
+    /// Returns the number of entries.
     pub const fn len(&self) -> u64 {
         self.slab.len()
     }
 
-    /// True if there are no entries.
+    /// Returns whether there are no entries.
     pub const fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Total size of all entries with their overhead.
+    /// Returns the total size of all entries, including their overhead.
     pub const fn bytes(&self) -> u64 {
         self.slab.bytes()
     }
 
-    /// True if the shard exceeds a limit, so that there are proposals.
+    /// Returns whether the shard exceeds a limit, so that there are proposals.
     pub const fn is_over(&self) -> bool {
         self.capacities.all.exceeded(self.bytes(), self.len())
     }
 
-    /// Counters since the shard was created.
+    /// Returns the counters since the shard was created.
     pub const fn counters(&self) -> Counters {
         self.counters
     }
 
-    /// From now on counts the uses of at least so many keys, whether they have an entry or not.
+    /// Enables use counting, sized for at least `keys` keys, whether or not they have an entry.
     pub fn count_uses(&mut self, keys: u64) {
         self.sketch.get_or_insert_with(Sketch::new).ensure(keys);
     }
@@ -122,7 +122,7 @@ impl<K, V> Shard<K, V> {
     }
 
     /// Moves entries from the window to the main part, while there is space.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn drain_window(&mut self) {
         while !self.is_over() && self.window_is_over() {
             self.slab.move_to_head(self.slab.list(Segment::Window).tail, Segment::Probation);
         }
@@ -139,7 +139,8 @@ impl<K, V> Shard<K, V> {
         }
     }
 
-    /// The weight of an entry of this size, if it can fit.
+    /// Returns the weight of an entry of this size, or an error if the entry alone exceeds the
+    /// limit.
     fn weigh(&self, bytes: u64) -> Result<u64, Refused> {
         let weight = bytes.saturating_add(Self::OVERHEAD);
         match self.config.limits.bytes {
@@ -150,7 +151,7 @@ impl<K, V> Shard<K, V> {
 }
 
 impl<K: Hash + Eq, V> Shard<K, V> {
-    /// The value of a key. Counts as a use: a hit or a miss.
+    /// Returns the value of a key, and counts the lookup as a hit or a miss.
     pub fn get<Q>(&mut self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
@@ -159,7 +160,7 @@ impl<K: Hash + Eq, V> Shard<K, V> {
         self.get_if(key, |_| true)
     }
 
-    /// The value of a key if it is `usable`. Counts as a use: a hit, or otherwise a miss. An
+    /// Returns the value of a key if it is `usable`, and counts the lookup as a hit or a miss. An
     /// unusable entry stays in place.
     pub fn get_if<Q>(&mut self, key: &Q, usable: impl FnOnce(&V) -> bool) -> Option<&V>
     where
@@ -175,7 +176,7 @@ impl<K: Hash + Eq, V> Shard<K, V> {
         self.use_slot(hash, slot)
     }
 
-    /// The same, but a miss does not count: the caller will ask again.
+    /// Like `get_if`, but does not count a miss, because the caller will look the key up again.
     pub fn hit_if<Q>(&mut self, key: &Q, usable: impl FnOnce(&V) -> bool) -> Option<&V>
     where
         K: Borrow<Q>,
@@ -202,7 +203,7 @@ impl<K: Hash + Eq, V> Shard<K, V> {
         self.slab.entry(slot).map(|entry| &entry.value)
     }
 
-    /// The value of a key, without counting a use.
+    /// Returns the value of a key, without counting a use.
     pub fn peek<Q>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
@@ -212,7 +213,7 @@ impl<K: Hash + Eq, V> Shard<K, V> {
         self.slab.entry(slot).map(|entry| &entry.value)
     }
 
-    /// The mutable value of a key, without counting a use. If its size changes, call
+    /// Returns the mutable value of a key, without counting a use. If its size changes, call
     /// [`Shard::reweigh`].
     pub fn get_mut<Q>(&mut self, key: &Q) -> Option<&mut V>
     where
@@ -238,7 +239,7 @@ impl<K: Hash + Eq, V> Shard<K, V> {
             self.slab.set_weight(slot, weight);
             self.touch(slot);
             self.demote();
-            self.settle();
+            self.drain_window();
             let entry = self.slab.entry_mut(slot);
             return Ok(entry.map(|entry| std::mem::replace(&mut entry.value, value)));
         }
@@ -252,12 +253,12 @@ impl<K: Hash + Eq, V> Shard<K, V> {
         if let Some(sketch) = &mut self.sketch {
             sketch.ensure(most);
         }
-        self.settle();
+        self.drain_window();
         Ok(None)
     }
 
-    /// Updates the size of an entry (heap size of key and value); `false`: there is no such entry.
-    /// Does not count as a use. The shard may exceed its limits afterwards.
+    /// Updates the size of an entry (heap size of key and value). Returns false if there is no such
+    /// entry. This does not count as a use, and the shard may exceed its limits afterwards.
     ///
     /// # Errors
     /// `TooLarge`: the entry alone would exceed the limit; its weight is unchanged.
@@ -271,7 +272,7 @@ impl<K: Hash + Eq, V> Shard<K, V> {
         self.slab.set_weight(slot, weight);
         self.begin_round();
         self.demote();
-        self.settle();
+        self.drain_window();
         Ok(true)
     }
 
@@ -294,7 +295,7 @@ impl<K: Hash + Eq, V> Shard<K, V> {
         self.sample(self.hash(key));
     }
 
-    /// How often a key was used lately, 0 to 15; sometimes too high.
+    /// Returns how often a key was used recently, from 0 to 15. The estimate may be too high.
     pub fn uses<Q>(&self, key: &Q) -> u64
     where
         K: Borrow<Q>,
@@ -326,7 +327,7 @@ impl<K, V> Shard<K, V> {
         let hash = self.slab.get(slot)?.hash;
         let Entry { key, value } = self.slab.remove(slot)?;
         self.index.remove(hash, slot);
-        self.settle();
+        self.drain_window();
         Some((key, value))
     }
 }

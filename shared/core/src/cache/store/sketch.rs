@@ -4,7 +4,7 @@
 //! smallest of the four counters of a key. All four are in the same CPU cache line. After ten times
 //! as many samples as entries, all counters are halved, so that old uses lose their weight.
 
-use super::slab::wide;
+use super::slab::to_index;
 
 /// Sixty-four bytes with 128 counters: two words with 32 counters for each of the four rows.
 #[derive(Debug, Clone, Copy)]
@@ -18,14 +18,15 @@ const ENTRIES_PER_BLOCK: u64 = 8;
 /// Samples per entry between two halvings.
 const SAMPLES_PER_ENTRY: u64 = 10;
 /// Initial capacity in entries.
-const FIRST: u64 = 64;
-/// All counters without their lowest bit, after a shift to the right.
-const HALVES: u64 = 0x7777_7777_7777_7777;
+const INITIAL_ENTRIES: u64 = 64;
+/// The mask that clears the top bit of each counter after a word is shifted right to halve its
+/// counters.
+const HALVING_MASK: u64 = 0x7777_7777_7777_7777;
 
-/// The counters.
+/// A count-min sketch of how often keys are used.
 #[derive(Debug)]
 pub(super) struct Sketch {
-    /// Their number is a power of two.
+    /// The blocks of counters. Their number is a power of two.
     blocks: Vec<Block>,
     /// The highest number of entries so far.
     entries: u64,
@@ -35,10 +36,10 @@ pub(super) struct Sketch {
 impl Sketch {
     pub(super) fn new() -> Self {
         let blocks = vec![Block([0; 8]); 8];
-        Self { blocks, entries: FIRST, samples: 0 }
+        Self { blocks, entries: INITIAL_ENTRIES, samples: 0 }
     }
 
-    /// Grows for this many entries. Counts are kept: the doubled table repeats the old one,
+    /// Grows the sketch to fit `entries`. Counts are kept: the doubled table repeats the old one,
     /// because the low bits of the hash select the block of a key.
     pub(super) fn ensure(&mut self, entries: u64) {
         if entries <= self.entries {
@@ -50,15 +51,15 @@ impl Sketch {
         }
     }
 
-    /// The estimated number of uses, 0 to 15; sometimes too high.
+    /// Returns the estimated number of uses, from 0 to 15. The estimate may be too high.
     pub(super) fn count(&self, hash: u64) -> u64 {
-        let Some(block) = self.blocks.get(self.place(hash)) else { return 0 };
+        let Some(block) = self.blocks.get(self.block_index(hash)) else { return 0 };
         counters(hash).map(|counter| block.count(counter)).into_iter().min().unwrap_or(0)
     }
 
     /// Records a use of a key.
     pub(super) fn add(&mut self, hash: u64) {
-        let place = self.place(hash);
+        let place = self.block_index(hash);
         let Some(block) = self.blocks.get_mut(place) else { return };
         let own = counters(hash);
         let counts = own.map(|counter| block.count(counter));
@@ -78,13 +79,13 @@ impl Sketch {
 
     fn halve(&mut self) {
         for word in self.blocks.iter_mut().flat_map(|block| &mut block.0) {
-            *word = (*word >> 1) & HALVES;
+            *word = (*word >> 1) & HALVING_MASK;
         }
         self.samples /= 2;
     }
 
-    fn place(&self, hash: u64) -> usize {
-        wide(low(hash)) & (self.blocks.len() - 1)
+    fn block_index(&self, hash: u64) -> usize {
+        to_index(low_32_bits(hash)) & (self.blocks.len() - 1)
     }
 }
 
@@ -109,14 +110,14 @@ struct Counter {
 /// Selects a counter per row with five bits of the upper half of the hash; the lower half has
 /// selected the block.
 fn counters(hash: u64) -> [Counter; 4] {
-    let bits = low(hash >> 32);
+    let bits = low_32_bits(hash >> 32);
     [0, 1, 2, 3].map(|row: u32| {
         let own = bits >> (row * 5 + 4) & 31;
-        Counter { word: wide(row * 2 + (own >> 4)), shift: (own & 15) * 4 }
+        Counter { word: to_index(row * 2 + (own >> 4)), shift: (own & 15) * 4 }
     })
 }
 
-fn low(hash: u64) -> u32 {
+fn low_32_bits(hash: u64) -> u32 {
     u32::try_from(hash & u64::from(u32::MAX)).unwrap_or(u32::MAX)
 }
 
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_up_to_15_and_never_too_few() {
+    fn counts_saturate_at_15_and_are_never_too_low() {
         let mut sketch = Sketch::new();
         sketch.ensure(1_000);
         for key in 0..200 {
@@ -157,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn ages_after_ten_samples_an_entry() {
+    fn counts_are_halved_after_ten_samples_per_entry() {
         let mut sketch = Sketch::new();
         for _ in 0..13 {
             sketch.add(hash(1));

@@ -4,7 +4,7 @@
 pub(super) const NONE: u32 = u32::MAX;
 
 /// Converts a slot number to an index.
-pub(super) fn wide(number: u32) -> usize {
+pub(super) fn to_index(number: u32) -> usize {
     usize::try_from(number).unwrap_or(usize::MAX)
 }
 
@@ -31,7 +31,7 @@ pub(super) struct Entry<K, V> {
 
 #[derive(Debug)]
 pub(super) struct Slot<K, V> {
-    /// `None`: the slot is free, and `next` is the next free one.
+    /// The entry, or `None` if the slot is free. `next` then links to the next free slot.
     pub(super) entry: Option<Entry<K, V>>,
     pub(super) hash: u64,
     pub(super) weight: u64,
@@ -39,16 +39,16 @@ pub(super) struct Slot<K, V> {
     pub(super) prev: u32,
     /// The next less recently used entry.
     pub(super) next: u32,
-    /// The round of proposals in which the owner declined it.
+    /// The round of proposals in which the owner last declined to evict this entry.
     pub(super) declined: u32,
     pub(super) segment: Segment,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct List {
-    /// The most recently used.
+    /// The slot of the most recently used entry.
     pub(super) head: u32,
-    /// The least recently used.
+    /// The slot of the least recently used entry.
     pub(super) tail: u32,
     pub(super) len: u64,
     pub(super) bytes: u64,
@@ -78,11 +78,11 @@ impl<K, V> Slab<K, V> {
     }
 
     pub(super) fn get(&self, slot: u32) -> Option<&Slot<K, V>> {
-        self.slots.get(wide(slot))
+        self.slots.get(to_index(slot))
     }
 
     pub(super) fn get_mut(&mut self, slot: u32) -> Option<&mut Slot<K, V>> {
-        self.slots.get_mut(wide(slot))
+        self.slots.get_mut(to_index(slot))
     }
 
     pub(super) fn entry(&self, slot: u32) -> Option<&Entry<K, V>> {
@@ -93,7 +93,7 @@ impl<K, V> Slab<K, V> {
         self.get_mut(slot)?.entry.as_mut()
     }
 
-    /// All slots by number, including free ones.
+    /// Returns all slots by number, including free ones.
     pub(super) fn slots(&self) -> &[Slot<K, V>] {
         &self.slots
     }
@@ -122,7 +122,8 @@ impl<K, V> Slab<K, V> {
         self.window.bytes + self.probation.bytes + self.protected.bytes
     }
 
-    /// Inserts an entry at the head of the window; `None`: there are no more slot numbers.
+    /// Inserts an entry at the head of the window. Returns its slot, or `None` if no slot number is
+    /// left.
     pub(super) fn insert(&mut self, entry: Entry<K, V>, hash: u64, weight: u64) -> Option<u32> {
         let number = self.free;
         let next_free = self.get(number).map(|slot| slot.next);

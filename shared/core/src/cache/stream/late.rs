@@ -46,7 +46,7 @@ pub enum Age {
     Older,
     /// The value was set by a write that a node accepted after the late one.
     Newer,
-    /// Neither is certain.
+    /// The value cannot be proved to be older or newer.
     Unclear,
 }
 
@@ -55,7 +55,7 @@ pub enum Age {
 pub(in crate::cache) struct Position {
     /// A version that the store had reached before the caller left.
     pub(in crate::cache) known: u64,
-    /// The request's node, if that accepted the request in order.
+    /// The node that accepted the request, if it accepted the request in order.
     pub(in crate::cache) in_order_at: Option<RaftId>,
     /// When its node accepted the request, by the clock of the current leader.
     pub(in crate::cache) accepted_ms: u64,

@@ -36,7 +36,7 @@ pub struct SenderId {
 /// more requests as late.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WriteBatch {
-    /// The node that sends it.
+    /// The node that sends the batch.
     pub sender: SenderId,
     /// Increases with each batch of the sender.
     pub number: u64,

@@ -2,8 +2,8 @@
 //!
 //! Each node puts the writes of its clients into an [`Outbox`], and sends them to the leader in
 //! numbered [batches](WriteBatch). It sends one batch at a time, and resends it until it has the
-//! result. The [state machine](super::machine) executes the writes itself, so no node reads a key in
-//! order to change it. [`readers`](super::readers) specifies reads.
+//! result. The [state machine](super::machine) executes the writes itself, so no node reads a key
+//! in order to change it. [`readers`](super::readers) specifies reads.
 //!
 //! # Invariants
 //! - **W1 Once.** A batch takes effect at most once, however often it is sent and whichever leader

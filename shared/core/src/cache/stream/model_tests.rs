@@ -89,7 +89,7 @@ fn late_write_properties() -> Vec<Property<Setup>> {
             !world.is_finished(setup) || world.value("a").is_none_or(|value| value == last)
         }),
         Property::always("W5 a value keeps its time to live", |setup: &Setup, world: &World| {
-            !world.is_finished(setup) || !setup.sets_ttl || !world.has_endless_value("a")
+            !world.is_finished(setup) || !setup.sets_ttl || !world.has_value_without_ttl("a")
         }),
         Property::always("W5 writes at one node evict nothing", |setup: &Setup, world: &World| {
             let sets_at_first_node = |(node, writes): &(usize, Vec<Write>)| {
@@ -138,18 +138,18 @@ fn resends_elections_and_restarts() {
 }
 
 #[test]
-fn callers_that_leave_and_keys_that_expire() {
+fn writes_stay_ordered_when_callers_leave_and_keys_expire() {
     check(appends(Faults { copies: 1, departures: 1, expiries: 1, ..Faults::default() }));
 }
 
 #[test]
-fn restores_and_mode_switches() {
+fn writes_stay_ordered_across_restores_and_mode_switches() {
     check(appends(Faults { copies: 1, restores: 1, ..Faults::default() }));
     check(appends(Faults { departures: 1, switches: 2, ..Faults::default() }));
 }
 
 #[test]
-fn batches_that_are_executed_in_parts() {
+fn writes_stay_ordered_when_batches_execute_in_parts() {
     for limits in 1..=4 {
         check(Setup {
             limits,
@@ -184,7 +184,7 @@ fn a_client_that_gives_up_and_writes_again_at_any_node() {
 }
 
 #[test]
-fn a_pipeline_that_is_abandoned_between_a_value_and_its_time_to_live() {
+fn abandoned_pipeline_leaves_no_value_without_its_ttl() {
     let pipeline = vec![set(0, When::Always), command(Step::Expire(End::In(60_000), Vec::new()))];
     for limits in 0..=4 {
         let mut setup = Setup { limits, sets_ttl: true, ..one_client(vec![(0, pipeline.clone())]) };

@@ -23,7 +23,7 @@ struct Pending {
     writes: Vec<Write>,
     /// The results of the writes that were executed, and are no longer in `writes`.
     results: Vec<WriteResult>,
-    /// Set once the caller has gone: what the request counts for towards the limits of late writes.
+    /// The request's contribution to the limits on late writes. It is set once the caller has gone.
     late: Option<Load>,
 }
 
@@ -49,8 +49,8 @@ impl Pending {
     }
 }
 
-/// The queue of a node's writes. Requests are sent in the order of their arrival, so each waits at
-/// most for what the other connections had submitted before it.
+/// The queue of a node's writes. Requests are sent in the order of their arrival, so a request
+/// waits only for those that were submitted before it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Outbox {
     sender: SenderId,

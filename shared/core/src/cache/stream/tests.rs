@@ -1,4 +1,4 @@
-//! Rules of ordered writes that the model does not reach: room, removals and limits.
+//! Tests of ordered writes that the model does not cover: a full cache, removals and limits.
 
 use super::{BatchResult, Outbox, SenderId, Transaction, Write, WriteResult, late};
 use crate::cache::command::{Command, CommandResult, Query, QueryResult, Selector};
@@ -98,7 +98,7 @@ fn a_transaction_that_does_not_fit_changes_no_key() {
 }
 
 #[test]
-fn a_write_evicts_other_keys_than_those_of_its_transaction() {
+fn transaction_never_evicts_its_own_keys() {
     let mut cache = Cache::new(Policy::Evict, 10_000);
     cache.fill("k", 30);
     let survivor =
@@ -245,7 +245,7 @@ fn repeated_flushes_do_not_pile_up() {
 }
 
 #[test]
-fn a_write_from_a_stalled_pipeline_does_not_replace_a_later_write_at_its_node() {
+fn late_write_from_a_stalled_pipeline_evicts_instead_of_overwriting() {
     let mut cache = Cache::new(Policy::Evict, 0);
     cache.fill("k", 1);
     let known = cache.machine.versions();
@@ -256,7 +256,7 @@ fn a_write_from_a_stalled_pipeline_does_not_replace_a_later_write_at_its_node() 
 }
 
 #[test]
-fn an_edit_at_its_node_does_not_make_a_late_write_replace_the_value_of_another_node() {
+fn late_write_keeps_a_value_from_another_node_despite_a_local_edit() {
     let mut cache = Cache::new(Policy::Refuse, 0);
     let append = transaction([(key("k"), Step::Append(b"y".as_slice().into()))]);
     let known = cache.machine.versions();

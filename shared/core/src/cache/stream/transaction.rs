@@ -9,7 +9,8 @@ use crate::resp::step::{End, Step};
 use crate::resp::step_result::StepResult;
 use crate::{Code, Fault};
 
-/// Maximum [size](Transaction::size) of an atomic transaction, and of the transactions of a request.
+/// Maximum [size](Transaction::size) of an atomic transaction, and of the transactions of a
+/// request.
 pub const TRANSACTION_BYTES: usize = 768 * 1024;
 /// Maximum number of steps of an atomic transaction. A command has one step for each of its keys.
 pub const TRANSACTION_STEPS: usize = 4_096;

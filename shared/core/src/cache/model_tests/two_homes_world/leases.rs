@@ -1,15 +1,15 @@
 //! Leases, crashes and the view change.
 
-use super::{Act, Line, Session, Setup, World, place};
+use super::{Act, Line, Session, Setup, World, home_index};
 
 impl Setup {
-    /// A lease begins or ends, or a view.
+    /// Applies an action that changes a lease, a session or the view, or crashes a node.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others are done elsewhere")]
-    pub(super) fn lease(world: &mut World, act: &Act) -> Option<()> {
+    pub(super) fn step_lease(world: &mut World, act: &Act) -> Option<()> {
         match *act {
             Act::Open(node) => {
                 let epoch = world.nodes[node].epoch;
-                let home = &mut world.homes[place(epoch)];
+                let home = &mut world.homes[home_index(epoch)];
                 let generation = home.generations.entry(node).or_default();
                 *generation += 1;
                 let session = Session { epoch, generation: *generation };
@@ -36,7 +36,7 @@ impl Setup {
                     let known = world.home(epoch).sessions.get(&node).copied();
                     let over = known.filter(|known| at.session != Some(*known) || !at.live);
                     if let Some(session) = over {
-                        world.homes[place(epoch)].sessions.remove(&node);
+                        world.homes[home_index(epoch)].sessions.remove(&node);
                         Self::home(world, epoch, |entry, _, _| entry.session_over(&node, session));
                     }
                 }
@@ -48,7 +48,7 @@ impl Setup {
                 (at.line, at.asked) = (Line::default(), None);
                 at.readers.clear();
                 for epoch in 1..=2 {
-                    if world.home(epoch).host == node && at_home(world, epoch) {
+                    if world.home(epoch).host == node && is_host_in_epoch(world, epoch) {
                         world.end_home(epoch);
                     }
                 }
@@ -75,7 +75,7 @@ impl Setup {
     }
 }
 
-/// The node that would be the home acts by that epoch.
-fn at_home(world: &World, epoch: u64) -> bool {
+/// Returns whether the node that hosts the home of `epoch` is in that epoch.
+fn is_host_in_epoch(world: &World, epoch: u64) -> bool {
     world.nodes[world.home(epoch).host].epoch == epoch
 }

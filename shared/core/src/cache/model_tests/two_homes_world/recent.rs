@@ -2,7 +2,7 @@
 //!
 //! The item never expires here, so the result does not depend on the home's clock.
 
-use super::{Act, Item, Message, Node, Said, Setup, World, Writer, place, rank};
+use super::{Act, Item, Message, Node, Said, Setup, World, Writer, home_index, rank};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(in super::super) enum RecentAct {
@@ -41,7 +41,7 @@ impl Setup {
             }
             RecentAct::Flush { epoch, request } => {
                 world.net.remove(&Message::HomeWrites { epoch, request });
-                let id = (self.nodes + place(epoch), request);
+                let id = (self.nodes + home_index(epoch), request);
                 if let Said::Done(_) = Self::write(world, &Writer::Home(epoch), id) {
                     world.backing.expire();
                     world.seen = world.seen.max(rank(world.backing.item()));
@@ -49,21 +49,21 @@ impl Setup {
                 Self::home(world, epoch, |entry, numbers, live| entry.executed(numbers, &live));
             }
             RecentAct::Restore => {
-                Self::lease(world, &Act::Ready)?;
+                Self::step_lease(world, &Act::Ready)?;
                 Self::write(world, &Writer::Home(2), (Node::MAX, 0));
             }
         }
         Some(())
     }
 
-    pub(super) fn keep(&self, world: &mut World, epoch: u64, item: Item<()>) {
-        let home = &mut world.homes[place(epoch)];
+    pub(super) fn remember_item(&self, world: &mut World, epoch: u64, item: Item<()>) {
+        let home = &mut world.homes[home_index(epoch)];
         let is_kept = self.most.recalls > 0 && !home.gone && item.value.is_some();
         home.recent = is_kept.then_some(item);
     }
 
-    /// The item that a node sends with the acknowledgement of a downgrade.
-    pub(super) fn item_at(&self, world: &World, node: Node) -> Option<Item<()>> {
+    /// Returns the item that a node sends with the acknowledgement of a downgrade.
+    pub(super) fn item_for_acknowledgement(&self, world: &World, node: Node) -> Option<Item<()>> {
         let at = &world.nodes[node];
         let (item, _) = at.line.readable(at.now, at.usable())?;
         (self.most.recalls > 0 && item.value.is_some()).then(|| item.clone())

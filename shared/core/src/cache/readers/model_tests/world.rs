@@ -1,5 +1,5 @@
-//! Three nodes, of which one asks for leases. The log holds only committed entries, and node 0 leads
-//! at first.
+//! Three nodes, of which one asks for leases. The log holds only committed entries, and node 0
+//! leads at first.
 
 use crate::cache::readers::{
     Grant, Grantor, Inheritance, LeaseLengths, Reader, Report, ReportReply, SentRequest, Time, Wish,
@@ -57,7 +57,7 @@ struct Entry {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 struct Node {
     applied: u64,
-    /// The last term in which it was elected.
+    /// The last term in which the node was elected.
     elected_in: u64,
     grantor: Option<Grantor>,
     members_changed_at: u64,
@@ -224,7 +224,8 @@ impl World {
             let inherited =
                 Inheritance { members: &members, members_changed_at, lengths: &lengths };
             let mut grantor = Grantor::new(entry.term, id, Some(inherited), self.now);
-            // The other nodes never have a lease. They say so at once, so that they hide no bug.
+            // The other nodes never have a lease. They release it at once, so that waiting for them
+            // cannot hide a bug.
             for node in NODES.into_iter().filter(|node| *node != setup.reader) {
                 let wish = Wish::Release { number: 1, term: entry.term };
                 let sender = SenderId { node, incarnation: 1 };

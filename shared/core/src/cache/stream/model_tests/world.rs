@@ -157,7 +157,7 @@ impl World {
         Some(item.value?.bytes.as_slice().to_vec())
     }
 
-    pub(super) fn has_endless_value(&self, name: &str) -> bool {
+    pub(super) fn has_value_without_ttl(&self, name: &str) -> bool {
         let found = self.machine.0.look(0, &Query::Get(key(name)));
         matches!(found, QueryResult::Item { item, ttl_ms: None, .. } if item.value.is_some())
     }
