@@ -175,7 +175,7 @@ mod tests {
     use super::Priority::{Release, Renewal, Work};
     use super::*;
 
-    fn order(commands: &[(Priority, OrderKey)]) -> Vec<usize> {
+    fn pop_order(commands: &[(Priority, OrderKey)]) -> Vec<usize> {
         let mut lanes = Lanes::default();
         for (number, (priority, key)) in commands.iter().enumerate() {
             lanes.push(*priority, *key, number);
@@ -186,20 +186,20 @@ mod tests {
     #[test]
     fn renewals_go_first_and_new_work_last() {
         let commands = [Work, Release, Work, Renewal, Release].map(|it| (it, OrderKey::NONE));
-        assert_eq!(order(&commands), [3, 1, 4, 0, 2]);
+        assert_eq!(pop_order(&commands), [3, 1, 4, 0, 2]);
     }
 
     #[test]
-    fn an_urgent_command_takes_only_those_of_its_key_along() {
+    fn urgent_command_promotes_only_earlier_commands_with_its_key() {
         let [a, b] = ["a", "b"].map(OrderKey::of);
-        assert_eq!(order(&[(Work, b), (Work, a), (Work, b), (Release, a)]), [1, 3, 0, 2]);
+        assert_eq!(pop_order(&[(Work, b), (Work, a), (Work, b), (Release, a)]), [1, 3, 0, 2]);
     }
 
     #[test]
-    fn a_flood_of_urgent_commands_starves_no_work_but_that_of_its_own_keys() {
+    fn flood_of_urgent_commands_starves_only_work_with_the_same_key() {
         let flood =
             |key| [(Release, key); 200].into_iter().chain([(Work, key)]).collect::<Vec<_>>();
-        let place = |key| order(&flood(key)).iter().position(|number| *number == 200);
+        let place = |key| pop_order(&flood(key)).iter().position(|number| *number == 200);
         assert_eq!(
             [OrderKey::NONE, OrderKey::of("a")].map(place),
             [Some(OVERTAKES_MAX), Some(200)]
@@ -210,7 +210,7 @@ mod tests {
         #[test]
         fn commands_of_one_key_keep_their_order(drawn in prop::collection::vec((0..4_usize, 0..60_u8), 0..400)) {
             let command = |(at, key): &(usize, u8)| (Priority::ALL[*at], OrderKey::of([*key]));
-            let order = order(&drawn.iter().map(command).collect::<Vec<_>>());
+            let order = pop_order(&drawn.iter().map(command).collect::<Vec<_>>());
             prop_assert_eq!(order.len(), drawn.len());
             for key in 0..60 {
                 prop_assert!(order.iter().filter(|number| drawn[**number].1 == key).is_sorted());

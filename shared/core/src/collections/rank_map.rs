@@ -11,7 +11,7 @@ const NARROW: usize = BLOCK / 4;
 
 type Block<K, V> = VecDeque<(K, V)>;
 
-/// The map: its keys in order, cut into blocks of which none is empty.
+/// An ordered map that stores its entries in a sequence of non-empty blocks.
 #[derive(Clone)]
 pub(crate) struct RankMap<K, V> {
     blocks: VecDeque<Block<K, V>>,
@@ -19,32 +19,32 @@ pub(crate) struct RankMap<K, V> {
 }
 
 impl<K, V> RankMap<K, V> {
-    /// Number of keys.
+    /// Returns the number of keys.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    /// There is nothing in it.
+    /// Returns whether the map is empty.
     pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The lowest key.
+    /// Returns the entry with the lowest key.
     pub(crate) fn first(&self) -> Option<(&K, &V)> {
         self.blocks.front()?.front().map(pair)
     }
 
-    /// The highest key.
+    /// Returns the entry with the highest key.
     pub(crate) fn last(&self) -> Option<(&K, &V)> {
         self.blocks.back()?.back().map(pair)
     }
 
-    /// All keys, in order.
+    /// Returns all entries in key order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         self.blocks.iter().flatten().map(pair)
     }
 
-    /// The keys after the first `skip`, in order.
+    /// Returns the entries after the first `skip`, in key order.
     pub(crate) fn ranks_from(&self, mut skip: usize) -> impl Iterator<Item = (&K, &V)> {
         let full = |block: &&Block<K, V>| {
             let passed = block.len() <= skip;
@@ -55,7 +55,7 @@ impl<K, V> RankMap<K, V> {
         self.blocks.range(blocks..).flatten().skip(skip).map(pair)
     }
 
-    /// Of those at the beginning for which `is_before` holds, and for none behind them: how many.
+    /// Counts the leading keys for which `is_before` is true. It must be false for all later keys.
     pub(crate) fn count_while(&self, is_before: impl Fn(&K) -> bool) -> usize {
         self.count_between(|_| false, is_before)
     }
@@ -66,23 +66,24 @@ impl<K, V> RankMap<K, V> {
         is_before_first: impl Fn(&K) -> bool,
         is_before_end: impl Fn(&K) -> bool,
     ) -> usize {
-        let (from, passed) = self.end_of(is_before_first);
-        let (block, at) = self.end_of(is_before_end);
+        let (from, passed) = self.partition_position(is_before_first);
+        let (block, at) = self.partition_position(is_before_end);
         self.blocks.range(from..block).map(VecDeque::len).sum::<usize>() + at - passed
     }
 
-    /// The keys after those, in order.
+    /// Returns the entries that follow the leading keys for which `is_before` is true, in key
+    /// order.
     pub(crate) fn ranks_past(
         &self,
         is_before: impl Fn(&K) -> bool,
     ) -> impl Iterator<Item = (&K, &V)> {
-        let (block, at) = self.end_of(is_before);
+        let (block, at) = self.partition_position(is_before);
         self.blocks.range(block..).flatten().skip(at).map(pair)
     }
 
-    /// The index of the first key for which the predicate is false, which is in that block or
-    /// begins the next one.
-    fn end_of(&self, is_before: impl Fn(&K) -> bool) -> (usize, usize) {
+    /// Returns the block and the offset of the first key for which `is_before` is false. The offset
+    /// is the block's length if that key is not in the block.
+    fn partition_position(&self, is_before: impl Fn(&K) -> bool) -> (usize, usize) {
         let begins = |block: &Block<K, V>| block.front().is_some_and(|(key, _)| is_before(key));
         let block = self.blocks.partition_point(begins).saturating_sub(1);
         let at = self.blocks.get(block).map_or(0, |all| all.partition_point(|(k, _)| is_before(k)));
@@ -91,9 +92,10 @@ impl<K, V> RankMap<K, V> {
 }
 
 impl<K: Ord, V> RankMap<K, V> {
-    /// The block that the key belongs to, and its index or insertion point there.
+    /// Returns the block that the key belongs to, and its index or insertion point there.
     fn find(&self, key: &K) -> (usize, Result<usize, usize>) {
-        // Most keys enter at the end, and leave at the beginning.
+        // Most insertions are at the end and most removals at the beginning, so check both ends
+        // first.
         if self.first().is_some_and(|(first, _)| first == key) {
             return (0, Ok(0));
         }
@@ -111,13 +113,13 @@ impl<K: Ord, V> RankMap<K, V> {
         (place, at)
     }
 
-    /// The value of a key.
+    /// Returns the value of a key.
     pub(crate) fn get(&self, key: &K) -> Option<&V> {
         let (place, at) = self.find(key);
         self.blocks.get(place)?.get(at.ok()?).map(|(_, value)| value)
     }
 
-    /// The key is there.
+    /// Returns whether the map contains `key`.
     pub(crate) fn contains_key(&self, key: &K) -> bool {
         self.get(key).is_some()
     }
@@ -146,7 +148,8 @@ impl<K: Ord, V> RankMap<K, V> {
         block.insert(at, (key, value));
         self.len += 1;
         if block.len() > BLOCK {
-            // Keys often come in order, at either end: then the others stay in a full block.
+            // Keys often arrive in order, at either end. Splitting off only the new key then leaves
+            // a full block.
             let cut = match at {
                 0 => 1,
                 BLOCK => BLOCK,
@@ -158,7 +161,7 @@ impl<K: Ord, V> RankMap<K, V> {
         }
     }
 
-    /// Takes a key out; gives its value.
+    /// Removes a key, and returns its value.
     pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
         let (place, at) = self.find(key);
         let block = self.blocks.get_mut(place)?;
@@ -167,14 +170,14 @@ impl<K: Ord, V> RankMap<K, V> {
         let left = block.len();
         if left == 0 {
             self.blocks.remove(place);
-        } else if left < NARROW && !self.join(place) && place > 0 {
-            self.join(place - 1);
+        } else if left < NARROW && !self.merge_with_next(place) && place > 0 {
+            self.merge_with_next(place - 1);
         }
         Some(value)
     }
 
-    /// Puts a block and the next one together, if they fit into one.
-    fn join(&mut self, place: usize) -> bool {
+    /// Merges a block with the next one if they fit into one block. Returns whether it did.
+    fn merge_with_next(&mut self, place: usize) -> bool {
         let width = |place| self.blocks.get(place).map_or(BLOCK, VecDeque::len);
         if width(place) + width(place + 1) > BLOCK {
             return false;
@@ -198,7 +201,7 @@ impl<K, V> Default for RankMap<K, V> {
     }
 }
 
-/// Wherever they are cut.
+/// Compares the entries, regardless of how they are split into blocks.
 impl<K: PartialEq, V: PartialEq> PartialEq for RankMap<K, V> {
     fn eq(&self, other: &Self) -> bool {
         self.len == other.len && self.iter().eq(other.iter())
@@ -219,21 +222,22 @@ mod tests {
 
     use super::*;
 
-    /// What is looked at to find a place: all blocks, and one of them.
-    fn steps(map: &RankMap<u64, u64>) -> usize {
+    /// Returns an upper bound on the steps needed to find a rank: one per block, and one per key of
+    /// a full block.
+    fn max_lookup_steps(map: &RankMap<u64, u64>) -> usize {
         assert!(map.blocks.iter().all(|block| (1..=BLOCK).contains(&block.len())));
         map.blocks.len() + BLOCK
     }
 
     #[test]
-    fn it_is_a_map_and_knows_the_rank_of_each_key() {
+    fn lookups_and_ranks_match_a_btree_map() {
         let mut map = RankMap::default();
         let mut plain = BTreeMap::new();
         let mut random = 7_u64;
         for step in 0..60_000_u64 {
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             let key = (random >> 33) % 20_000;
-            // First it grows, then it shrinks.
+            // The map grows in the first half of the test, and shrinks in the second.
             if random >> 60 < if step < 30_000 { 12 } else { 4 } {
                 map.insert(key, step);
                 plain.insert(key, step);
@@ -265,14 +269,14 @@ mod tests {
     }
 
     #[test]
-    fn a_place_far_behind_is_found_in_few_steps() {
+    fn high_rank_is_found_in_few_steps() {
         const KEYS: u64 = 300_000;
         let mut map = RankMap::default();
         (0..KEYS).for_each(|key| map.insert(key, key));
         (1..=KEYS).for_each(|key| map.insert(u64::MAX - key, key));
-        assert!(steps(&map) < 2_500, "{}", steps(&map));
+        assert!(max_lookup_steps(&map) < 2_500, "{}", max_lookup_steps(&map));
         assert_eq!(map.ranks_from(299_999).next(), Some((&299_999, &299_999)));
-        // What is left of many does not lie in a block each.
+        // After most keys are removed, the sparse blocks must have been merged.
         let gone = (0..KEYS).filter(|key| key % 500 > 0).chain((1..=KEYS).map(|n| u64::MAX - n));
         gone.for_each(|key| assert!(map.remove(&key).is_some()));
         assert_eq!(map.len(), 600);

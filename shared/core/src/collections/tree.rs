@@ -20,8 +20,8 @@ mod tests;
 use iter::{IntoIter, Iter};
 use node::Node;
 
-/// The map. A change first clones the parts that are shared with a copy: one value, and a few dozen
-/// keys next to it.
+/// A persistent ordered map. A change first clones the parts that are shared with a copy: one
+/// value, and a few dozen keys next to it.
 pub(crate) struct Tree<K, V, S = Arc<V>> {
     root: Option<Arc<Node<K, S>>>,
     len: usize,
@@ -54,37 +54,37 @@ fn borrow_entry<'a, K, V, S: Borrow<V>>((key, slot): (&'a K, &'a S)) -> (&'a K, 
 }
 
 impl<K, V, S: Borrow<V>> Tree<K, V, S> {
-    /// Number of keys.
+    /// Returns the number of keys.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    /// True if there are no keys.
+    /// Returns whether there are no keys.
     pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// All keys with their values, sorted.
+    /// Returns all entries in key order.
     pub(crate) fn iter(&self) -> Pairs<'_, K, V, S> {
         Iter::new(self.root.as_deref()).map(borrow_entry)
     }
 
-    /// All keys, sorted.
+    /// Returns all keys in order.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &K> {
         self.iter().map(|(key, _)| key)
     }
 
-    /// All values, sorted by their keys.
+    /// Returns all values in key order.
     pub(crate) fn values(&self) -> impl Iterator<Item = &V> {
         self.iter().map(|(_, value)| value)
     }
 
-    /// The highest key.
+    /// Returns the entry with the highest key.
     pub(crate) fn last_key_value(&self) -> Option<(&K, &V)> {
         self.root.as_deref().and_then(Node::last).map(borrow_entry)
     }
 
-    /// True if neither map has changed since one was copied from the other.
+    /// Returns whether neither map has changed since one was copied from the other.
     #[cfg(test)]
     pub(crate) fn is_shared_with(&self, other: &Self) -> bool {
         match (&self.root, &other.root) {
@@ -96,7 +96,7 @@ impl<K, V, S: Borrow<V>> Tree<K, V, S> {
 }
 
 impl<K: Ord, V, S: Borrow<V>> Tree<K, V, S> {
-    /// The value of a key.
+    /// Returns the value of a key.
     pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
@@ -104,7 +104,7 @@ impl<K: Ord, V, S: Borrow<V>> Tree<K, V, S> {
         self.get_key_value(key).map(|(_, value)| value)
     }
 
-    /// The stored key with its value.
+    /// Returns the stored key with its value.
     pub(crate) fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
     where
         K: Borrow<Q>,
@@ -112,7 +112,7 @@ impl<K: Ord, V, S: Borrow<V>> Tree<K, V, S> {
         self.root.as_deref()?.get(key).map(borrow_entry)
     }
 
-    /// True if the key exists.
+    /// Returns whether the key exists.
     pub(crate) fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
     where
         K: Borrow<Q>,
@@ -120,7 +120,7 @@ impl<K: Ord, V, S: Borrow<V>> Tree<K, V, S> {
         self.get(key).is_some()
     }
 
-    /// The keys from a bound on, sorted.
+    /// Returns the entries from the bound `from` on, in key order.
     pub(crate) fn range_from<Q: Ord + ?Sized>(&self, from: Bound<&Q>) -> Pairs<'_, K, V, S>
     where
         K: Borrow<Q>,
@@ -130,7 +130,7 @@ impl<K: Ord, V, S: Borrow<V>> Tree<K, V, S> {
 }
 
 impl<K: Ord + Clone, V, S: Slot<V>> Tree<K, V, S> {
-    /// The mutable value of a key.
+    /// Returns the mutable value of a key.
     pub(crate) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
@@ -181,7 +181,7 @@ impl<K: Ord + Clone, V, S: Slot<V>> Tree<K, V, S> {
         Some(gone.into_value())
     }
 
-    /// All keys with their mutable values.
+    /// Returns all keys with mutable references to their values.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
         let mut all = Vec::with_capacity(self.len);
         if let Some(root) = &mut self.root {
@@ -190,7 +190,7 @@ impl<K: Ord + Clone, V, S: Slot<V>> Tree<K, V, S> {
         all.into_iter().map(|(key, slot)| (key, slot.make_mut()))
     }
 
-    /// All mutable values.
+    /// Returns mutable references to all values.
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
         self.iter_mut().map(|(_, value)| value)
     }

@@ -4,8 +4,8 @@
 //! They behave and serialise as `BTreeMap` and `BTreeSet` do, but take no more memory than their
 //! entries. A B-tree allocates room for eleven, and the cache keeps such a map for every key.
 //!
-//! An insertion moves the entries behind it: never use them for what grows with locks, jobs or keys, or with the
-//! size of a request.
+//! An insertion shifts all later entries, so never use these types for collections that grow with
+//! the number of locks, jobs or keys, or with the size of a request.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -19,17 +19,17 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub struct VecMap<K, V>(Vec<(K, V)>);
 
 impl<K, V> VecMap<K, V> {
-    /// An empty map.
+    /// Creates an empty map.
     pub const fn new() -> Self {
         Self(Vec::new())
     }
 
-    /// Number of keys.
+    /// Returns the number of keys.
     pub const fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether it has no key.
+    /// Returns whether the map is empty.
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -39,32 +39,32 @@ impl<K, V> VecMap<K, V> {
         self.0.clear();
     }
 
-    /// Keys and values.
+    /// Returns all entries in key order.
     pub fn iter(&self) -> Iter<'_, K, V> {
         Iter(self.0.iter())
     }
 
-    /// Keys and values, to change the values.
+    /// Returns all keys with mutable references to their values.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
         self.0.iter_mut().map(|(key, value)| (&*key, value))
     }
 
-    /// The keys.
+    /// Returns the keys in order.
     pub fn keys(&self) -> impl DoubleEndedIterator<Item = &K> + Clone {
         self.0.iter().map(|(key, _)| key)
     }
 
-    /// The values, in the order of their keys.
+    /// Returns the values, in the order of their keys.
     pub fn values(&self) -> impl DoubleEndedIterator<Item = &V> + Clone {
         self.0.iter().map(|(_, value)| value)
     }
 
-    /// The values, to change them.
+    /// Returns mutable references to the values.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
         self.0.iter_mut().map(|(_, value)| value)
     }
 
-    /// The values without their keys.
+    /// Consumes the map, and returns its values.
     pub fn into_values(self) -> impl Iterator<Item = V> {
         self.0.into_iter().map(|(_, value)| value)
     }
@@ -74,37 +74,37 @@ impl<K, V> VecMap<K, V> {
         self.0.retain_mut(|(key, value)| keep(key, value));
     }
 
-    /// Where the key is, or else where it belongs.
-    fn place<Q: Ord + ?Sized>(&self, key: &Q) -> Result<usize, usize>
+    /// Returns the index of `key`, or the index at which it would be inserted.
+    fn search<Q: Ord + ?Sized>(&self, key: &Q) -> Result<usize, usize>
     where
         K: Borrow<Q>,
     {
         self.0.binary_search_by(|(other, _)| other.borrow().cmp(key))
     }
 
-    /// The value of a key.
+    /// Returns the value of a key.
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
     {
-        Some(&self.0.get(self.place(key).ok()?)?.1)
+        Some(&self.0.get(self.search(key).ok()?)?.1)
     }
 
-    /// The value of a key, to change it.
+    /// Returns a mutable reference to the value of a key.
     pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
     {
-        let at = self.place(key).ok()?;
+        let at = self.search(key).ok()?;
         Some(&mut self.0.get_mut(at)?.1)
     }
 
-    /// Whether it has this key.
+    /// Returns whether the map contains `key`.
     pub fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
     where
         K: Borrow<Q>,
     {
-        self.place(key).is_ok()
+        self.search(key).is_ok()
     }
 
     /// Removes a key, and returns its value.
@@ -112,15 +112,15 @@ impl<K, V> VecMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let at = self.place(key).ok()?;
+        let at = self.search(key).ok()?;
         Some(self.0.remove(at).1)
     }
 }
 
 impl<K: Ord, V> VecMap<K, V> {
-    /// Sets the value of a key, and returns the one that it had.
+    /// Sets the value of a key, and returns the previous value.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        match self.place(&key) {
+        match self.search(&key) {
             Ok(at) => Some(std::mem::replace(&mut self.0.get_mut(at)?.1, value)),
             Err(at) => {
                 self.0.insert(at, (key, value));
@@ -129,10 +129,10 @@ impl<K: Ord, V> VecMap<K, V> {
         }
     }
 
-    /// The value of a key; if it has none, it gets the one that `first` makes.
+    /// Returns the value of a key, after inserting the result of `first` if the key is missing.
     #[expect(clippy::indexing_slicing, reason = "the entry was just found or put there")]
     pub fn get_or_insert_with(&mut self, key: K, first: impl FnOnce() -> V) -> &mut V {
-        let at = match self.place(&key) {
+        let at = match self.search(&key) {
             Ok(at) => at,
             Err(at) => {
                 self.0.insert(at, (key, first()));
@@ -142,7 +142,7 @@ impl<K: Ord, V> VecMap<K, V> {
         &mut self.0[at].1
     }
 
-    /// The value of a key; if it has none, it gets the default.
+    /// Returns the value of a key, after inserting the default if the key is missing.
     pub fn get_or_default(&mut self, key: K) -> &mut V
     where
         V: Default,
@@ -241,12 +241,12 @@ impl<'de, K: Deserialize<'de> + Ord, V: Deserialize<'de>> Visitor<'de> for Entri
     }
 }
 
-/// A set with few members, in their order. It is read as a slice.
+/// A sorted set for few members. It dereferences to a slice.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VecSet<T>(Vec<T>);
 
 impl<T> VecSet<T> {
-    /// An empty set.
+    /// Creates an empty set.
     pub const fn new() -> Self {
         Self(Vec::new())
     }
@@ -263,12 +263,12 @@ impl<T> VecSet<T> {
 }
 
 impl<T: Ord> VecSet<T> {
-    /// Adds a member; false if it was one already.
+    /// Adds a member. Returns false if the set already contained it.
     pub fn insert(&mut self, member: T) -> bool {
         self.0.binary_search(&member).map_err(|at| self.0.insert(at, member)).is_err()
     }
 
-    /// Whether this is a member.
+    /// Returns whether the set contains `member`.
     pub fn contains<Q: Ord + ?Sized>(&self, member: &Q) -> bool
     where
         T: Borrow<Q>,
@@ -338,7 +338,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_map_answers_and_serialises_as_a_b_tree_does(
+        fn map_behaves_and_serialises_like_a_btree_map(
             steps in prop::collection::vec((0..6_u8, 0..12_u8, any::<u8>()), 0..60),
         ) {
             let mut map = VecMap::new();
@@ -363,7 +363,7 @@ mod tests {
         }
 
         #[test]
-        fn of_keys_that_come_twice_the_later_value_stays(entries: Vec<(bool, u8)>) {
+        fn collecting_duplicate_keys_keeps_the_last_value(entries: Vec<(bool, u8)>) {
             let tree: BTreeMap<_, _> = entries.iter().copied().collect();
             prop_assert!(VecMap::from_iter(entries).into_iter().eq(tree));
         }

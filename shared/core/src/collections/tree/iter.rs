@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::{slice, vec};
 
-use super::node::{Node, Sibling, child, place};
+use super::node::{Node, Sibling, child, child_index};
 
 /// Iterates over keys and values, sorted.
 pub(crate) struct Iter<'a, K, V> {
@@ -18,12 +18,12 @@ impl<'a, K, V> Iter<'a, K, V> {
     pub(super) fn new(root: Option<&'a Node<K, V>>) -> Self {
         let mut iter = Self { above: Vec::new(), leaf: [].iter() };
         if let Some(root) = root {
-            iter.enter(root);
+            iter.descend_to_first_leaf(root);
         }
         iter
     }
 
-    fn enter(&mut self, mut node: &'a Node<K, V>) {
+    fn descend_to_first_leaf(&mut self, mut node: &'a Node<K, V>) {
         loop {
             match node {
                 Node::Leaf(items) => {
@@ -57,7 +57,7 @@ impl<'a, K, V> Iter<'a, K, V> {
                     return iter;
                 }
                 Node::Inner { first, rest } => {
-                    let place = place(rest, key);
+                    let place = child_index(rest, key);
                     iter.above.push(rest.get(place..).unwrap_or_default().iter());
                     node = child(first, rest, place);
                 }
@@ -75,14 +75,14 @@ impl<'a, K, V> Iterator for Iter<'a, K, V> {
                 return Some((key, value));
             }
             match self.above.last_mut()?.next() {
-                Some((_, node)) => self.enter(node),
+                Some((_, node)) => self.descend_to_first_leaf(node),
                 None => drop(self.above.pop()),
             }
         }
     }
 }
 
-/// The same for an owned tree.
+/// Iterates over the keys and values of an owned tree, in key order.
 pub(crate) struct IntoIter<K, V> {
     above: Vec<vec::IntoIter<Sibling<K, V>>>,
     leaf: vec::IntoIter<(K, V)>,
@@ -92,12 +92,12 @@ impl<K: Clone, V: Clone> IntoIter<K, V> {
     pub(super) fn new(root: Option<Arc<Node<K, V>>>) -> Self {
         let mut iter = Self { above: Vec::new(), leaf: Vec::new().into_iter() };
         if let Some(root) = root {
-            iter.enter(root);
+            iter.descend_to_first_leaf(root);
         }
         iter
     }
 
-    fn enter(&mut self, mut node: Arc<Node<K, V>>) {
+    fn descend_to_first_leaf(&mut self, mut node: Arc<Node<K, V>>) {
         loop {
             match Arc::unwrap_or_clone(node) {
                 Node::Leaf(items) => {
@@ -122,7 +122,7 @@ impl<K: Clone, V: Clone> Iterator for IntoIter<K, V> {
                 return Some(item);
             }
             match self.above.last_mut()?.next() {
-                Some((_, node)) => self.enter(node),
+                Some((_, node)) => self.descend_to_first_leaf(node),
                 None => drop(self.above.pop()),
             }
         }

@@ -12,7 +12,7 @@ const NARROW: usize = WIDTH / 4;
 /// Maximum number of slots by which a leaf grows at a time. Doubling the capacity, as `Vec` does,
 /// would leave many slots unused.
 const GROWTH: usize = 8;
-/// Keys that a search passes in one step.
+/// Number of keys that a search skips in one step.
 const STRIDE: usize = 5;
 
 /// A node with its first key.
@@ -36,7 +36,7 @@ impl<K: Clone, V: Clone> Clone for Node<K, V> {
     }
 }
 
-/// The child at this position, from 0.
+/// Returns the child at this position, from 0.
 pub(super) fn child<'a, K, V>(
     first: &'a Arc<Node<K, V>>,
     rest: &'a [Sibling<K, V>],
@@ -53,14 +53,16 @@ fn child_mut<'a, K, V>(
     place.checked_sub(1).and_then(|place| rest.get_mut(place)).map_or(first, |(_, node)| node)
 }
 
-/// The position of the child that contains a key.
-pub(super) fn place<K: Borrow<Q>, V, Q: Ord + ?Sized>(rest: &[Sibling<K, V>], key: &Q) -> usize {
+/// Returns the position of the child that contains a key.
+pub(super) fn child_index<K: Borrow<Q>, V, Q: Ord + ?Sized>(rest: &[Sibling<K, V>], key: &Q) -> usize {
     find(rest, key).map_or_else(|at| at, |at| at + 1)
 }
 
-/// The position of a key, or the one where it belongs. It goes through the node in strides: that
-/// takes about as many comparisons as a binary search, but the processor can fetch their keys ahead.
-/// A search in a large tree mostly waits for memory.
+/// Returns the position of a key, or the position where it would be inserted.
+///
+/// The search goes through the node in strides. That takes about as many comparisons as a binary
+/// search, but lets the processor prefetch the keys. A search in a large tree mostly waits for
+/// memory.
 fn find<K: Borrow<Q>, V, Q: Ord + ?Sized>(items: &[(K, V)], key: &Q) -> Result<usize, usize> {
     let mut at = 0;
     for stride in [STRIDE, 1] {
@@ -83,7 +85,7 @@ impl<K, V> Node<K, V> {
         }
     }
 
-    /// The child of a node that has only one.
+    /// Returns the child of a node that has only one.
     pub(super) fn only_child(&self) -> Option<Arc<Self>> {
         match self {
             Self::Inner { first, rest } if rest.is_empty() => Some(Arc::clone(first)),
@@ -114,7 +116,7 @@ impl<K: Ord, V> Node<K, V> {
                     let at = find(items, key).ok()?;
                     return items.get(at).map(|(key, value)| (key, value));
                 }
-                Self::Inner { first, rest } => node = child(first, rest, place(rest, key)),
+                Self::Inner { first, rest } => node = child(first, rest, child_index(rest, key)),
             }
         }
     }
@@ -131,13 +133,14 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
                 items.get_mut(at).map(|(_, value)| value)
             }
             Self::Inner { first, rest } => {
-                let place = place(rest, key);
+                let place = child_index(rest, key);
                 Arc::make_mut(child_mut(first, rest, place)).get_mut(key)
             }
         }
     }
 
-    /// Returns the previous value, and a new right neighbour if the node had to be split.
+    /// Inserts a value. Returns the previous value, and a new right neighbour if the node had to be
+    /// split.
     pub(super) fn insert(&mut self, key: K, value: V) -> (Option<V>, Option<Sibling<K, V>>) {
         match self {
             Self::Leaf(items) => match find(items, &key) {
@@ -155,7 +158,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
                 }
             },
             Self::Inner { first, rest } => {
-                let place = place(rest, &key);
+                let place = child_index(rest, &key);
                 let child = Arc::make_mut(child_mut(first, rest, place));
                 let (before, beside) = child.insert(key, value);
                 let beside = beside.and_then(|beside| {
@@ -177,11 +180,11 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
                 Some(items.remove(at).1)
             }
             Self::Inner { first, rest } => {
-                let place = place(rest, key);
+                let place = child_index(rest, key);
                 let child = Arc::make_mut(child_mut(first, rest, place));
                 let gone = child.remove(key)?;
                 if child.width() < NARROW {
-                    join(first, rest, place);
+                    merge_small_child(first, rest, place);
                 }
                 Some(gone)
             }
@@ -230,7 +233,7 @@ fn split_leaf<K: Clone, V>(items: &mut Vec<(K, V)>, at: usize) -> Option<Sibling
     Some((begin, Arc::new(Node::Leaf(behind))))
 }
 
-/// The same for an inner node; both halves have at least two children.
+/// Splits an inner node with too many children. Both halves get at least two children.
 fn split_inner<K, V>(rest: &mut Vec<Sibling<K, V>>, at: usize) -> Option<Sibling<K, V>> {
     if rest.len() < WIDTH {
         return None;
@@ -243,7 +246,7 @@ fn split_inner<K, V>(rest: &mut Vec<Sibling<K, V>>, at: usize) -> Option<Sibling
 
 /// Merges a small child with a neighbour if they fit in one node. A nearly empty one is always
 /// merged, so that no node is ever empty.
-fn join<K: Ord + Clone, V: Clone>(
+fn merge_small_child<K: Ord + Clone, V: Clone>(
     first: &mut Arc<Node<K, V>>,
     rest: &mut Vec<Sibling<K, V>>,
     place: usize,

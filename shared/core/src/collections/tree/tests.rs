@@ -12,7 +12,7 @@ thread_local! {
     static CLONED: Cell<usize> = const { Cell::new(0) };
 }
 
-/// A key or a value that counts how often one is cloned.
+/// A key or value that counts its clones in `CLONED`.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Counted(u32);
 
@@ -23,27 +23,27 @@ impl Clone for Counted {
     }
 }
 
-/// Clones that `work` makes.
-fn clones(work: impl FnOnce()) -> usize {
+/// Returns the number of clones that `work` makes.
+fn count_clones(work: impl FnOnce()) -> usize {
     let before = CLONED.get();
     work();
     CLONED.get() - before
 }
 
 #[test]
-fn a_copy_costs_nothing_and_a_change_beside_it_a_few_keys() {
+fn copy_clones_no_entries_and_a_later_change_clones_few() {
     for count in [1_000, 100_000] {
         let mut tree: Tree<_, _> = (0..count).map(|n| (Counted(n), Counted(n))).collect();
         let mut copy = Tree::default();
-        assert_eq!(clones(|| copy = tree.clone()), 0);
+        assert_eq!(count_clones(|| copy = tree.clone()), 0);
         let change = |tree: &mut Tree<Counted, Counted>, key| {
-            clones(|| tree.get_mut(&Counted(key)).unwrap().0 = 7)
+            count_clones(|| tree.get_mut(&Counted(key)).unwrap().0 = 7)
         };
         let first = change(&mut tree, 500);
         assert!((1..=150).contains(&first), "{first} clones among {count}");
         assert_eq!(change(&mut tree, 500), 0, "it is this one's own now");
         assert_eq!(copy.get(&Counted(500)), Some(&Counted(500)));
-        assert!(clones(|| assert!(tree.remove(&Counted(900)).is_some())) <= 150);
+        assert!(count_clones(|| assert!(tree.remove(&Counted(900)).is_some())) <= 150);
         assert_eq!((copy.len(), copy.iter().count()), (tree.len() + 1, tree.iter().count() + 1));
     }
 }
@@ -52,7 +52,7 @@ fn a_copy_costs_nothing_and_a_change_beside_it_a_few_keys() {
 enum Step {
     Insert(u16, u16),
     Remove(u16),
-    /// Takes out all in a part of the keys.
+    /// Removes a range of keys, given as its start and its length.
     Clear(u16, u16),
     Copy,
 }
@@ -88,7 +88,7 @@ fn check(tree: &Tree<u16, u16>, model: &BTreeMap<u16, u16>) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn it_holds_what_a_map_holds_and_so_does_every_copy(
+    fn tree_and_its_copies_match_a_btree_map(
         filled in 0..2_000_u16,
         steps in proptest::collection::vec(step(), 1..400),
     ) {
