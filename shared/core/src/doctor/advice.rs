@@ -9,14 +9,15 @@ pub enum Absence {
     TurnedAway,
     /// The connection was accepted, but no answer came.
     Slow,
-    /// Packets do not get there.
+    /// Packets do not reach the node.
     Unreachable,
     /// Nothing listens at the address.
     Refused,
 }
 
 impl Absence {
-    /// Returns `None` if a program has answered, or if the address is invalid.
+    /// Classifies a failed connection attempt. Returns `None` for results that have their own
+    /// findings, such as an answer from another program or an invalid address.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other results have their own findings")]
     pub const fn of(class: DialClass) -> Option<Self> {
         match class {

@@ -1,21 +1,21 @@
-//! Whether the cache has room, or makes it.
+//! Checks that the cache has free space, or can evict keys to free some.
 
 use super::observations::Observations;
 use super::{Check, Subject};
 use crate::cache::eviction::{PINNED_PERCENT, PINNED_PERCENT_MAX, Policy, Usage};
 use crate::node::Role;
 
-/// Percentage of the limit from which a cache that cannot make room is reported.
-const NEAR: u64 = 90;
-const RAISE: &str = "raise CACHE_MEMORY_BYTES on all cache nodes";
+/// A cache that cannot evict is reported once it reaches this percentage of its limit.
+const NEARLY_FULL_PERCENT: u64 = 90;
+const RAISE_LIMIT_FIX: &str = "raise CACHE_MEMORY_BYTES on all cache nodes";
 
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let Some(usage) = &observed.cache else { return Vec::new() };
     let about_cache = |check: Check| check.about(Subject::Group(Role::Cache));
-    [room(observed, usage)].into_iter().chain(legacy(observed, usage)).map(about_cache).collect()
+    [check_free_space(observed, usage)].into_iter().chain(check_legacy_policy(observed, usage)).map(about_cache).collect()
 }
 
-fn room(observed: &Observations, usage: &Usage) -> Check {
+fn check_free_space(observed: &Observations, usage: &Usage) -> Check {
     let evicts = usage.policy == Policy::Evict;
     let limit = usage.size.limit;
     let fixed = if evicts {
@@ -24,18 +24,18 @@ fn room(observed: &Observations, usage: &Usage) -> Check {
         usage.size.bytes
     };
     let warn = |text: &str| Check::warn("DS-WRITE-008", text).because(usage.to_string());
-    if limit > 0 && fixed >= limit / 100 * NEAR {
+    if limit > 0 && fixed >= limit / 100 * NEARLY_FULL_PERCENT {
         return if evicts {
             warn("keys that look like locks (set with NX and a TTL) and fencing tokens cannot be evicted, and use about half of the cache or more")
                 .because("above 50 %, new locks that last over an hour can be evicted, and new fences \
                      are refused")
                 .because(format!("above {PINNED_PERCENT_MAX} %, shorter locks are refused too"))
                 .fix(format!(
-                    "{RAISE}; or set fewer small values with NX, and use fencing tokens on fewer keys per hour"
+                    "{RAISE_LIMIT_FIX}; or set fewer small values with NX, and use fencing tokens on fewer keys per hour"
                 ))
         } else {
             warn("the cache is nearly full, and will refuse writes")
-                .fix(format!("dsctl cache set-policy evict; or delete keys, or {RAISE}"))
+                .fix(format!("dsctl cache set-policy evict; or delete keys, or {RAISE_LIMIT_FIX}"))
         };
     }
     let caches = observed.nodes.iter().filter(|node| node.role == Role::Cache);
@@ -51,7 +51,7 @@ fn room(observed: &Observations, usage: &Usage) -> Check {
     Check::pass("DS-WRITE-008", format!("the cache has {usage}"))
 }
 
-fn legacy(observed: &Observations, usage: &Usage) -> Option<Check> {
+fn check_legacy_policy(observed: &Observations, usage: &Usage) -> Option<Check> {
     let caches = observed.nodes.iter().filter(|node| node.role == Role::Cache);
     let mut settings = caches.filter_map(|node| node.settings.get("CACHE_MEMORY_BYTES"));
     let limit = settings.next().map_or("unknown", String::as_str);
@@ -75,7 +75,7 @@ mod tests {
     use crate::cache::command::Size;
 
     #[test]
-    fn a_full_cache_is_a_finding_only_if_it_cannot_make_room() {
+    fn full_cache_is_a_warning_only_if_it_cannot_evict() {
         let found = |policy, bytes, pinned_bytes| -> Vec<(&str, Status)> {
             let size = Size { keys: 1, bytes, limit: 1_000 };
             let cache = Some(Usage { policy, size, pinned_bytes, ..Usage::default() });

@@ -33,19 +33,20 @@ pub enum Category {
     Work,
 }
 
-/// A check.
+/// The catalog entry that describes a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Entry {
     /// Stable name; also the anchor in `docs/reference/findings.md`, in lower case.
     pub id: &'static str,
-    /// Its category.
+    /// The category of the check.
     pub category: Category,
-    /// Of findings that explain as much, the one with the lowest rank is the root cause.
+    /// Breaks ties for the root cause: among findings that explain equally many failures, the
+    /// lowest rank wins.
     #[serde(skip)]
     pub rank: u8,
-    /// What it checks, in one line.
+    /// A one-line statement of what is checked.
     pub title: &'static str,
-    /// What it means, and what causes it.
+    /// An explanation of what a finding means, and of its usual causes.
     pub page: &'static str,
 }
 

@@ -13,9 +13,9 @@ pub(super) const ROLES: [Role; 3] = [Role::Lock, Role::Queue, Role::Cache];
 /// Nodes with a Raft, each with its state.
 pub(super) type Members<'a> = Vec<(&'a NodeObservation, &'a RaftObservation)>;
 
-/// The nodes of a type, by cluster, the largest cluster first. Nodes that are in no cluster yet are
-/// counted with the first one, because they wait for it.
-pub(super) fn of(observed: &Observations, role: Role) -> Vec<Members<'_>> {
+/// Groups the nodes of a role by cluster, largest cluster first. Nodes that have no cluster yet are
+/// added to the first group, because they are waiting to join it.
+pub(super) fn group_by_cluster(observed: &Observations, role: Role) -> Vec<Members<'_>> {
     let nodes = observed.nodes.iter().filter(|node| node.role == role);
     let nodes = nodes.filter_map(|node| node.raft_now().map(|raft| (node, raft)));
     let mut forming = Members::new();
@@ -43,17 +43,17 @@ pub(super) fn of(observed: &Observations, role: Role) -> Vec<Members<'_>> {
     all
 }
 
-/// Nodes of one type in different clusters: one started with the data of another cluster, or each
-/// formed its own because PEER_ADDRESSES are empty.
+/// Reports nodes of one role that belong to different clusters. Either a node was started with
+/// another cluster's data, or each formed its own because PEER_ADDRESSES is empty.
 pub(super) fn checks(observed: &Observations) -> impl Iterator<Item = Check> + '_ {
-    ROLES.into_iter().filter_map(|role| apart(role, &of(observed, role)))
+    ROLES.into_iter().filter_map(|role| check_separate_clusters(role, &group_by_cluster(observed, role)))
 }
 
-fn apart(role: Role, clusters: &[Members<'_>]) -> Option<Check> {
+fn check_separate_clusters(role: Role, clusters: &[Members<'_>]) -> Option<Check> {
     let [first, others @ ..] = clusters else { return None };
     let odd = others.first()?;
     let (node, _) = odd.first()?;
-    // The first cluster has a voter for each of them.
+    // Check whether the largest cluster lists all nodes of the other clusters as its voters.
     let voters = || first.iter().flat_map(|(_, raft)| &raft.voters);
     let is_missed = |node: &NodeObservation| voters().any(|(name, _)| *name == node.node);
     let strayed = others.iter().flatten().all(|(node, _)| is_missed(node));

@@ -19,13 +19,13 @@ const ELSEWHERE: &str = "elsewhere.invalid";
 /// A node file.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeFile {
-    /// Its assignments, with the file name as typed.
+    /// The assignments in the file, with the file name as the user typed it.
     pub file: EnvFile,
-    /// Problems of its lines.
+    /// Syntax errors in the lines of the file.
     pub problems: Vec<Problem>,
     /// Contents of the files that it refers to, if they can be read.
     pub texts: Vec<(String, Result<String, String>)>,
-    /// It begins with a byte order mark.
+    /// Whether the file begins with a byte order mark.
     pub marked: bool,
     /// The first line that ends in CR LF.
     pub carriage_return: Option<usize>,
@@ -36,12 +36,12 @@ pub fn check_files(files: Vec<NodeFile>, host_name: &str) -> Report {
     let mut checks = Vec::new();
     let mut nodes: Vec<Node> = Vec::new();
     for one in files {
-        checks.extend(letters(&one));
+        checks.extend(check_text_format(&one));
         let role = role(&one.file);
-        nodes.extend(valid(one, role, host_name, &mut checks));
+        nodes.extend(validate_file(one, role, host_name, &mut checks));
     }
-    peer_lists::locate(&mut nodes);
-    checks.extend(doubles(&nodes));
+    peer_lists::infer_addresses(&mut nodes);
+    checks.extend(check_duplicates(&nodes));
     checks.extend(peer_lists::checks(&nodes));
     let settings = nodes.iter().map(|node| Settings {
         node: &node.config.node_id,
@@ -73,8 +73,9 @@ fn role(file: &EnvFile) -> Role {
     said.or(named).unwrap_or(Role::Queue)
 }
 
-/// Byte order marks, CR LF and spaces in lists: dsync accepts them, but other programs do not.
-fn letters(one: &NodeFile) -> Vec<Check> {
+/// Reports byte order marks, CR LF and spaces in lists. dsync accepts them, but other programs do
+/// not.
+fn check_text_format(one: &NodeFile) -> Vec<Check> {
     let name = &one.file.name;
     let mut found = Vec::new();
     if one.marked {
@@ -111,7 +112,7 @@ fn letters(one: &NodeFile) -> Vec<Check> {
 }
 
 /// True if the node listens at all addresses, so that its file does not say where others reach it.
-fn is_everywhere(file: &EnvFile) -> bool {
+fn listens_on_wildcard_without_advertise(file: &EnvFile) -> bool {
     let value = |key: Key| {
         let mut lines = file.lines.iter().rev();
         lines.find(|line| line.key == key.name()).map_or("", |line| line.value.trim())
@@ -121,14 +122,15 @@ fn is_everywhere(file: &EnvFile) -> bool {
         && host.parse::<IpAddr>().is_ok_and(|host| host.is_unspecified())
 }
 
-/// The node of a valid file.
-fn valid(one: NodeFile, role: Role, host_name: &str, checks: &mut Vec<Check>) -> Option<Node> {
+/// Resolves a node file, and adds its problems and warnings to `checks`. Returns the node if the
+/// file is valid.
+fn validate_file(one: NodeFile, role: Role, host_name: &str, checks: &mut Vec<Check>) -> Option<Node> {
     let name = one.file.name.clone();
     let file = |name: &str, key: Key, value: &str| EnvFile {
         name: name.to_owned(),
         lines: vec![EnvLine { number: 1, key: key.name().to_owned(), value: value.to_owned() }],
     };
-    let tells = !is_everywhere(&one.file);
+    let tells = !listens_on_wildcard_without_advertise(&one.file);
     let mut files = vec![file("default", Key::NodeType, role.as_str()), one.file];
     if !tells {
         files.push(file("the others", Key::NodeAdvertise, ELSEWHERE));
@@ -170,7 +172,7 @@ fn valid(one: NodeFile, role: Role, host_name: &str, checks: &mut Vec<Check>) ->
     Some(Node { file: name, config, peers, tells, own: Vec::new(), values, sources })
 }
 
-fn doubles(nodes: &[Node]) -> Vec<Check> {
+fn check_duplicates(nodes: &[Node]) -> Vec<Check> {
     let mut found = Vec::new();
     let mut ids: VecMap<&str, &str> = VecMap::new();
     let mut places: VecMap<&str, &str> = VecMap::new();
@@ -197,12 +199,13 @@ fn doubles(nodes: &[Node]) -> Vec<Check> {
             );
         }
     }
-    found.extend(perhaps_double(nodes));
+    found.extend(check_possible_port_conflict(nodes));
     found
 }
 
-/// Two nodes with one port, of which at least one may run on any machine.
-fn perhaps_double(nodes: &[Node]) -> Option<Check> {
+/// Reports a possible conflict: two nodes use the same port, and the files do not say on which
+/// machine at least one of them runs.
+fn check_possible_port_conflict(nodes: &[Node]) -> Option<Check> {
     let mut pairs = nodes.iter().enumerate().flat_map(|(at, node)| {
         let earlier = nodes.iter().take(at).filter(move |one| one.config.port == node.config.port);
         earlier.map(move |one| (one, node))

@@ -22,19 +22,19 @@ pub enum Scope {
 }
 
 impl Scope {
-    /// True for the results of this group, and for failures elsewhere that it depends on: without
-    /// connections and access, nothing works.
-    fn shows(self, check: &Check) -> bool {
+    /// Returns whether to report `check` in this scope. Network and security failures are always
+    /// reported, because everything else depends on them.
+    fn includes_check(self, check: &Check) -> bool {
         let category = category(check);
         let is_base = matches!(category, Category::Network | Category::Security);
-        // Nodes that nobody has heard of may be those with the log.
+        // A node that has never answered may be one that holds a Raft log.
         let is_missed = check.id == "DS-NET-002" && matches!(self, Self::Raft | Self::Write);
-        self.has(category)
+        self.includes_category(category)
             || is_base && check.status == Status::Fail
             || is_missed && check.is_finding()
     }
 
-    fn has(self, category: Category) -> bool {
+    fn includes_category(self, category: Category) -> bool {
         match self {
             Self::Cluster => true,
             Self::Network => category == Category::Network,
@@ -55,7 +55,7 @@ fn run_rules(observed: &Observations) -> Vec<Check> {
     checks.extend(queues::checks(observed));
     checks.extend(super::work::checks(observed));
     checks.extend(super::cache::checks(observed));
-    checks.extend(host::clocks(observed));
+    checks.extend(host::check_clocks(observed));
     checks.extend(security::checks(observed));
     checks.extend(upgrade::checks(observed));
     reported::add_problems(observed, &mut checks);
@@ -64,7 +64,7 @@ fn run_rules(observed: &Observations) -> Vec<Check> {
         merge(&mut checks, check.clone());
     }
     security::refine_certificate_findings(observed, &mut checks);
-    fixes::complete(observed, &mut checks);
+    fixes::adapt_to_deployment(observed, &mut checks);
     root_cause::inherit_fixes(observed, &mut checks);
     checks
 }
@@ -89,15 +89,15 @@ pub fn diagnose(observed: &Observations, scope: Scope) -> Report {
         run_rules(observed)
     };
     let (mut shown, mut others): (Vec<Check>, Vec<Check>) =
-        checks.into_iter().partition(|check| scope.shows(check));
+        checks.into_iter().partition(|check| scope.includes_check(check));
     // Causes in another group are reported too: without a leader, no write succeeds.
     others
         .retain(|cause| shown.iter().any(|symptom| root_cause::explains(observed, cause, symptom)));
     shown.extend(others);
     if matches!(scope, Scope::Raft | Scope::Write) {
-        shown.extend(without_any_log(observed, &shown));
+        shown.extend(check_no_raft_node_runs(observed, &shown));
     }
-    doubt_if_unchecked(&mut shown);
+    warn_if_nothing_was_checked(&mut shown);
     Report::of_cluster(observed, shown)
 }
 
@@ -124,8 +124,9 @@ impl Report {
     }
 }
 
-/// No node with a log runs, and the nodes that run miss others: these are the ones that were asked about.
-fn without_any_log(observed: &Observations, shown: &[Check]) -> Option<Check> {
+/// Returns a failure if expected nodes are missing and all running nodes use Redis. The Raft nodes
+/// that the user asked about must then be the missing ones.
+fn check_no_raft_node_runs(observed: &Observations, shown: &[Check]) -> Option<Check> {
     let missed =
         shown.iter().find(|check| check.id == "DS-NET-002" && check.status == Status::Warn)?;
     observed.nodes.iter().all(|node| node.setting("STORE") == "redis").then(|| {
@@ -137,8 +138,9 @@ fn without_any_log(observed: &Observations, shown: &[Check]) -> Option<Check> {
     })
 }
 
-/// A report without a single check that was made must not say "healthy".
-fn doubt_if_unchecked(checks: &mut [Check]) {
+/// Turns the first check into a warning if all were skipped or unknown, so that the report does not
+/// say "healthy".
+fn warn_if_nothing_was_checked(checks: &mut [Check]) {
     let is_made = |check: &Check| !matches!(check.status, Status::Skip | Status::Unknown);
     if checks.iter().any(is_made) {
         return;

@@ -1,4 +1,4 @@
-//! Attempts to connect to an address, and what came of them.
+//! Connection attempts and their results.
 
 use std::fmt;
 
@@ -121,7 +121,7 @@ impl DialClass {
         matches!(self, Self::Denied | Self::Plain | Self::Secret | Self::Clock)
     }
 
-    /// True if this will never be a node of this cluster.
+    /// Returns whether the address is served by another program or by an incompatible dsd.
     pub const fn is_other(self) -> bool {
         matches!(self, Self::Redis | Self::Http | Self::Tls | Self::Foreign | Self::Version)
     }
@@ -140,7 +140,7 @@ pub struct Dial {
     pub class: DialClass,
     /// The result as text.
     pub detail: String,
-    /// NODE_ID of what answered.
+    /// The NODE_ID of the node that answered, if any.
     pub node: Option<String>,
 }
 
@@ -151,9 +151,9 @@ pub enum AddressSource {
     Default,
     /// A given endpoint, or a peer in a node file.
     Endpoint,
-    /// It has a node file of its own.
+    /// The address of a node that has its own node file.
     File,
-    /// A node reported it.
+    /// An address that another node reported.
     Told,
 }
 
@@ -162,7 +162,7 @@ pub enum AddressSource {
 pub struct DialResult {
     /// `host:port`.
     pub address: String,
-    /// Why it is checked.
+    /// Why the address is checked.
     pub listed: AddressSource,
     /// Expected NODE_ID, if known.
     pub node: Option<String>,
@@ -170,7 +170,7 @@ pub struct DialResult {
     pub role: Option<Role>,
     /// The result.
     pub dial: Dial,
-    /// The node there did not answer a request.
+    /// Set if the node at this address did not answer a request.
     pub silence: Option<Unanswered>,
 }
 
@@ -179,6 +179,6 @@ pub struct DialResult {
 pub struct Unanswered {
     /// The node that forwarded the request; `None`: `dsctl` sent it directly.
     pub through: Option<String>,
-    /// What the sender said.
+    /// The error that the sender reported.
     pub why: String,
 }

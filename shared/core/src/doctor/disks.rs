@@ -1,17 +1,19 @@
-//! Disks that are slow or full, and nodes that lost their data. Nodes report other problems of their disks themselves.
+//! Checks for slow or full disks, and for nodes that lost their data. Nodes report other disk
+//! problems themselves.
 
 use super::observations::{NodeObservation, RaftObservation};
-use super::raft::{Group, ms};
+use super::raft::{Group, micros_to_ms};
 use super::{Check, list};
 use crate::problem::Fix;
 
 /// Flushes that take longer than this are slow.
 pub(super) const SLOW_FLUSH_US: u64 = 100_000;
 /// With less free space than this, a disk counts as full.
-const LEAST_DISK: u64 = 64 * 1024 * 1024;
+const MIN_FREE_DISK_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Voters that lost their data: a single one is admitted again, but a majority cannot be.
-pub(super) fn wiped(group: &Group<'_>, led: bool) -> Option<Check> {
+/// Reports voters that lost their data. This is a warning if a leader can copy the data back, and a
+/// failure otherwise.
+pub(super) fn check_lost_data(group: &Group<'_>, led: bool) -> Option<Check> {
     let first = group.wiped.first()?;
     let names = list(&group.wiped);
     let lacks = |(node, _): &(&NodeObservation, &RaftObservation)| {
@@ -40,7 +42,7 @@ pub(super) fn wiped(group: &Group<'_>, led: bool) -> Option<Check> {
     Some(check.at(first).because(said))
 }
 
-/// All checks of disks.
+/// Reports nodes whose disk is slow or full.
 pub(super) fn checks(group: &Group<'_>) -> Vec<Check> {
     let mut found = Vec::new();
     for (node, raft) in &group.nodes {
@@ -49,14 +51,14 @@ pub(super) fn checks(group: &Group<'_>) -> Vec<Check> {
             let text = format!(
                 "the disk of {} is slow: a flush takes {:.0} ms",
                 node.node,
-                ms(raft.fsync_p99_us)
+                micros_to_ms(raft.fsync_p99_us)
             );
             found.push(
                 Check::warn("DS-RAFT-008", text)
                     .at(&node.node)
                     .because(format!(
                         "p99 of the recent flushes; the others: {}",
-                        others(group, node)
+                        format_other_flush_times(group, node)
                     ))
                     .fix(Fix::restart(format!(
                         "while the other nodes are up, stop {} and move its DATA_DIR to its own disk",
@@ -64,7 +66,7 @@ pub(super) fn checks(group: &Group<'_>) -> Vec<Check> {
                     ))),
             );
         }
-        if let Some(free) = node.disk_free.filter(|free| *free < LEAST_DISK) {
+        if let Some(free) = node.disk_free.filter(|free| *free < MIN_FREE_DISK_BYTES) {
             let said = format!("{free} bytes are free");
             let text = format!("{} has no free space on the disk of its DATA_DIR", node.node);
             let dir = node.settings.get("DATA_DIR").map_or("DATA_DIR", String::as_str);
@@ -80,17 +82,17 @@ pub(super) fn checks(group: &Group<'_>) -> Vec<Check> {
         let text = if slowest == 0 {
             format!("no {} node has flushed its log in the last 10 minutes", group.role)
         } else {
-            format!("a flush takes {:.1} ms at most (p99) at {} nodes", ms(slowest), group.role)
+            format!("a flush takes {:.1} ms at most (p99) at {} nodes", micros_to_ms(slowest), group.role)
         };
         found.push(Check::pass("DS-RAFT-008", text));
     }
     found
 }
 
-fn others(group: &Group<'_>, node: &NodeObservation) -> String {
+fn format_other_flush_times(group: &Group<'_>, node: &NodeObservation) -> String {
     let rest = group.nodes.iter().filter(|(other, _)| other.node != node.node);
     let rest: Vec<String> = rest
-        .map(|(other, raft)| format!("{} {:.0} ms", other.node, ms(raft.fsync_p99_us)))
+        .map(|(other, raft)| format!("{} {:.0} ms", other.node, micros_to_ms(raft.fsync_p99_us)))
         .collect();
     if rest.is_empty() { "none".to_owned() } else { list(&rest) }
 }

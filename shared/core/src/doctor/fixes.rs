@@ -6,7 +6,7 @@ use super::observations::Observations;
 use super::{Check, Status, Subject, Supervisor};
 use crate::problem::{Fix, FixKind};
 
-pub(super) fn complete(observed: &Observations, checks: &mut [Check]) {
+pub(super) fn adapt_to_deployment(observed: &Observations, checks: &mut [Check]) {
     let all = &observed.containers;
     for check in checks.iter_mut().filter(|check| check.is_finding()) {
         let container = match &check.subject {
@@ -87,7 +87,7 @@ fn adapt_advice_to_node_container(
     container: &ContainerObservation,
     all: &[ContainerObservation],
 ) -> Option<String> {
-    let mut odd = oddities::of(container, all).into_iter();
+    let mut odd = oddities::find_differences(container, all).into_iter();
     if let Some(odd) = odd.find(|odd| odd.explains(check)) {
         check.summary = format!("{}: {}", check.summary, odd.said);
         return Some(odd.fix(container));
@@ -100,7 +100,8 @@ fn adapt_advice_to_node_container(
     (check.id == "DS-NET-017").then(|| format!("{fix}; after a change of the compose file: {anew}"))
 }
 
-/// The settings of a Redis in a container are arguments of its command, and its port is not published.
+/// Adapts a fix to a Redis in a container, whose settings are command arguments and whose port is
+/// not published.
 fn adapt_advice_to_redis_container(fix: &Fix, container: &ContainerObservation) -> Option<String> {
     let service = &container.service;
     match &fix.kind {

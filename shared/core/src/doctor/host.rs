@@ -1,17 +1,17 @@
 //! Checks of the machine.
 
 use super::observations::{NodeObservation, Observations};
-use super::{Check, Report, off};
+use super::{Check, Report, format_clock_offset};
 use crate::access::any_token_hint;
 
 /// Open files and sockets that a busy node needs.
-const OPEN_FILES: u64 = 4_096;
+const MIN_OPEN_FILES: u64 = 4_096;
 /// Minimum free disk space.
-const DISK: u64 = 1024 * 1024 * 1024;
+const MIN_FREE_DISK_BYTES: u64 = 1024 * 1024 * 1024;
 /// Minimum free inodes.
-const INODES: u64 = 10_000;
+const MIN_FREE_INODES: u64 = 10_000;
 /// Minimum free memory.
-const MEMORY: u64 = 256 * 1024 * 1024;
+const MIN_FREE_MEMORY_BYTES: u64 = 256 * 1024 * 1024;
 
 /// Clock differences above this are reported.
 const SKEW_MS: u64 = 1_000;
@@ -25,7 +25,7 @@ pub struct HostObservation {
     pub open_files: Option<u64>,
     /// Free bytes on the disk of the working directory.
     pub disk_free: Option<u64>,
-    /// Free inodes there; `None` also if there is no limit.
+    /// Free inodes on that disk, or `None` if unknown or unlimited.
     pub inodes_free: Option<u64>,
     /// Available memory in bytes.
     pub memory_free: Option<u64>,
@@ -34,22 +34,22 @@ pub struct HostObservation {
 /// What uses a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Occupied {
-    /// Nothing.
+    /// The port is not in use.
     Free,
-    /// That node.
+    /// The node with this NODE_ID listens on the port.
     Node(String),
-    /// A dsd that does not let the caller in, with its answer.
+    /// A dsd that rejects the caller listens on the port. Holds its error message.
     Closed(String),
     /// Another program, with a description.
     Other(String),
 }
 
-/// Checks the observations.
+/// Derives a report from the observations about a machine.
 pub fn check_host(observed: &HostObservation) -> Report {
-    let mut checks = ports(observed);
+    let mut checks = check_ports(observed);
     if let Some(most) = observed.open_files {
         let text = format!("a process can open {most} files");
-        checks.push(if most < OPEN_FILES {
+        checks.push(if most < MIN_OPEN_FILES {
             Check::warn("DS-HOST-002", text)
                 .because(format!("ulimit -Hn: {most}; each connection is an open file"))
                 .fix("raise the hard limit: LimitNOFILE=65536 in the unit, or /etc/security/limits.conf")
@@ -60,7 +60,7 @@ pub fn check_host(observed: &HostObservation) -> Report {
     let mib = |bytes: u64| bytes / 1024 / 1024;
     if let Some(free) = observed.disk_free {
         let text = format!("{} MiB are free on the disk here", mib(free));
-        checks.push(if free < DISK {
+        checks.push(if free < MIN_FREE_DISK_BYTES {
             Check::warn("DS-HOST-003", text)
                 .because("statvfs of the working directory")
                 .fix("free space, or move DATA_DIR to another disk")
@@ -68,7 +68,7 @@ pub fn check_host(observed: &HostObservation) -> Report {
             Check::pass("DS-HOST-003", text)
         });
     }
-    if let Some(left) = observed.inodes_free.filter(|left| *left < INODES) {
+    if let Some(left) = observed.inodes_free.filter(|left| *left < MIN_FREE_INODES) {
         checks.push(
             Check::warn(
                 "DS-HOST-003",
@@ -80,7 +80,7 @@ pub fn check_host(observed: &HostObservation) -> Report {
     }
     if let Some(free) = observed.memory_free {
         let text = format!("{} MiB of memory are available", mib(free));
-        checks.push(if free < MEMORY {
+        checks.push(if free < MIN_FREE_MEMORY_BYTES {
             Check::warn("DS-HOST-004", text)
                 .because("MemAvailable of /proc/meminfo")
                 .fix("stop unneeded processes, or lower CACHE_MEMORY_BYTES")
@@ -91,8 +91,8 @@ pub fn check_host(observed: &HostObservation) -> Report {
     Report::of(checks)
 }
 
-/// Nodes whose clock differs from that of this machine.
-pub(super) fn clocks(observed: &Observations) -> Vec<Check> {
+/// Reports nodes whose clock differs from that of this machine.
+pub(super) fn check_clocks(observed: &Observations) -> Vec<Check> {
     let ahead =
         |node: &NodeObservation| node.clock_ahead_ms.filter(|ms| ms.unsigned_abs() > SKEW_MS);
     let skewed = observed.nodes.iter().filter_map(|node| Some((node, ahead(node)?)));
@@ -101,7 +101,7 @@ pub(super) fn clocks(observed: &Observations) -> Vec<Check> {
             let text = format!("the clock of {} does not agree with this machine", node.node);
             Check::warn("DS-HOST-005", text)
                 .at(&node.node)
-                .because(format!("{} is {} this machine", node.node, off(ahead)))
+                .because(format!("{} is {} this machine", node.node, format_clock_offset(ahead)))
                 .fix("synchronise the clocks of all machines (for example with chrony)")
         })
         .collect();
@@ -111,7 +111,7 @@ pub(super) fn clocks(observed: &Observations) -> Vec<Check> {
     found
 }
 
-fn ports(observed: &HostObservation) -> Vec<Check> {
+fn check_ports(observed: &HostObservation) -> Vec<Check> {
     let mut found = Vec::new();
     for (address, node, occupied) in &observed.ports {
         let name = node.clone().unwrap_or_else(|| address.clone());

@@ -7,27 +7,27 @@ use super::raft::Group;
 use super::{Check, list};
 use crate::problem::Fix;
 
-/// All checks of membership.
+/// Checks that the nodes of `group` are members of its cluster.
 pub(super) fn checks(observed: &Observations, group: &Group<'_>, led: bool) -> Vec<Check> {
-    if group.forming() {
-        return misnamed(group);
+    if group.is_forming() {
+        return check_advertised_addresses(group);
     }
     let outside = group.nodes.iter().filter(|(node, raft)| {
         raft.voters.is_empty() && !group.voters.contains(&node.node) && !group.voters.is_empty()
     });
     let outside: Vec<&NodeObservation> = outside.map(|(node, _)| *node).collect();
-    let mut found: Vec<Check> = left_out(group, &outside).into_iter().collect();
+    let mut found: Vec<Check> = check_incomplete_formation(group, &outside).into_iter().collect();
     if found.is_empty() {
-        found.extend(outside.into_iter().map(|node| stranger(group, node)));
+        found.extend(outside.into_iter().map(|node| non_member_finding(group, node)));
     }
-    let mute = without_a_word(observed, group);
+    let mute = check_missing_raft_status(observed, group);
     found.extend(mute.into_iter().map(|check| if led { check.only_warns() } else { check }));
     found
 }
 
-/// Nodes with incomplete lists have formed a cluster without the others. The lists may have been
-/// completed since, but the cluster keeps its members.
-fn left_out(group: &Group<'_>, outside: &[&NodeObservation]) -> Option<Check> {
+/// Reports nodes that formed a cluster without the others because their lists were incomplete.
+/// Completing the lists later does not change the cluster's members.
+fn check_incomplete_formation(group: &Group<'_>, outside: &[&NodeObservation]) -> Option<Check> {
     let has = |one: &NodeObservation, other: &NodeObservation| one.peers().contains(&other.address);
     let lacks = |node: &NodeObservation| !outside.iter().any(|other| has(node, other));
     // If a member is missing, one of the others may be this member under a new name.
@@ -41,7 +41,8 @@ fn left_out(group: &Group<'_>, outside: &[&NodeObservation]) -> Option<Check> {
     let founders = group.nodes.iter().map(|(node, _)| *node);
     let founders = founders.filter(|node| !node.has_join_setting() && is_founder(node));
     let founders: Vec<&NodeObservation> = founders.collect();
-    // A whole cluster has not left a latecomer out by mistake.
+    // A node outside a cluster of three or more voters is a later addition, not a forgotten
+    // founder.
     let is_complete = group.voters.len() >= 3 && outside.len() < group.voters.len();
     let first = founders.first().filter(|_| !is_complete)?;
     let names = |nodes: &[&NodeObservation]| {
@@ -58,7 +59,7 @@ fn left_out(group: &Group<'_>, outside: &[&NodeObservation]) -> Option<Check> {
     };
     let said = founders
         .iter()
-        .map(|node| format!("PEER_ADDRESSES of {}: {}", node.node, none_or(&node.peers())));
+        .map(|node| format!("PEER_ADDRESSES of {}: {}", node.node, list_or_none(&node.peers())));
     let text = format!("{inside} formed a cluster without {others}");
     let check = Check::fail("DS-RAFT-014", text).at(&first.node).evidence(said).fix(fix);
     let members: Vec<String> = group.voters.iter().cloned().collect();
@@ -69,12 +70,12 @@ fn left_out(group: &Group<'_>, outside: &[&NodeObservation]) -> Option<Check> {
     )
 }
 
-fn none_or(all: &[String]) -> String {
+fn list_or_none(all: &[String]) -> String {
     if all.is_empty() { "none".to_owned() } else { list(all) }
 }
 
-/// A node that is unknown to the cluster, probably a member under another name.
-fn stranger(group: &Group<'_>, node: &NodeObservation) -> Check {
+/// Creates the finding for a node that the cluster does not know, probably a renamed member.
+fn non_member_finding(group: &Group<'_>, node: &NodeObservation) -> Check {
     let name = &node.node;
     let voters: Vec<String> = group.voters.iter().cloned().collect();
     let missing = group.missing();
@@ -95,7 +96,7 @@ fn stranger(group: &Group<'_>, node: &NodeObservation) -> Check {
 
 /// Nodes that advertise an address that the others do not use. Their member lists differ, although
 /// PEER_ADDRESSES are correct.
-fn misnamed(group: &Group<'_>) -> Vec<Check> {
+fn check_advertised_addresses(group: &Group<'_>) -> Vec<Check> {
     let mut found = Vec::new();
     for (node, raft) in &group.nodes {
         let others = || group.nodes.iter().filter(|(other, _)| other.node != node.node);
@@ -126,7 +127,7 @@ fn misnamed(group: &Group<'_>) -> Vec<Check> {
 }
 
 /// Voters that answer, but do not report the state of Raft in time.
-fn without_a_word(observed: &Observations, group: &Group<'_>) -> Vec<Check> {
+fn check_missing_raft_status(observed: &Observations, group: &Group<'_>) -> Vec<Check> {
     let missing = group.missing();
     let mute =
         observed.nodes.iter().filter(|node| node.raft.is_empty() && missing.contains(&node.node));

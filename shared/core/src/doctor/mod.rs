@@ -3,9 +3,9 @@
 //! `dsctl` collects [`Observations`] from its own machine and from each node; [`diagnose`]
 //! evaluates them. Anything that could not be observed is unknown, not unhealthy.
 //!
-//! Observations of nodes have priority over those of `dsctl`, because container names do not
-//! resolve on the host. A successful connection proves nothing, because the proxy of Docker accepts
-//! any; only the greeting does.
+//! Observations made by nodes take priority over those of `dsctl`, because container names do not
+//! resolve on the host. Only a completed handshake proves that a node is up, because Docker's proxy
+//! accepts every connection.
 //!
 //! Four general mechanisms find problems that have no specific rule: nodes report their problems
 //! and exit reasons (`node_report`), probes send the same requests as clients (`reported`),
@@ -83,12 +83,12 @@ pub use root_cause::Subject;
 /// The name of the lock, its owner and the queue that probes use. Their keys add `/NODE_ID`.
 pub const PROBE_NAME: &str = "dsync:doctor";
 
-/// True for these names: listings and events leave them out.
+/// Returns whether `name` is one that probes use. Listings and events omit such names.
 pub fn is_probe(name: &str) -> bool {
     name.strip_prefix(PROBE_NAME).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// What became of a check.
+/// The outcome of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Status {
@@ -98,9 +98,9 @@ pub enum Status {
     Skip,
     /// The state could not be determined.
     Unknown,
-    /// It works, but not for long or not for everyone.
+    /// The checked part works, but is at risk or does not work for everyone.
     Warn,
-    /// It does not work.
+    /// The checked part does not work.
     Fail,
 }
 
@@ -117,7 +117,8 @@ impl Status {
     }
 }
 
-/// One check and what came of it. A check has one line for each node that it finds something of.
+/// The result of a check. A check yields a separate result for each node that it finds a problem
+/// with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Check {
     /// Stable name: `DS-NET-002`.
@@ -126,17 +127,17 @@ pub struct Check {
     pub status: Status,
     /// The affected node, by NODE_ID or address.
     pub node: Option<String>,
-    /// One sentence.
+    /// A one-sentence summary of the result.
     pub summary: String,
     /// The evidence.
     pub evidence: Vec<String>,
-    /// How to fix it.
+    /// The suggested fix, if any.
     #[serde(serialize_with = "serialize_fix_as_text")]
     pub fix: Option<Fix>,
-    /// What it is about.
+    /// The node, store or group that the result is about.
     #[serde(skip)]
     pub subject: Subject,
-    /// It has seen only a consequence, although its check usually finds a cause.
+    /// Whether this finding shows only a symptom, although its check usually identifies a cause.
     #[serde(skip)]
     pub is_vague: bool,
 }
@@ -196,7 +197,7 @@ impl Check {
         Self { subject: Subject::Node(node.clone()), node: Some(node), ..self }
     }
 
-    /// Sets the subject, if the node is only a witness.
+    /// Sets the subject, for a finding whose node only observed the problem.
     #[must_use]
     pub fn about(self, subject: Subject) -> Self {
         Self { subject, ..self }
@@ -229,7 +230,7 @@ impl Check {
     }
 }
 
-/// How it is, in one word.
+/// The overall health that a report concludes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
@@ -241,16 +242,16 @@ pub enum Verdict {
     Failed,
 }
 
-/// The one thing to mend first.
+/// The finding that should be fixed first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RootCause {
-    /// The check that found it.
+    /// The id of the check that found the root cause.
     pub id: &'static str,
     /// The affected node.
     pub node: Option<String>,
-    /// One sentence.
+    /// A one-sentence summary of the root cause.
     pub summary: String,
-    /// How to fix it.
+    /// The suggested fix.
     pub fix: String,
     /// The first lines of its evidence.
     pub evidence: Vec<String>,
@@ -258,7 +259,7 @@ pub struct RootCause {
     pub effects: Vec<String>,
 }
 
-/// Everything that was found.
+/// The result of a doctor run: all checks, the verdict and the root cause.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Report {
     /// The overall result.
@@ -275,9 +276,9 @@ impl Report {
         Self::of_cluster(&Observations::default(), checks)
     }
 
-    /// The same for a cluster, whose parts depend on each other.
+    /// Creates a report for a cluster, using the dependencies in `observed` to find the root cause.
     fn of_cluster(observed: &Observations, mut checks: Vec<Check>) -> Self {
-        checks.sort_by_key(|check| (place(check.id), std::cmp::Reverse(check.status)));
+        checks.sort_by_key(|check| (catalog_position(check.id), std::cmp::Reverse(check.status)));
         let worst = checks.iter().map(|check| check.status).max().unwrap_or(Status::Pass);
         let verdict = match worst {
             Status::Fail => Verdict::Failed,
@@ -297,7 +298,7 @@ impl Report {
 }
 
 /// Position of a check in the catalogue.
-fn place(id: &str) -> usize {
+fn catalog_position(id: &str) -> usize {
     catalog().position(|entry| entry.id == id).unwrap_or(usize::MAX)
 }
 
@@ -305,7 +306,8 @@ fn category(check: &Check) -> Category {
     entry(check.id).map_or(Category::Network, |entry| entry.category)
 }
 
-/// Adds a check. If there is the same finding about its subject already, only its evidence is new.
+/// Adds a check. If `found` already has the same finding for the same subject, keeps the more
+/// severe or more specific one and combines their evidence.
 fn merge(found: &mut Vec<Check>, mut check: Check) {
     let is_the_same =
         |old: &&mut Check| old.is_finding() && old.id == check.id && old.subject.is(&check.subject);
@@ -320,14 +322,14 @@ fn merge(found: &mut Vec<Check>, mut check: Check) {
     old.evidence.extend(check.evidence);
 }
 
-/// The difference of a clock: "2500 ms ahead of", "3600 s behind".
-fn off(ahead_ms: i64) -> String {
+/// Formats a clock offset, such as "2500 ms ahead of" or "3600 s behind".
+fn format_clock_offset(ahead_ms: i64) -> String {
     let ms = ahead_ms.unsigned_abs();
     let way = if ahead_ms < 0 { "behind" } else { "ahead of" };
     if ms < 10_000 { format!("{ms} ms {way}") } else { format!("{} s {way}", (ms + 500) / 1_000) }
 }
 
-/// "a", "a and b", "a, b and c".
+/// Joins items as an English list: "a", "a and b", or "a, b and c".
 fn list(all: &[String]) -> String {
     match all {
         [] => String::new(),

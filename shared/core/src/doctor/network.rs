@@ -10,7 +10,7 @@ mod passed;
 mod peer_lists;
 mod unanswered;
 
-use self::absence::{absent, anybody, is_any_mute};
+use self::absence::{absent_node_finding, check_any_node_answers, is_any_unresponsive};
 use super::dial::{AddressSource, Dial, DialClass, DialResult};
 use super::observations::{NodeObservation, Observations};
 use super::{Check, clusters, list, merge, security};
@@ -21,24 +21,24 @@ use crate::problem::Fix;
 pub(super) use self::absence::with_container;
 pub use dns::LookUp;
 
-/// All checks of the network.
+/// Runs all network checks.
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let mut found = Vec::new();
-    found.extend(anybody(observed));
+    found.extend(check_any_node_answers(observed));
     for node in &observed.nodes {
-        found.extend(in_a_container(node));
-        found.extend(links::misadvertised(observed, node));
-        found.extend(of_its_peers(observed, node));
+        found.extend(check_container_addresses(node));
+        found.extend(links::check_advertised_address(observed, node));
+        found.extend(check_peer_connections(observed, node));
     }
     found.extend(duplicate_ids::checks(observed));
     found.extend(clusters::checks(observed));
     found.extend(other_roles::checks(observed));
     found.extend(unanswered::checks(observed));
-    found.extend(peer_lists::beside(observed));
-    found.extend(from_here(observed));
-    found.extend(peer_lists::agreement(observed));
+    found.extend(peer_lists::check_unlisted_nodes(observed));
+    found.extend(check_connections_from_dsctl(observed));
+    found.extend(peer_lists::check_lists_agree(observed));
     found.extend(dns::checks(observed, &found));
-    // Several nodes may have seen the same.
+    // Merge duplicates, because several nodes may have observed the same problem.
     for check in std::mem::take(&mut found) {
         merge(&mut found, check);
     }
@@ -47,7 +47,7 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
 }
 
 /// The NODE_ID for an address, as other nodes know it.
-fn who(observed: &Observations, address: &str) -> Option<String> {
+fn node_id_at(observed: &Observations, address: &str) -> Option<String> {
     let by_address = observed.nodes.iter().find(|node| node.address == address);
     let voters = || {
         let rafts = observed.nodes.iter().filter_map(NodeObservation::raft_now);
@@ -60,9 +60,9 @@ fn who(observed: &Observations, address: &str) -> Option<String> {
     by_address.map(|node| node.node.clone()).or_else(voters).or_else(known)
 }
 
-/// The NODE_ID, or the address if it is unknown.
+/// Returns the NODE_ID of the node at `address`, or the address itself if the id is unknown.
 pub(super) fn label(observed: &Observations, address: &str) -> String {
-    who(observed, address).unwrap_or_else(|| address.to_owned())
+    node_id_at(observed, address).unwrap_or_else(|| address.to_owned())
 }
 
 /// Whether only its own machine can reach a `host:port`.
@@ -80,7 +80,7 @@ pub(super) fn is_contained(node: &NodeObservation) -> bool {
     node.container == Some(true) && !is_loopback(&node.address)
 }
 
-fn in_a_container(node: &NodeObservation) -> Vec<Check> {
+fn check_container_addresses(node: &NodeObservation) -> Vec<Check> {
     if !is_contained(node) {
         return Vec::new();
     }
@@ -111,16 +111,16 @@ fn in_a_container(node: &NodeObservation) -> Vec<Check> {
 }
 
 /// Checks the connections of a node to its peers.
-fn of_its_peers(observed: &Observations, node: &NodeObservation) -> Vec<Check> {
+fn check_peer_connections(observed: &Observations, node: &NodeObservation) -> Vec<Check> {
     let mut found = Vec::new();
     let mut at: VecMap<&str, &str> = VecMap::new();
     for peer in node.peers() {
         let Some((peer, dial)) = node.dials.get_key_value(&peer) else { continue };
         if dial.class == DialClass::Ok {
-            found.extend(of_a_peer_that_answers(observed, node, peer, dial));
+            found.extend(check_reachable_peer(observed, node, peer, dial));
             if let Some(name) = dial.node.as_deref()
                 && let Some(other) = at.insert(name, peer)
-                && !is_twin(observed, name)
+                && !is_duplicate_node_id(observed, name)
                 && !node.has_join_setting()
             {
                 let text = format!("{} lists {name} twice", node.node);
@@ -135,18 +135,18 @@ fn of_its_peers(observed: &Observations, node: &NodeObservation) -> Vec<Check> {
                 );
             }
         } else {
-            found.extend(of_a_peer_that_does_not(observed, node, peer, dial));
+            found.extend(check_unreachable_peer(observed, node, peer, dial));
         }
     }
     found
 }
 
 /// True if several processes have that name, which another check reports.
-fn is_twin(observed: &Observations, name: &str) -> bool {
+fn is_duplicate_node_id(observed: &Observations, name: &str) -> bool {
     observed.nodes.iter().filter(|node| node.node == name).count() > 1
 }
 
-fn of_a_peer_that_answers(
+fn check_reachable_peer(
     observed: &Observations,
     node: &NodeObservation,
     peer: &str,
@@ -154,7 +154,7 @@ fn of_a_peer_that_answers(
 ) -> Option<Check> {
     let name = dial.node.as_deref()?;
     if name == node.node {
-        return (!is_twin(observed, name) && !node.has_join_setting()).then(|| {
+        return (!is_duplicate_node_id(observed, name) && !node.has_join_setting()).then(|| {
             Check::fail("DS-NET-005", format!("{name} has itself in PEER_ADDRESSES"))
                 .at(name)
                 .because(format!("{peer} in PEER_ADDRESSES of {name} leads back to {name}"))
@@ -167,7 +167,7 @@ fn of_a_peer_that_answers(
     if other.role == node.role {
         return None;
     }
-    miscast(observed, other).or_else(|| miscast(observed, node)).or_else(|| {
+    check_wrong_role(observed, other).or_else(|| check_wrong_role(observed, node)).or_else(|| {
         let text = format!("{} has {name}, a {} node, in PEER_ADDRESSES", node.node, other.role);
         Some(Check::fail("DS-NET-008", text)
             .at(&node.node)
@@ -180,13 +180,14 @@ fn of_a_peer_that_answers(
     })
 }
 
-/// A node that all its peers list, although they all have another role: its own role is the mistake.
-fn miscast(observed: &Observations, node: &NodeObservation) -> Option<Check> {
+/// Reports a node that runs with the wrong role: all its peers list it, and they all have the same
+/// other role.
+fn check_wrong_role(observed: &Observations, node: &NodeObservation) -> Option<Check> {
     let leads = |from: &NodeObservation, to: &NodeObservation| peer_lists::lists(from, to);
     let peers: Vec<&NodeObservation> =
         observed.nodes.iter().filter(|one| leads(node, one)).collect();
     let role: Role = peers.first()?.role;
-    // Of two nodes alone, the one whose name has the role of the other is meant.
+    // With only two nodes, blame the one whose name contains the other node's role.
     let is_odd = peers.len() > 1 || node.node.contains(role.as_str());
     if role == node.role || !is_odd || !peers.iter().all(|one| one.role == role && leads(one, node))
     {
@@ -203,7 +204,7 @@ fn miscast(observed: &Observations, node: &NodeObservation) -> Option<Check> {
     )
 }
 
-fn of_a_peer_that_does_not(
+fn check_unreachable_peer(
     observed: &Observations,
     node: &NodeObservation,
     peer: &str,
@@ -228,29 +229,29 @@ fn of_a_peer_that_does_not(
         return None;
     }
     if dial.class.is_other() || dial.class == DialClass::Busy {
-        return Some(absent(observed, &name, peer, dial).because(said));
+        return Some(absent_node_finding(observed, &name, peer, dial).because(said));
     }
     if dial.class.is_shut() {
-        let odd = security::odd(observed, &node.node, &name, dial.class);
-        return Some(absent(observed, odd, peer, dial).because(said));
+        let odd = security::node_at_fault(observed, &node.node, &name, dial.class);
+        return Some(absent_node_finding(observed, odd, peer, dial).because(said));
     }
-    if let Some(check) = peer_lists::elsewhere(observed, node, peer, dial) {
+    if let Some(check) = peer_lists::check_address_mismatch(observed, node, peer, dial) {
         return Some(check.because(said));
     }
-    let way = links::closed(observed, node, peer, &name);
+    let way = links::check_blocked_link(observed, node, peer, &name);
     let check = match way {
-        Some(_) if dial.class == DialClass::Dns => dns::unresolved(node, peer, &name),
+        Some(_) if dial.class == DialClass::Dns => dns::unresolved_host_finding(node, peer, &name),
         Some(check) => check,
-        None => return Some(absent(observed, &name, peer, dial).because(said)),
+        None => return Some(absent_node_finding(observed, &name, peer, dial).because(said)),
     };
     Some(with_container(observed, peer, check.because(said)))
 }
 
 /// Checks the connections from `dsctl`. Addresses that other nodes can reach are not reported,
 /// because container names do not resolve on the host.
-fn from_here(observed: &Observations) -> Vec<Check> {
+fn check_connections_from_dsctl(observed: &Observations) -> Vec<Check> {
     // If no node answers at all, report this once instead of once per address.
-    if observed.nodes.is_empty() && !is_any_mute(observed) {
+    if observed.nodes.is_empty() && !is_any_unresponsive(observed) {
         let ended = |one: &DialResult| {
             exit_reason::finding(observed, &label(observed, &one.address), &one.address)
         };
@@ -276,17 +277,18 @@ fn from_here(observed: &Observations) -> Vec<Check> {
             || class.is_shut();
         let told =
             observed.nodes.iter().any(answers) || peer_lists::is_elsewhere(observed, address);
-        // `dsctl` has the secret of the nodes that answer, and one of those may be the odd one.
+        // `dsctl` shares the secret of the nodes that answer, and one of those may be the node with
+        // the wrong secret.
         let is_blameless = class == DialClass::Secret
             && observed.nodes.iter().any(|node| {
                 node.dials.get(address).is_some_and(|dial| dial.class == class)
-                    && security::odd(observed, &node.node, &name, class) != name
+                    && security::node_at_fault(observed, &node.node, &name, class) != name
             });
         if class == DialClass::Ok || !missed || told || is_blameless {
             continue;
         }
         let said = format!("from here: {address}: {}", dial.detail);
-        let check = absent(observed, &name, address, dial).because(said);
+        let check = absent_node_finding(observed, &name, address, dial).because(said);
         // If other nodes answer, and none of them knows a node there, there is probably none.
         let guess =
             *listed == AddressSource::Default && !observed.nodes.is_empty() && name == *address;

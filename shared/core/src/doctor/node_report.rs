@@ -59,7 +59,7 @@ pub struct ExitReport {
 pub struct PeerReport {
     /// The address of the peer.
     pub address: String,
-    /// If the last greeting failed, the name of its [`DialClass`](super::DialClass).
+    /// If the last hello failed, the name of its [`DialClass`](super::DialClass).
     #[record(tag = 1, since = 4)]
     pub failure: Option<String>,
     /// The result of the DNS lookup of the peer's host name.
@@ -80,7 +80,7 @@ pub struct NodeReport {
     /// The exit reports of nodes that have not come back.
     #[record(nested)]
     pub exits: Vec<ExitReport>,
-    /// The connection state of each peer that the node greets.
+    /// The connection state of each peer that the node sends hellos to.
     #[record(nested)]
     pub peers: Vec<PeerReport>,
     /// The supervisor that started the node, if known.

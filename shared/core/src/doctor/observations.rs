@@ -15,15 +15,16 @@ use crate::protocol::error::CausedFault;
 use crate::protocol::name::Name;
 use crate::work::Survey;
 
-/// Among the settings of a node: the other members of its Raft group, once one was added or removed.
+/// Name of a reported setting: the other members of the node's Raft group. Only present once a
+/// member was added or removed.
 pub const PEERS_IN_FORCE: &str = "PEER_ADDRESSES in force";
 
 /// The state of Raft at one node at one time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftObservation {
-    /// `leader`, `follower`, `candidate`, `learner`, `forming`, `stopped`.
+    /// The Raft state: `leader`, `follower`, `candidate`, `learner`, `forming` or `stopped`.
     pub state: String,
-    /// Term.
+    /// The current Raft term.
     pub term: u64,
     /// NODE_ID of the leader, as the node knows it.
     pub leader: Option<String>,
@@ -31,11 +32,11 @@ pub struct RaftObservation {
     pub committed: u64,
     /// Applied index.
     pub applied: u64,
-    /// Its raft id.
+    /// The Raft id of the node.
     pub id: u64,
     /// Voters: NODE_ID and address.
     pub voters: Vec<(String, String)>,
-    /// Their raft ids.
+    /// The Raft ids of the voters.
     pub voter_ids: Vec<u64>,
     /// For a leader: time since the last acknowledgement of a majority.
     pub quorum_ack_age_ms: Option<u64>,
@@ -47,9 +48,9 @@ pub struct RaftObservation {
     pub last_election: Option<String>,
     /// Minimum election timeout.
     pub election_timeout_ms: u64,
-    /// Fingerprint of its member list.
+    /// The fingerprint of the node's member list.
     pub fingerprint: u64,
-    /// Problems that it reports.
+    /// The Raft problems that the node reports.
     pub problems: Vec<String>,
 }
 
@@ -146,7 +147,7 @@ pub struct RedisObservation {
     pub replica: Option<bool>,
     /// Whether the server keeps an append-only file.
     pub aof: Option<bool>,
-    /// Why the last write to its append-only file or snapshot failed.
+    /// Why the server's last write to its append-only file or snapshot failed.
     pub disk_fault: Option<String>,
     /// The server's `maxmemory-policy`.
     pub eviction: Option<String>,
@@ -154,7 +155,7 @@ pub struct RedisObservation {
     pub used: Option<u64>,
     /// Memory limit in bytes; 0: none.
     pub limit: Option<u64>,
-    /// How far its clock is ahead of the node's clock.
+    /// How far the server's clock is ahead of the node's clock.
     pub clock_ahead_ms: Option<i64>,
     /// The error with which the server refuses writes, if it does.
     pub refuses_writes: Option<String>,
@@ -165,49 +166,49 @@ pub struct RedisObservation {
 /// A node that answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeObservation {
-    /// NODE_ID.
+    /// The NODE_ID of the node.
     pub node: String,
-    /// Its role.
+    /// The role of the node.
     pub role: Role,
     /// The address that `dsctl` used.
     pub reached: String,
-    /// The address that it advertises.
+    /// The address that the node advertises.
     pub address: String,
-    /// The address on which it listens.
+    /// The address on which the node listens.
     pub listen: String,
     /// Version of the program.
     pub version: String,
-    /// The cluster that it belongs to, if any.
+    /// The cluster that the node belongs to, if any.
     pub cluster: Option<ClusterId>,
     /// Start counter and process id, which distinguish two processes with the same name.
     pub run: (u64, u32),
-    /// `forming`, `serving`, `no-leader`, `stopping`.
+    /// The state of the node, such as `forming`, `serving`, `no-leader` or `stopping`.
     pub state: String,
-    /// Problems that it reports.
+    /// The problems that the node reports.
     pub problems: Vec<Problem>,
-    /// Time since its process started.
+    /// The time since the node's process started.
     pub uptime_ms: u64,
-    /// It runs in a container; `None`: unknown.
+    /// Whether the node runs in a container, or `None` if that is unknown.
     pub container: Option<bool>,
     /// The supervisor that started the node, if known.
     pub supervisor: Option<Supervisor>,
     /// Effective settings, by key.
     pub settings: BTreeMap<String, String>,
-    /// Where each was set: `file:line`, `environment`, `default`.
+    /// Where each setting was set: `file:line`, `environment` or `default`.
     pub sources: BTreeMap<String, String>,
-    /// Its connection attempts to all configured addresses.
+    /// The node's connection attempts to all configured addresses.
     pub dials: BTreeMap<String, Dial>,
     /// The node's DNS lookup results, by peer address.
     pub look_ups: BTreeMap<String, LookUp>,
-    /// For how long these addresses have not answered its greetings.
+    /// The time since each of these addresses last answered a hello from the node.
     pub heard_ms_ago: BTreeMap<String, u64>,
     /// The state of Raft, observed once or twice, in order.
     pub raft: Vec<RaftObservation>,
-    /// Its Redis, if it uses one.
+    /// The node's view of its Redis, if it uses one.
     pub redis: Option<RedisObservation>,
-    /// Free bytes on the disk of its data.
+    /// Free bytes on the disk of the node's DATA_DIR.
     pub disk_free: Option<u64>,
-    /// How far its clock is ahead of this machine's clock, within the accuracy of the request.
+    /// How far the node's clock is ahead of this machine's, within the accuracy of the request.
     pub clock_ahead_ms: Option<i64>,
 }
 
@@ -217,12 +218,12 @@ impl NodeObservation {
         self.settings.get(key).map_or("", String::as_str)
     }
 
-    /// The address of its Redis, if it uses one.
+    /// Returns the address of the node's Redis, if it uses one.
     pub(super) fn store(&self) -> Option<String> {
         if self.setting("STORE") != "redis" && self.redis.is_none() {
             return None;
         }
-        // Nodes may list these in any order.
+        // Sort the addresses, because nodes may list them in any order.
         let mut several =
             [self.addresses("REDIS_CLUSTER"), self.addresses("REDIS_SENTINELS")].concat();
         several.sort();
@@ -245,7 +246,7 @@ impl NodeObservation {
         !self.addresses("JOIN").is_empty()
     }
 
-    /// The other nodes of its type.
+    /// Returns the addresses of the other nodes of this node's role.
     pub(super) fn peers(&self) -> Vec<String> {
         let is_edited = self.settings.contains_key(PEERS_IN_FORCE);
         self.addresses(if is_edited { PEERS_IN_FORCE } else { "PEER_ADDRESSES" })
@@ -279,9 +280,9 @@ pub struct ProbeObservation {
     pub flushed_us: u64,
     /// When each follower had acknowledged it.
     pub acked_us: Vec<(String, u64)>,
-    /// Committed.
+    /// When the write was committed.
     pub committed_us: u64,
-    /// Applied.
+    /// When the write was applied.
     pub applied_us: u64,
 }
 
@@ -303,7 +304,7 @@ pub struct WriteObservation {
     pub probes: Vec<ProbeObservation>,
     /// Writes through other nodes.
     pub handed: Vec<ForwardedWrite>,
-    /// Failures.
+    /// The errors of the writes that failed.
     pub failures: Vec<String>,
     /// The caller has no permission to write.
     pub denied: bool,
@@ -311,16 +312,16 @@ pub struct WriteObservation {
     pub timeout_ms: u64,
 }
 
-/// What a client would do with a role, done through one node.
+/// The result of a probe, which sends a client's typical requests for one role through one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientProbe {
-    /// The node.
+    /// The NODE_ID of the node that ran the probe.
     pub by: String,
-    /// The role.
+    /// The role that was tested.
     pub role: Role,
-    /// Why it did not work.
+    /// The error, or `None` if the probe succeeded.
     pub fault: Option<CausedFault>,
-    /// It had less time than it should have, because other checks took long.
+    /// Whether the probe had a shortened timeout, because earlier checks took too long.
     pub is_hurried: bool,
 }
 
@@ -358,7 +359,7 @@ pub struct WorkObservation {
     pub locks: Option<Result<Survey, String>>,
 }
 
-/// All observations.
+/// Everything that the doctor has observed about a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Observations {
     /// Addresses that `dsctl` tried to reach.
@@ -371,13 +372,13 @@ pub struct Observations {
     pub queues: Option<QueuesObservation>,
     /// Jobs and locks that are stuck.
     pub work: WorkObservation,
-    /// How full the cache is; `None`: there is none, it did not answer, or its upgrade is not finished.
+    /// The cache usage, or `None` if there is no cache, it did not answer, or it is mid-upgrade.
     pub cache: Option<Usage>,
     /// Progress of upgrades, for each role.
     pub upgrades: Vec<Upgrade>,
     /// Containers created by Compose on the machine of `dsctl`, if they can be listed.
     pub containers: Vec<ContainerObservation>,
-    /// The checks of these containers, if they were asked for.
+    /// The results of checking `containers`, if that was requested.
     pub of_containers: Vec<Check>,
     /// The findings about the file of the node that is installed on this machine.
     pub of_installed_file: Vec<Check>,

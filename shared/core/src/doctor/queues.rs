@@ -3,11 +3,11 @@
 use super::Check;
 use super::observations::{Observations, QueuesObservation};
 
-/// The check of queues, if any could be counted.
+/// Reports queues whose counts do not match their jobs, if queues could be audited.
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let Some(queues) = &observed.queues else { return Vec::new() };
     if queues.findings.is_empty() {
-        return good(queues).into_iter().collect();
+        return summarize_audit(queues).into_iter().collect();
     }
     let wrong = queues.findings.iter().map(|(queue, why)| {
         Check::warn("DS-QUEUE-001", format!("the counts of queue {queue} do not match its jobs"))
@@ -20,8 +20,9 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     wrong.collect()
 }
 
-/// What was checked, and why not everything; `None`: there are no queues.
-fn good(queues: &QueuesObservation) -> Option<Check> {
+/// Summarizes an audit without findings: how many queues were checked, and why any were skipped.
+/// Returns `None` if there are no queues.
+fn summarize_audit(queues: &QueuesObservation) -> Option<Check> {
     let QueuesObservation { audited, more, late, .. } = queues;
     let left = match (late, audited) {
         (Some(queue), 0) => {

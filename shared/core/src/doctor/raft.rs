@@ -9,8 +9,8 @@ use super::{Absence, Check, Subject, disks, list, members, replicas};
 use crate::collections::vec_map::VecMap;
 use crate::node::Role;
 
-/// A leader without the acknowledgement of a majority for this long does not count.
-const FRESH_MS: u64 = 1_500;
+/// A leader that no majority has acknowledged for this long is not counted as the leader.
+const MAX_QUORUM_ACK_AGE_MS: u64 = 1_500;
 /// The fix for nodes with `JOIN` that have found no cluster.
 const INIT_FIX: &str = "if the cluster exists, start its nodes; to create it, start every node \
     in JOIN, and run dsctl cluster init";
@@ -37,7 +37,7 @@ impl<'a> Group<'a> {
             .map(|(_, raft)| raft.voters.iter().map(|(node, _)| node.clone()).collect())
             .unwrap_or_default();
         if voters.is_empty() {
-            voters = planned(&nodes);
+            voters = planned_voters(&nodes);
         }
         let known = best.map_or(&[][..], |(_, raft)| &raft.voter_ids);
         let (former, here): (Vec<_>, Vec<_>) =
@@ -77,18 +77,18 @@ impl<'a> Group<'a> {
     /// The leader that a majority acknowledges.
     fn leader(&self) -> Option<&'a NodeObservation> {
         let fresh =
-            |raft: &RaftObservation| raft.quorum_ack_age_ms.is_none_or(|age| age < FRESH_MS);
+            |raft: &RaftObservation| raft.quorum_ack_age_ms.is_none_or(|age| age < MAX_QUORUM_ACK_AGE_MS);
         let leaders = self.leaders();
         let fresh = leaders.iter().filter(|(_, raft)| fresh(raft));
         fresh.max_by_key(|(_, raft)| raft.term).map(|(node, _)| *node)
     }
 
-    pub(super) fn forming(&self) -> bool {
+    pub(super) fn is_forming(&self) -> bool {
         self.nodes.iter().all(|(_, raft)| raft.voters.is_empty())
     }
 
     fn awaits_init(&self) -> bool {
-        self.forming() && self.nodes.iter().all(|(node, _)| node.has_join_setting())
+        self.is_forming() && self.nodes.iter().all(|(node, _)| node.has_join_setting())
     }
 
     pub(super) fn missing(&self) -> Vec<String> {
@@ -100,15 +100,17 @@ impl<'a> Group<'a> {
         let mut seats = self.nodes.iter().flat_map(|(_, raft)| &raft.voters);
         let address = seats.find(|(node, _)| node == name).map_or(name, |(_, at)| at);
         let dials = self.nodes.iter().filter_map(|(node, _)| node.dials.get(address));
-        // A node that greets its peers, but not the doctor, is running.
+        // A node that completes handshakes with its peers, but does not answer the doctor, is
+        // running.
         let of_dial = |class| {
             if class == DialClass::Ok { Some(Absence::Slow) } else { Absence::of(class) }
         };
         dials.filter_map(|dial| of_dial(dial.class)).min()
     }
 
-    /// Returns the leader if it has turned the doctor away, but a majority follows it.
-    fn full_leader(&self) -> Option<String> {
+    /// Returns the leader if it rejected the doctor's connection as busy, but a majority follows
+    /// it.
+    fn busy_leader(&self) -> Option<String> {
         self.missing().into_iter().find(|name| {
             let follows = |raft: &RaftObservation| {
                 raft.state == "follower" && raft.leader.as_ref() == Some(name)
@@ -136,8 +138,8 @@ fn is_former(raft: &RaftObservation, known: &[u64]) -> bool {
     !known.is_empty() && raft.voter_ids.contains(&raft.id) && !known.contains(&raft.id)
 }
 
-/// Nodes that run on outdated data.
-fn former<'a>(group: &'a Group<'_>) -> impl Iterator<Item = Check> + 'a {
+/// Reports nodes that run on data from before they were replaced.
+fn check_outdated_members<'a>(group: &'a Group<'_>) -> impl Iterator<Item = Check> + 'a {
     group.former.iter().map(|node| {
         Check::warn("DS-RAFT-010", format!("{node} runs on old data, from before it was replaced"))
             .at(node)
@@ -150,7 +152,7 @@ fn former<'a>(group: &'a Group<'_>) -> impl Iterator<Item = Check> + 'a {
 }
 
 /// The future voters, according to the configuration of the nodes.
-fn planned(nodes: &[(&NodeObservation, &RaftObservation)]) -> BTreeSet<String> {
+fn planned_voters(nodes: &[(&NodeObservation, &RaftObservation)]) -> BTreeSet<String> {
     let mut all: BTreeSet<String> = nodes.iter().map(|(node, _)| node.node.clone()).collect();
     for (node, _) in nodes {
         for peer in node.peers() {
@@ -163,33 +165,33 @@ fn planned(nodes: &[(&NodeObservation, &RaftObservation)]) -> BTreeSet<String> {
     all
 }
 
-/// All checks of Raft.
+/// Runs the Raft checks for each role.
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let mut found = Vec::new();
     for role in clusters::ROLES {
         let mut groups =
-            clusters::of(observed, role).into_iter().map(|nodes| Group::of(role, nodes));
+            clusters::group_by_cluster(observed, role).into_iter().map(|nodes| Group::of(role, nodes));
         let Some(group) = groups.next() else { continue };
         // Another check reports nodes in other clusters. Only their disks matter here.
         found.extend(groups.flat_map(|other| disks::checks(&other)).filter(Check::is_finding));
         let led = group.leader();
-        let mut of_all = vec![has_leader(&group, led)];
-        let is_led = led.is_some() || group.full_leader().is_some();
-        of_all.extend(majority(&group, is_led));
-        found.extend(enough(&group));
-        found.extend(former(&group));
-        found.extend(disks::wiped(&group, led.is_some()));
+        let mut of_all = vec![check_leader(&group, led)];
+        let is_led = led.is_some() || group.busy_leader().is_some();
+        of_all.extend(check_majority(&group, is_led));
+        found.extend(check_voter_count(&group));
+        found.extend(check_outdated_members(&group));
+        found.extend(disks::check_lost_data(&group, led.is_some()));
         found.extend(members::checks(observed, &group, led.is_some()));
-        if !is_led && group.forming() {
-            of_all.extend(formation(&group));
+        if !is_led && group.is_forming() {
+            of_all.extend(check_formation(&group));
         } else if !is_led && group.has_majority() {
-            of_all.extend(elections(&group));
+            of_all.extend(check_elections(&group));
         }
         if !is_led {
-            of_all.extend(apart(&group));
+            of_all.extend(check_partition(&group));
         }
         found.extend(of_all.into_iter().map(|check| check.about(Subject::Group(role))));
-        found.extend(two_leaders(&group));
+        found.extend(check_two_leaders(&group));
         found.extend(replicas::checks(&group));
         found.extend(disks::checks(&group));
     }
@@ -199,7 +201,7 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     found
 }
 
-fn has_leader(group: &Group<'_>, leader: Option<&NodeObservation>) -> Check {
+fn check_leader(group: &Group<'_>, leader: Option<&NodeObservation>) -> Check {
     let role = group.role;
     if let Some(leader) = leader {
         let term = leader.raft_now().map_or(0, |raft| raft.term);
@@ -208,7 +210,7 @@ fn has_leader(group: &Group<'_>, leader: Option<&NodeObservation>) -> Check {
             format!("{} leads the {role} nodes in term {term}", leader.node),
         );
     }
-    if let Some(leader) = group.full_leader() {
+    if let Some(leader) = group.busy_leader() {
         let text = format!("{leader} leads the {role} nodes, according to its followers");
         return Check::pass("DS-RAFT-001", text);
     }
@@ -218,7 +220,7 @@ fn has_leader(group: &Group<'_>, leader: Option<&NodeObservation>) -> Check {
     });
     let fix = if group.awaits_init() {
         INIT_FIX.to_owned()
-    } else if group.forming() {
+    } else if group.is_forming() {
         "start every node in PEER_ADDRESSES".to_owned()
     } else if group.has_majority() {
         format!(
@@ -230,11 +232,11 @@ fn has_leader(group: &Group<'_>, leader: Option<&NodeObservation>) -> Check {
     Check::fail("DS-RAFT-001", format!("the {role} nodes have no leader")).evidence(views).fix(fix)
 }
 
-fn majority(group: &Group<'_>, led: bool) -> Option<Check> {
+fn check_majority(group: &Group<'_>, led: bool) -> Option<Check> {
     let here = group.here.len();
     let all = group.voters.len();
     let role = group.role;
-    if group.forming() && group.has_majority() {
+    if group.is_forming() && group.has_majority() {
         return None;
     }
     let text = format!("{here} of {all} voting {role} nodes can be reached");
@@ -257,7 +259,7 @@ fn majority(group: &Group<'_>, led: bool) -> Option<Check> {
     Some(Check::fail("DS-RAFT-002", text).at(first).because(said).fix(fix))
 }
 
-fn enough(group: &Group<'_>) -> Option<Check> {
+fn check_voter_count(group: &Group<'_>) -> Option<Check> {
     let all = group.voters.len();
     if all >= 3 {
         return Some(Check::pass("DS-RAFT-003", format!("{all} {} nodes vote", group.role)));
@@ -284,7 +286,7 @@ fn enough(group: &Group<'_>) -> Option<Check> {
     Some(check.fix("run three nodes: start more with a member in JOIN, then `dsctl cluster add`"))
 }
 
-fn formation(group: &Group<'_>) -> Option<Check> {
+fn check_formation(group: &Group<'_>) -> Option<Check> {
     let mut evidence = Vec::new();
     let mut silent = BTreeSet::new();
     for (node, raft) in &group.nodes {
@@ -324,8 +326,8 @@ fn formation(group: &Group<'_>) -> Option<Check> {
     Some(Check::fail("DS-RAFT-004", text).at(&first.node).evidence(evidence).fix(fix))
 }
 
-/// The term rises although the nodes can reach each other.
-fn elections(group: &Group<'_>) -> Option<Check> {
+/// Reports elections that have no winner: the term keeps rising although a majority answers.
+fn check_elections(group: &Group<'_>) -> Option<Check> {
     let rises = |node: &NodeObservation| match (node.raft.first(), node.raft.last()) {
         (Some(first), Some(last)) => last.term.saturating_sub(first.term),
         _ => 0,
@@ -343,7 +345,7 @@ fn elections(group: &Group<'_>) -> Option<Check> {
         check = check.because(format!(
             "{}: flush p99 {:.1} ms, election timeout {} ms",
             node.node,
-            ms(raft.fsync_p99_us),
+            micros_to_ms(raft.fsync_p99_us),
             raft.election_timeout_ms
         ));
     }
@@ -354,12 +356,12 @@ fn elections(group: &Group<'_>) -> Option<Check> {
 }
 
 #[expect(clippy::cast_precision_loss, clippy::as_conversions, reason = "shown with one digit")]
-pub(super) fn ms(us: u64) -> f64 {
+pub(super) fn micros_to_ms(us: u64) -> f64 {
     us as f64 / 1_000.0
 }
 
-/// Voters that answer `dsctl`, but cannot reach each other.
-fn apart(group: &Group<'_>) -> Option<Check> {
+/// Reports voters that answer `dsctl`, but cannot reach each other.
+fn check_partition(group: &Group<'_>) -> Option<Check> {
     let mut evidence = Vec::new();
     let mut cut: VecMap<&str, usize> = VecMap::new();
     for (node, _) in &group.nodes {
@@ -386,7 +388,7 @@ fn apart(group: &Group<'_>) -> Option<Check> {
     Some(Check::fail("DS-RAFT-006", text).at(most).evidence(evidence).fix(fix))
 }
 
-fn two_leaders(group: &Group<'_>) -> Option<Check> {
+fn check_two_leaders(group: &Group<'_>) -> Option<Check> {
     let mut leaders = group.leaders();
     leaders.sort_by_key(|(_, raft)| raft.term);
     let [.., (old, before), (new, now)] = &leaders[..] else { return None };

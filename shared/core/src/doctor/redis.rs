@@ -3,7 +3,7 @@
 use super::network::{is_contained, is_loopback, with_container};
 use super::observations::{NodeObservation, Observations, RedisClass, RedisObservation};
 use super::settings::Settings;
-use super::{Check, Status, Subject, list, merge, off, reported};
+use super::{Check, Status, Subject, list, merge, format_clock_offset, reported};
 use crate::compat::released_texts::doctor::{
     classify_redis_check_error, is_aof_fsync_disabled, valkey_version,
 };
@@ -16,9 +16,9 @@ const SKEW_MS: u64 = 1_000;
 /// Percentage of maxmemory above which memory is low.
 const FULL_PERCENT: u128 = 90;
 /// Minimum version.
-const OLDEST: (u32, u32) = (6, 2);
+const MIN_VERSION: (u32, u32) = (6, 2);
 
-/// All checks of Redis.
+/// Runs the Redis checks for all nodes that use Redis.
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let users: Vec<(&NodeObservation, String)> =
         observed.nodes.iter().filter_map(|node| Some((node, node.store()?))).collect();
@@ -28,30 +28,31 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     }
     let mut found: Vec<Check> = Vec::new();
     for (node, store) in &users {
-        for check in of_node(node) {
+        for check in findings_of_node(node) {
             let check = check.at(&node.node).about(Subject::Store(store.clone()));
-            merge(&mut found, blamed(observed, node, check));
+            merge(&mut found, attribute_failure(observed, node, check));
         }
     }
     if found.iter().all(|check| check.id != "DS-REDIS-001") {
-        found.extend(passed(&users.iter().map(|(node, _)| *node).collect::<Vec<_>>()));
+        found.extend(summarize_connectivity(&users.iter().map(|(node, _)| *node).collect::<Vec<_>>()));
     }
     found
 }
 
-/// True if the node's own connection works, as far as it says.
+/// Returns whether the node reports that its existing connection to Redis works.
 fn is_connected(node: &NodeObservation) -> bool {
     let mut problems = node.problems.iter();
     node.state == "serving" && !problems.any(|one| one.about == About::Store && one.is_failure)
 }
 
-/// The examination over a new connection, unless it was only late: a busy machine is enough for that.
-fn examined(node: &NodeObservation) -> Option<&RedisObservation> {
+/// Returns the result of the node's Redis check, which uses a new connection. A timeout is ignored
+/// while the existing connection works, because a busy machine can cause one.
+fn redis_check_result(node: &NodeObservation) -> Option<&RedisObservation> {
     node.redis.as_ref().filter(|redis| redis.class != RedisClass::Timeout || !is_connected(node))
 }
 
-fn passed(users: &[&NodeObservation]) -> Option<Check> {
-    let late = users.iter().filter(|node| examined(node).is_none());
+fn summarize_connectivity(users: &[&NodeObservation]) -> Option<Check> {
+    let late = users.iter().filter(|node| redis_check_result(node).is_none());
     let late: Vec<String> = late.map(|node| node.node.clone()).collect();
     if !late.is_empty() {
         let text = format!(
@@ -60,7 +61,7 @@ fn passed(users: &[&NodeObservation]) -> Option<Check> {
         );
         return Some(Check::unknown("DS-REDIS-001", text));
     }
-    let all = users.iter().filter_map(|node| examined(node));
+    let all = users.iter().filter_map(|node| redis_check_result(node));
     let valkey = all.clone().find_map(valkey_version);
     let valkey = valkey.map_or(String::new(), |version| format!(" (Valkey {version})"));
     let ping = all.clone().filter_map(|redis| redis.ping_us).max();
@@ -71,22 +72,24 @@ fn passed(users: &[&NodeObservation]) -> Option<Check> {
         .then(|| Check::pass("DS-REDIS-001", text))
 }
 
-/// What one node has found: first on its own connection, then on a new one.
-fn of_node(node: &NodeObservation) -> Vec<Check> {
+/// Returns one node's Redis findings: first those of its existing connection, then those of a new
+/// one.
+fn findings_of_node(node: &NodeObservation) -> Vec<Check> {
     let problems = node.problems.iter().filter(|problem| problem.about == About::Store);
     let mut found: Vec<Check> = problems.map(|problem| reported::finding(node, problem)).collect();
-    match examined(node) {
-        Some(redis) if redis.class == RedisClass::Ok => found.extend(of_server(node, redis)),
-        Some(redis) => found.push(unreached(node, redis)),
+    match redis_check_result(node) {
+        Some(redis) if redis.class == RedisClass::Ok => found.extend(check_server(node, redis)),
+        Some(redis) => found.push(failed_check_finding(node, redis)),
         None => {}
     }
     found
 }
 
-/// A failure that only one node has is its own, however it words it; else the container of Redis may tell more.
-fn blamed(observed: &Observations, node: &NodeObservation, check: Check) -> Check {
+/// Attributes a Redis failure to the node itself if another node of its role can use Redis.
+/// Otherwise, adds the state of the Redis container if the server is unreachable.
+fn attribute_failure(observed: &Observations, node: &NodeObservation, check: Check) -> Check {
     let has_access =
-        |one: &NodeObservation| examined(one).is_some_and(|redis| redis.class == RedisClass::Ok);
+        |one: &NodeObservation| redis_check_result(one).is_some_and(|redis| redis.class == RedisClass::Ok);
     let works = |other: &&NodeObservation| {
         other.role == node.role && has_access(other) && is_connected(other)
     };
@@ -100,16 +103,16 @@ fn blamed(observed: &Observations, node: &NodeObservation, check: Check) -> Chec
     let file = node.setting("REDIS_PASSWORD_FILE");
     let name = &node.node;
     let usual = &other.node;
-    let suspected = Settings::of(node).suspect(&Settings::of(other), &["REDIS_"], check.clone());
+    let suspected = Settings::of(node).add_differing_settings(&Settings::of(other), &["REDIS_"], check.clone());
     let fix = match check.id {
         _ if suspected.fix != check.fix => suspected.fix.clone().unwrap_or_default(),
-        // It has read the file after the others, which still have what was in it before.
+        // This node started later, so it may have read a changed password that the others have not.
         "DS-REDIS-003" if !file.is_empty() && node.uptime_ms < other.uptime_ms => format!(
             "if the password in {file} was changed, restart Redis, so that it loads its users \
              again; if not, copy that file from {usual} to {name}, and restart that node"
         )
         .into(),
-        // Most nodes have it, so the others will soon.
+        // Most nodes have this failure, so the remaining ones will probably have it soon.
         _ if 2 * siblings.clone().filter(works).count() < siblings.count() => return check,
         // Secrets are not sent, so they cannot be compared.
         "DS-REDIS-003" => Fix::restart(format!("set REDIS_PASSWORD of {name} as on {usual}")),
@@ -123,8 +126,8 @@ fn blamed(observed: &Observations, node: &NodeObservation, check: Check) -> Chec
     Check { summary, is_vague: false, ..suspected }.at(name).fix(fix)
 }
 
-/// The first step of the examination that did not work.
-fn unreached(node: &NodeObservation, redis: &RedisObservation) -> Check {
+/// Creates the finding for the first step of the Redis check that failed.
+fn failed_check_finding(node: &NodeObservation, redis: &RedisObservation) -> Check {
     let at = &redis.address;
     let detail = &redis.detail;
     let said = format!("{}: {at}: {detail}", node.node);
@@ -144,10 +147,10 @@ fn unreached(node: &NodeObservation, redis: &RedisObservation) -> Check {
             classify_redis_check_error(redis)
         }
     };
-    refused(at, known, detail).because(said)
+    known_error_finding(at, known, detail).because(said)
 }
 
-fn refused(at: &str, known: KnownError, said: &str) -> Check {
+fn known_error_finding(at: &str, known: KnownError, said: &str) -> Check {
     let check =
         Check::fail(known.check_id(), format!("Redis at {at} {}: {said}", known.description()));
     // "No answer" is marked as vague, so that any more specific finding about the server wins.
@@ -177,16 +180,16 @@ pub(super) fn suggest_fix_for_redis_error(known: KnownError, server: &str) -> Fi
     Fix::new(if is_in_redis { FixKind::InRedis } else { FixKind::Complete }, known.fix(server))
 }
 
-fn of_server(node: &NodeObservation, redis: &RedisObservation) -> Vec<Check> {
+fn check_server(node: &NodeObservation, redis: &RedisObservation) -> Vec<Check> {
     let found = [
-        writes(redis),
-        memory(redis),
-        disk(redis),
-        keeping(redis),
-        version(redis),
-        clock(node, redis),
+        check_accepts_writes(redis),
+        check_memory(redis),
+        check_disk(redis),
+        check_eviction_and_persistence(redis),
+        check_version(redis),
+        check_clock(node, redis),
     ];
-    // With this setting, the node only warns too.
+    // With `REDIS_ALLOW_UNSAFE`, the node itself only warns about these problems, so do the same.
     let accepts = node.settings.get("REDIS_ALLOW_UNSAFE").is_some_and(|value| value == "true");
     let is_accepted =
         |check: &Check| accepts && matches!(check.id, "DS-REDIS-011" | "DS-REDIS-012");
@@ -201,7 +204,7 @@ fn of_server(node: &NodeObservation, redis: &RedisObservation) -> Vec<Check> {
 /// A finding with its evidence.
 type RedisFinding = Option<(Check, String)>;
 
-fn writes(redis: &RedisObservation) -> RedisFinding {
+fn check_accepts_writes(redis: &RedisObservation) -> RedisFinding {
     let at = &redis.address;
     let replica = (redis.replica == Some(true)).then_some("READONLY role:slave");
     let said = replica.or(redis.refuses_writes.as_deref())?;
@@ -210,12 +213,12 @@ fn writes(redis: &RedisObservation) -> RedisFinding {
             Check::fail("DS-REDIS-005", format!("Redis at {at} refuses writes: {said}"))
                 .fix("change the setting of Redis that this error names")
         },
-        |known| refused(at, known, said),
+        |known| known_error_finding(at, known, said),
     );
     Some((check, said.to_owned()))
 }
 
-fn memory(redis: &RedisObservation) -> RedisFinding {
+fn check_memory(redis: &RedisObservation) -> RedisFinding {
     let used = redis.used?;
     let limit = redis.limit.filter(|limit| *limit > 0)?;
     let percent = u128::from(used) * 100 / u128::from(limit);
@@ -230,7 +233,7 @@ fn memory(redis: &RedisObservation) -> RedisFinding {
     Some((check, format!("used_memory {used} of maxmemory {limit}: {percent} %")))
 }
 
-fn disk(redis: &RedisObservation) -> RedisFinding {
+fn check_disk(redis: &RedisObservation) -> RedisFinding {
     let why = redis.disk_fault.clone()?;
     let check = Check::fail(
         "DS-REDIS-009",
@@ -245,7 +248,7 @@ fn suggest_redis_config_set(at: &str, name: &str, value: &str) -> Fix {
     Fix::new(FixKind::RedisSetting { name: name.to_owned(), value: value.to_owned() }, action)
 }
 
-fn keeping(redis: &RedisObservation) -> RedisFinding {
+fn check_eviction_and_persistence(redis: &RedisObservation) -> RedisFinding {
     let at = &redis.address;
     if let Some(policy) = redis.eviction.as_deref().filter(|policy| *policy != "noeviction") {
         let check = Check::fail(
@@ -272,23 +275,23 @@ fn keeping(redis: &RedisObservation) -> RedisFinding {
     })
 }
 
-fn version(redis: &RedisObservation) -> RedisFinding {
+fn check_version(redis: &RedisObservation) -> RedisFinding {
     let version = redis.version.as_deref().filter(|version| is_old(version))?;
     let check = Check::fail("DS-REDIS-012", format!("the Redis at {} is too old", redis.address))
         .fix("run Redis 6.2 or later");
     Some((check, format!("redis_version:{version}")))
 }
 
-fn clock(node: &NodeObservation, redis: &RedisObservation) -> RedisFinding {
+fn check_clock(node: &NodeObservation, redis: &RedisObservation) -> RedisFinding {
     let ahead = redis.clock_ahead_ms.filter(|ahead| ahead.unsigned_abs() > SKEW_MS)?;
     let text =
         format!("the clock of the Redis at {} does not agree with {}", redis.address, node.node);
     let check = Check::warn("DS-REDIS-014", text)
         .fix("synchronise the clocks of both machines (for example with chrony)");
-    Some((check, format!("it is {} that of {}", off(ahead), node.node)))
+    Some((check, format!("it is {} that of {}", format_clock_offset(ahead), node.node)))
 }
 
 fn is_old(version: &str) -> bool {
     let mut parts = version.split('.').map(|part| part.parse::<u32>().unwrap_or(0));
-    (parts.next().unwrap_or(0), parts.next().unwrap_or(0)) < OLDEST
+    (parts.next().unwrap_or(0), parts.next().unwrap_or(0)) < MIN_VERSION
 }

@@ -8,8 +8,9 @@ use crate::problem::Condition;
 
 const MANUAL: &str = "docs/operate/recovery.md, \"Replicas that differ\"";
 
-/// How a node gets the state of the others; its own may be all that is left of some writes.
-pub(super) fn renew(name: &str) -> String {
+/// Returns instructions for replacing a node's state with that of the others. They start with a
+/// backup, because the node may have the only copy of some writes.
+pub(super) fn resync_fix(name: &str) -> String {
     format!(
         "save what {name} has (dsctl raft snapshot save --from DATA_DIR FILE); then, while the \
          others have a leader, move its DATA_DIR away and start it: {MANUAL}"
@@ -47,7 +48,7 @@ pub(super) fn checks(group: &Group<'_>) -> Vec<Check> {
             Check::fail("DS-RAFT-015", text)
                 .at(node)
                 .evidence(evidence.clone())
-                .fix(format!("stop {node}, and {}", renew(node)))
+                .fix(format!("stop {node}, and {}", resync_fix(node)))
         };
         return all.into_iter().filter(|node| is_odd(node)).map(finding).collect();
     }

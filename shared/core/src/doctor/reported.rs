@@ -1,4 +1,5 @@
-//! Findings from what nodes report and from the probes through them, in the words of the part that fails.
+//! Turns the problems that nodes report, and the results of probes, into findings that quote the
+//! original error.
 
 use super::disks::SLOW_FLUSH_US;
 use super::observations::{ClientProbe, NodeObservation, Observations};
@@ -36,8 +37,10 @@ pub(super) fn finding(node: &NodeObservation, problem: &Problem) -> Check {
         }))
 }
 
-/// Adds the problems of nodes that are not about Redis. Those about a whole group become evidence of
-/// a rule that has found the same, because a rule sees all nodes, and so knows which one is wrong.
+/// Adds the problems that nodes report, except those about Redis.
+///
+/// A problem of a whole group becomes evidence for the matching finding of a rule, because a rule
+/// sees all nodes and can tell which one is at fault.
 pub(super) fn add_problems(observed: &Observations, found: &mut Vec<Check>) {
     for node in &observed.nodes {
         for problem in node.problems.iter().filter(|problem| problem.about != About::Store) {
@@ -54,7 +57,7 @@ pub(super) fn add_problems(observed: &Observations, found: &mut Vec<Check>) {
             };
             match found.iter_mut().filter(|old| old.is_finding()).find(is_the_same) {
                 Some(old) => old.evidence.extend(check.evidence),
-                // It serves, so what it waits for is not needed yet.
+                // The node is serving, so it does not yet need whatever it is waiting for.
                 None if is_waiting && node.state == "serving" => {}
                 None => merge(found, check),
             }
@@ -68,7 +71,8 @@ pub(super) fn add_problems(observed: &Observations, found: &mut Vec<Check>) {
     }
 }
 
-/// The doctor may have got in as an admin. The nodes connect to each other as ordinary clients do.
+/// Returns whether every node refuses new clients. This uses the nodes' connections to each other,
+/// which count as clients, because the doctor may have been admitted as an admin.
 fn is_every_node_full(observed: &Observations) -> bool {
     observed.nodes.iter().all(|node| {
         let mut dials = observed.nodes.iter().filter_map(|other| other.dials.get(&node.address));
@@ -86,8 +90,8 @@ fn add_workload_finding(check: Check, problem: &Problem, found: &mut Vec<Check>)
     }
 }
 
-/// What a client does with each role.
-const fn steps(role: Role) -> &'static str {
+/// Describes the requests that a probe sends for `role`.
+const fn probe_steps(role: Role) -> &'static str {
     match role {
         Role::Lock => "acquire and release a lock",
         Role::Queue => "push, pop and acknowledge a job",
@@ -99,23 +103,24 @@ const fn steps(role: Role) -> &'static str {
 pub(super) fn add_probes(observed: &Observations, found: &mut Vec<Check>) {
     for role in [Role::Lock, Role::Queue, Role::Cache] {
         let all = observed.probes.iter().filter(|one| one.role == role);
-        found.extend(without_addresses(role, all.clone()));
+        found.extend(check_missing_role_addresses(role, all.clone()));
         let (failed, others): (Vec<&ClientProbe>, Vec<_>) = all.partition(|one| one.has_failed());
-        // Nodes of other roles only hand on what fails at those of this role.
+        // Look at the nodes of this role first, because other nodes only forward their errors.
         let at_own = failed.iter().filter_map(|one| {
             let mut nodes = observed.nodes.iter();
             Some((nodes.find(|node| node.node == one.by && node.role == role)?, *one))
         });
         let at_own: Vec<(&NodeObservation, &ClientProbe)> = at_own.collect();
         let Some((node, first)) = at_own.first() else {
-            // A request that was handed on, and not answered, says nothing of the way there.
+            // A forwarded request that got no answer does not show that forwarding is broken.
             let is_unsent =
                 |one: &&ClientProbe| one.fault.as_ref().is_some_and(|it| it.effect == Effect::None);
-            found.extend(failed.into_iter().filter(is_unsent).map(of_a_forwarder));
-            found.extend(passed(role, &others));
+            found.extend(failed.into_iter().filter(is_unsent).map(forwarding_finding));
+            found.extend(summarize_probes(role, &others));
             continue;
         };
-        // An error of Redis that only requests meet is a cause, unless the nodes know one already.
+        // Report a Redis error that only requests encounter, unless a Redis failure is already
+        // known.
         let is_known =
             |check: &Check| category(check) == Category::Redis && check.status == Status::Fail;
         if let Some(failure) = first.fault.as_ref().and_then(CausedFault::redis)
@@ -140,7 +145,7 @@ pub(super) fn add_probes(observed: &Observations, found: &mut Vec<Check>) {
         } else {
             (Status::Fail, "clients cannot")
         };
-        let text = format!("{problem} {} at {names}: {}", steps(role), message(first));
+        let text = format!("{problem} {} at {names}: {}", probe_steps(role), message(first));
         let said = failed.iter().map(|one| format!("through {}: {}", one.by, message(one)));
         let hint = first.fault.as_ref().and_then(|fault| fault.hint.clone());
         let check = Check::fail("DS-WRITE-007", text).at(&first.by).about(Subject::Group(role));
@@ -154,8 +159,9 @@ fn message(probe: &ClientProbe) -> &str {
     probe.fault.as_ref().map_or("", |fault| &fault.message)
 }
 
-/// Clients that have such a node as their endpoint cannot use the role.
-fn without_addresses<'a>(
+/// Reports nodes that know no address for `role`. Clients that connect to them cannot use that
+/// role.
+fn check_missing_role_addresses<'a>(
     role: Role,
     probes: impl Iterator<Item = &'a ClientProbe>,
 ) -> Option<Check> {
@@ -170,8 +176,8 @@ fn without_addresses<'a>(
     )))
 }
 
-/// The nodes of the role serve, so the node that forwards to them is at fault.
-fn of_a_forwarder(probe: &ClientProbe) -> Check {
+/// Creates the finding for a node that fails to forward requests although the target nodes serve.
+fn forwarding_finding(probe: &ClientProbe) -> Check {
     let ClientProbe { by, role, .. } = probe;
     Check::fail("DS-WRITE-006", format!("{by} cannot forward requests to the {role} nodes"))
         .at(by)
@@ -180,15 +186,15 @@ fn of_a_forwarder(probe: &ClientProbe) -> Check {
         .fix(format!("CLUSTER_ADDRESSES of {by} must have a {role} node that {by} can reach"))
 }
 
-fn passed(role: Role, probes: &[&ClientProbe]) -> Option<Check> {
+fn summarize_probes(role: Role, probes: &[&ClientProbe]) -> Option<Check> {
     let is_late =
         |one: &&&ClientProbe| one.fault.as_ref().is_some_and(|it| it.code == Code::Timeout);
     if let Some(late) = probes.iter().find(is_late) {
-        let text = format!("there was no time to {} through {}", steps(role), late.by);
+        let text = format!("there was no time to {} through {}", probe_steps(role), late.by);
         return Some(Check::unknown("DS-WRITE-007", text));
     }
     let count = probes.iter().filter(|one| one.fault.is_none()).count();
     let nodes = if count == 1 { "node" } else { "nodes" };
-    let text = format!("clients can {} through {count} {nodes}", steps(role));
+    let text = format!("clients can {} through {count} {nodes}", probe_steps(role));
     (count > 0).then(|| Check::pass("DS-WRITE-007", text))
 }

@@ -1,7 +1,8 @@
 //! Finds the root cause: the subject that explains most of the findings.
 //!
-//! A symptom, such as a missing leader, is explained by any cause in what its subject depends on. Among the findings
-//! about one subject, the order of the catalogue decides ([`Entry::rank`](super::Entry::rank)).
+//! A symptom, such as a missing leader, is explained by a finding about anything that its subject
+//! depends on. Among findings about one subject, the rank in the catalogue decides
+//! ([`Entry::rank`](super::Entry::rank)).
 
 use std::cmp::Reverse;
 
@@ -24,12 +25,12 @@ const SYMPTOMS: [&str; 10] = [
     "DS-WRITE-007",
     "DS-HOST-006",
 ];
-/// Warnings from this rank on are about risks, and cause no failure.
-const RISKS: u8 = 55;
-/// Fixes that a root cause has, of nodes with the same finding.
-const FIXES: usize = 3;
+/// Warnings with this rank or higher describe risks, and never explain a failure.
+const FIRST_RISK_RANK: u8 = 55;
+/// Maximum number of fixes that a root cause combines from nodes with the same finding.
+const MAX_FIXES: usize = 3;
 /// Lines of evidence that a root cause repeats.
-const EVIDENCE: usize = 3;
+const MAX_EVIDENCE_LINES: usize = 3;
 /// The last-resort advice for when too few nodes can be repaired to form a majority.
 const RECOVERY_FIX: &str = "only if a majority of the disks is lost for good: docs/operate/recovery.md, \"A majority is gone\"";
 
@@ -46,12 +47,13 @@ pub enum Subject {
     Queue(Name),
     /// A lock, by name.
     Lock(Name),
-    /// Nothing in particular.
+    /// The deployment as a whole, rather than a specific part of it.
     Whole,
 }
 
 impl Subject {
-    /// True if both are the same, also if a node has the name of its service in one of them.
+    /// Returns whether both subjects are the same. A node also matches the name of its Compose
+    /// service.
     pub(super) fn is(&self, other: &Self) -> bool {
         if let (Self::Node(one), Self::Node(other)) = (self, other) {
             return same_node(one, other);
@@ -72,7 +74,7 @@ fn is_symptom(check: &Check) -> bool {
 fn role_of(observed: &Observations, name: &str) -> Option<Role> {
     let is_it = |address: &str| same_node(&label(observed, address), name);
     let lists = |node: &&NodeObservation| node.peers().iter().any(|peer| is_it(peer));
-    // The lists come first: a node may run with the wrong role.
+    // Prefer the role of the nodes that list it as a peer, because it may run with the wrong role.
     let known = observed.nodes.iter().find(lists);
     let known = known.or_else(|| observed.nodes.iter().find(|node| same_node(&node.node, name)));
     let told = || observed.reach.iter().find(|one| is_it(&one.address))?.role;
@@ -80,12 +82,12 @@ fn role_of(observed: &Observations, name: &str) -> Option<Role> {
 }
 
 /// True if the nodes of a role need the subject of `cause`.
-fn needs(observed: &Observations, role: Role, cause: &Check) -> bool {
+fn role_depends_on(observed: &Observations, role: Role, cause: &Check) -> bool {
     match &cause.subject {
         Subject::Node(name) if observed.has_all_roles() && role_of(observed, name).is_some() => {
             true
         }
-        // An address that nobody knows more of is worth suspecting only if something fails there.
+        // If the node's role is unknown, treat it as a cause only if its finding is a failure.
         Subject::Node(name) => {
             role_of(observed, name).map_or(cause.status == Status::Fail, |its| its == role)
         }
@@ -102,28 +104,29 @@ fn needs(observed: &Observations, role: Role, cause: &Check) -> bool {
 pub(super) fn explains(observed: &Observations, cause: &Check, symptom: &Check) -> bool {
     let is_deeper =
         !is_symptom(cause) || cause.status == Status::Fail && rank(cause) < rank(symptom);
-    let is_grave = cause.status == Status::Fail || rank(cause) < RISKS;
+    let is_grave = cause.status == Status::Fail || rank(cause) < FIRST_RISK_RANK;
     if !(cause.is_finding() && symptom.is_finding() && is_symptom(symptom) && is_deeper && is_grave)
     {
         return false;
     }
     match &symptom.subject {
         subject if subject.is(&cause.subject) => true,
-        Subject::Group(role) => needs(observed, *role, cause),
+        Subject::Group(role) => role_depends_on(observed, *role, cause),
         Subject::Node(name) => {
-            role_of(observed, name).is_some_and(|its| needs(observed, its, cause))
+            role_of(observed, name).is_some_and(|its| role_depends_on(observed, its, cause))
         }
         // The test writes go to every Raft group.
         Subject::Whole => {
             let mut members = observed.nodes.iter().filter(|node| !node.raft.is_empty());
-            members.any(|node| needs(observed, node.role, cause))
+            members.any(|node| role_depends_on(observed, node.role, cause))
         }
         Subject::Store(_) | Subject::Queue(_) | Subject::Lock(_) => false,
     }
 }
 
-/// The best of these candidates: a cause before a symptom, then by what its subject explains.
-fn best<'a>(
+/// Returns the most likely root cause. Prefers causes to symptoms, then the more severe finding,
+/// then the one that explains more failures, then the lower rank.
+fn most_likely_cause<'a>(
     observed: &Observations,
     checks: &[Check],
     candidates: impl Iterator<Item = &'a Check>,
@@ -135,26 +138,26 @@ fn best<'a>(
     })
 }
 
-/// Gives each symptom the fix of its cause, because mending the symptom itself would not help.
+/// Gives each symptom the fix of its cause, because fixing the symptom itself would not help.
 pub(super) fn inherit_fixes(observed: &Observations, checks: &mut [Check]) {
     let all = checks.to_vec();
     for symptom in checks {
         let causes = || all.iter().filter(|cause| explains(observed, cause, symptom));
-        let own = best(observed, &all, causes().filter(|cause| cause.node == symptom.node));
+        let own = most_likely_cause(observed, &all, causes().filter(|cause| cause.node == symptom.node));
         let grave = causes().filter(|cause| cause.status >= symptom.status);
-        if let Some(cause) = own.or_else(|| best(observed, &all, grave)) {
+        if let Some(cause) = own.or_else(|| most_likely_cause(observed, &all, grave)) {
             symptom.fix.clone_from(&cause.fix);
         }
     }
 }
 
-/// The finding to mend first, among those that are as grave as `worst` and their causes.
+/// Returns the finding to fix first, chosen from those with the status `worst` and their causes.
 pub(super) fn find(observed: &Observations, checks: &[Check], worst: Status) -> Option<RootCause> {
     let gravest = || checks.iter().filter(|check| check.status == worst);
     let candidates = checks.iter().filter(|check| {
         check.status == worst || gravest().any(|grave| explains(observed, check, grave))
     });
-    let root = best(observed, checks, candidates)?;
+    let root = most_likely_cause(observed, checks, candidates)?;
     let is_alike = |check: &&Check| {
         check.id == root.id && check.status == root.status && check.node != root.node
     };
@@ -171,9 +174,10 @@ pub(super) fn find(observed: &Observations, checks: &[Check], worst: Status) -> 
         format!("{}; likewise {}", root.summary, other_nodes.join(", "))
     };
     let text = |check: &Check| check.fix.as_ref().map(ToString::to_string);
-    // Mending only one of them can do harm: nodes that lack their data alike would then disagree.
+    // Include the fixes for the other affected nodes. Fixing only one can do harm: nodes that all
+    // lack their data would then disagree.
     let mut fixes = vec![text(root).unwrap_or_else(|| format!("dsctl doctor explain {}", root.id))];
-    for fix in checks.iter().filter(is_alike).filter_map(text).take(FIXES - 1) {
+    for fix in checks.iter().filter(is_alike).filter_map(text).take(MAX_FIXES - 1) {
         if !fixes.contains(&fix) {
             fixes.push(fix);
         }
@@ -193,7 +197,7 @@ pub(super) fn find(observed: &Observations, checks: &[Check], worst: Status) -> 
         node: root.node.clone(),
         summary,
         fix: fixes.join("; and "),
-        evidence: root.evidence.iter().take(EVIDENCE).cloned().collect(),
+        evidence: root.evidence.iter().take(MAX_EVIDENCE_LINES).cloned().collect(),
         effects: effects.map(|check| check.summary.clone()).collect(),
     })
 }

@@ -11,13 +11,14 @@ use crate::problem::Fix;
 
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let of = |node| {
-        [open(node), redis(node), readable(node), writable(node), broken(node), outlived(node)]
+        [check_open_access(node), check_redis_password(node), check_secret_file_mode(node), check_tokens_file_mode(node), check_tokens_file_readable(node), check_old_redis_password(node)]
     };
     observed.nodes.iter().flat_map(of).flatten().collect()
 }
 
-/// A node that rejects the connection; `None`: the attempt had another result.
-pub(super) fn shut(name: &str, dial: &Dial) -> Option<Check> {
+/// Creates the finding for a connection that failed because of a secret, token, certificate or TLS
+/// mismatch. Returns `None` for any other result.
+pub(super) fn access_failure_finding(name: &str, dial: &Dial) -> Option<Check> {
     let check = match dial.class {
         DialClass::Secret => {
             Check::fail("DS-SEC-001", format!("{name} has a different CLUSTER_SECRET")).fix(
@@ -83,9 +84,9 @@ pub(super) fn refine_certificate_findings(observed: &Observations, checks: &mut 
     }
 }
 
-/// Of two nodes that reject each other, the one that has this problem with more nodes, or whose
-/// clock differs more.
-pub(super) fn odd<'a>(
+/// Decides which of two nodes that reject each other is at fault: for certificate errors the one
+/// whose clock is further off, otherwise the one that has this problem with more nodes.
+pub(super) fn node_at_fault<'a>(
     observed: &Observations,
     one: &'a str,
     other: &'a str,
@@ -107,15 +108,15 @@ pub(super) fn odd<'a>(
     if weight(one) > weight(other) { one } else { other }
 }
 
-fn is_here(host: &str) -> bool {
+fn is_local_host(host: &str) -> bool {
     matches!(host, "" | "localhost" | "::1") || host.starts_with("127.")
 }
 
-/// A node without a secret that other machines can reach.
-fn open(node: &NodeObservation) -> Option<Check> {
+/// Reports a node without a secret that other machines can reach.
+fn check_open_access(node: &NodeObservation) -> Option<Check> {
     let host = node.setting("NODE_HOST");
-    let bare = node.setting("CLUSTER_SECRET").is_empty() && !is_here(host);
-    // Settings of a version without secrets have no information about this.
+    let bare = node.setting("CLUSTER_SECRET").is_empty() && !is_local_host(host);
+    // Versions that predate secrets do not report `DSYNC_INSECURE`, so they cannot be checked.
     (bare && node.settings.contains_key("DSYNC_INSECURE")).then(|| {
         Check::warn("DS-SEC-005", format!("{} serves anyone who can reach it", node.node))
             .at(&node.node)
@@ -124,11 +125,11 @@ fn open(node: &NodeObservation) -> Option<Check> {
     })
 }
 
-/// A node with a secret whose Redis has no password.
-fn redis(node: &NodeObservation) -> Option<Check> {
+/// Reports a node that has a secret, but whose Redis requires no password.
+fn check_redis_password(node: &NodeObservation) -> Option<Check> {
     let host = node.setting("REDIS_HOST");
     let closed = !node.setting("CLUSTER_SECRET").is_empty();
-    let bare = node.setting("REDIS_PASSWORD").is_empty() && !is_here(host);
+    let bare = node.setting("REDIS_PASSWORD").is_empty() && !is_local_host(host);
     let used = node.redis.as_ref().is_some_and(|redis| redis.run_id.is_some());
     (closed && bare && used).then(|| {
         Check::warn("DS-SEC-006", format!("the Redis of {} requires no password", node.node))
@@ -141,8 +142,8 @@ fn redis(node: &NodeObservation) -> Option<Check> {
     })
 }
 
-/// A secret that all users of its machine can read.
-fn readable(node: &NodeObservation) -> Option<Check> {
+/// Reports a secret file that all users of the machine can access.
+fn check_secret_file_mode(node: &NodeObservation) -> Option<Check> {
     let mode = node.settings.get("CLUSTER_SECRET_FILE mode")?;
     let others = u32::from_str_radix(mode, 8).is_ok_and(is_exposed);
     others.then(|| {
@@ -157,8 +158,8 @@ fn readable(node: &NodeObservation) -> Option<Check> {
     })
 }
 
-/// A list of tokens that other users can change.
-fn writable(node: &NodeObservation) -> Option<Check> {
+/// Reports a token file that other users can modify.
+fn check_tokens_file_mode(node: &NodeObservation) -> Option<Check> {
     let mode = node.settings.get("TOKENS_FILE mode")?;
     let others = u32::from_str_radix(mode, 8).is_ok_and(is_writable);
     others.then(|| {
@@ -171,8 +172,8 @@ fn writable(node: &NodeObservation) -> Option<Check> {
     })
 }
 
-/// A list of tokens that cannot be read any more: the previous one is still used.
-fn broken(node: &NodeObservation) -> Option<Check> {
+/// Reports a token file that can no longer be read. The node keeps using the previous list.
+fn check_tokens_file_readable(node: &NodeObservation) -> Option<Check> {
     let why = node.settings.get(TOKENS_FAILURE)?;
     let file = node.setting("TOKENS_FILE");
     let text = format!("{} cannot read its list of tokens", node.node);
@@ -185,8 +186,8 @@ fn broken(node: &NodeObservation) -> Option<Check> {
     )
 }
 
-/// A Redis password that is derived from an old secret.
-fn outlived(node: &NodeObservation) -> Option<Check> {
+/// Reports a Redis password that is derived from an old secret.
+fn check_old_redis_password(node: &NodeObservation) -> Option<Check> {
     let secret = node.settings.get(OLD_REDIS_PASSWORD)?;
     Some(
         Check::warn("DS-SEC-010", format!("{} uses an old password for Redis", node.node))
@@ -204,7 +205,7 @@ mod tests {
     use super::*;
     use crate::access::TOKENS_LISTED;
 
-    fn found(change: impl Fn(&mut NodeObservation)) -> Vec<&'static str> {
+    fn finding_ids(change: impl Fn(&mut NodeObservation)) -> Vec<&'static str> {
         let mut observed = healthy();
         change(observed.nodes.first_mut().unwrap());
         checks(&observed).iter().map(|check| check.id).collect()
@@ -217,25 +218,25 @@ mod tests {
     }
 
     #[test]
-    fn what_is_open_is_told() {
-        assert_eq!(found(|_| {}), Vec::<&str>::new());
+    fn open_access_and_unsafe_file_modes_are_reported() {
+        assert_eq!(finding_ids(|_| {}), Vec::<&str>::new());
         let open = [("NODE_HOST", "0.0.0.0"), ("DSYNC_INSECURE", "true")];
-        assert_eq!(found(|node| set(node, &open)), ["DS-SEC-005"]);
+        assert_eq!(finding_ids(|node| set(node, &open)), ["DS-SEC-005"]);
         assert_eq!(
-            found(|node| set(node, &[open[0], open[1], ("CLUSTER_SECRET", "****")])),
+            finding_ids(|node| set(node, &[open[0], open[1], ("CLUSTER_SECRET", "****")])),
             Vec::<&str>::new()
         );
-        assert_eq!(found(|node| set(node, &[("CLUSTER_SECRET_FILE mode", "644")])), ["DS-SEC-007"]);
-        assert_eq!(found(|node| set(node, &[("TOKENS_FILE mode", "666")])), ["DS-SEC-007"]);
-        assert_eq!(found(|node| set(node, &[("TOKENS_FILE mode", "644")])), [""; 0]);
+        assert_eq!(finding_ids(|node| set(node, &[("CLUSTER_SECRET_FILE mode", "644")])), ["DS-SEC-007"]);
+        assert_eq!(finding_ids(|node| set(node, &[("TOKENS_FILE mode", "666")])), ["DS-SEC-007"]);
+        assert_eq!(finding_ids(|node| set(node, &[("TOKENS_FILE mode", "644")])), [""; 0]);
         assert_eq!(
-            found(|node| set(node, &[("CLUSTER_SECRET_FILE mode", "600")])),
+            finding_ids(|node| set(node, &[("CLUSTER_SECRET_FILE mode", "600")])),
             Vec::<&str>::new()
         );
     }
 
     #[test]
-    fn lists_of_tokens_that_differ_or_are_broken_are_told() {
+    fn differing_or_unreadable_token_lists_are_reported() {
         let checks = |observed: &Observations| {
             let all = super::super::diagnose(observed, super::super::Scope::Cluster).checks;
             all.into_iter().filter(Check::is_finding).collect::<Vec<_>>()
@@ -255,10 +256,10 @@ mod tests {
         set(observed.nodes.last_mut().unwrap(), &[(TOKENS_FAILURE, "line 3: it has no end")]);
         let found: Vec<_> = checks(&observed).iter().map(|check| check.id).collect();
         assert_eq!(found, ["DS-SEC-008"], "one cause, one finding");
-        assert_eq!(found_old(), ["DS-SEC-010"]);
+        assert_eq!(finding_ids_with_old_redis_password(), ["DS-SEC-010"]);
     }
 
-    fn found_old() -> Vec<&'static str> {
-        found(|node| set(node, &[(OLD_REDIS_PASSWORD, "CLUSTER_SECRET_PREVIOUS")]))
+    fn finding_ids_with_old_redis_password() -> Vec<&'static str> {
+        finding_ids(|node| set(node, &[(OLD_REDIS_PASSWORD, "CLUSTER_SECRET_PREVIOUS")]))
     }
 }

@@ -30,17 +30,17 @@ impl<'a> Settings<'a> {
         value.map(String::as_str)
     }
 
-    /// Where a key was set; `None`: it has its default.
+    /// Returns where a key was set, or `None` if it has its default.
     fn source(&self, key: Key) -> Option<&'a str> {
         self.sources.get(key.name()).map(String::as_str).filter(|source| *source != "default")
     }
 
-    fn said(&self, key: Key) -> String {
+    fn describe_setting(&self, key: Key) -> String {
         let value = self.values.get(key.name()).map_or("", String::as_str);
         format!("{}: {}={value} ({})", self.node, key.name(), self.source(key).unwrap_or("default"))
     }
 
-    /// How this node gets the value that `usual` has.
+    /// Returns instructions for giving this node the value of `key` that `usual` has.
     fn fix(&self, key: Key, usual: &Self) -> String {
         let name = key.name();
         let node = self.node;
@@ -67,25 +67,25 @@ impl<'a> Settings<'a> {
         })
     }
 
-    /// Adds to a finding about this node how it differs from one that works, in keys that begin like
-    /// one of `prefixes`: one of these differences is the cause.
-    pub(super) fn suspect(&self, works: &Self, prefixes: &[&str], check: Check) -> Check {
+    /// Adds to `check` the settings in which this node differs from the working node `works`, as
+    /// the likely cause. Only keys that start with one of `prefixes` are compared.
+    pub(super) fn add_differing_settings(&self, works: &Self, prefixes: &[&str], check: Check) -> Check {
         let counts = |key: &Key| prefixes.iter().any(|prefix| key.name().starts_with(prefix));
         let keys: Vec<Key> = self.differences(works).filter(counts).collect();
         if keys.is_empty() {
             return check;
         }
         let fixes: Vec<String> = keys.iter().map(|key| self.fix(*key, works)).collect();
-        let said = keys.iter().map(|key| format!("{}; {}", self.said(*key), works.said(*key)));
+        let said = keys.iter().map(|key| format!("{}; {}", self.describe_setting(*key), works.describe_setting(*key)));
         let mut check = check.fix(Fix::restart(fixes.join("; ")));
         check.evidence.splice(..0, said);
         check
     }
 }
 
-/// Those of `all` whose value is not the most common one, and one that has it. In a tie, the
-/// one that `is_suspect` is odd, or else the later one.
-fn odd_ones<T, V: PartialEq>(
+/// Returns the items whose value differs from the most common one, and one item that has the common
+/// value. In a tie, the outlier is the item that `is_suspect`, or else the later one.
+fn find_outliers<T, V: PartialEq>(
     all: &[T],
     value: impl Fn(&T) -> Option<V>,
     is_suspect: impl Fn(&T) -> bool,
@@ -107,15 +107,15 @@ pub(super) fn compare(all: &[Settings<'_>]) -> Vec<Check> {
             let is_set = |one: &Settings<'_>| one.source(key).is_some();
             // Defaults may differ between versions.
             let may_differ = key == Key::Store || nodes.iter().any(is_set);
-            let odd = odd_ones(&nodes, |one| one.value(key), is_set).filter(|_| may_differ);
+            let odd = find_outliers(&nodes, |one| one.value(key), is_set).filter(|_| may_differ);
             let Some((odd, usual)) = odd else { continue };
-            found.extend(odd.into_iter().map(|one| differs(key, one, usual)));
+            found.extend(odd.into_iter().map(|one| difference_finding(key, one, usual)));
         }
     }
     found
 }
 
-fn differs(key: Key, odd: &Settings<'_>, usual: &Settings<'_>) -> Check {
+fn difference_finding(key: Key, odd: &Settings<'_>, usual: &Settings<'_>) -> Check {
     let value = |of: &Settings<'_>| of.value(key).unwrap_or_default().to_owned();
     let text = format!(
         "{} has {}={}, but {} has {}",
@@ -130,16 +130,17 @@ fn differs(key: Key, odd: &Settings<'_>, usual: &Settings<'_>) -> Check {
         if splits_data { ("DS-REDIS-013", Status::Fail) } else { ("DS-CONF-008", Status::Warn) };
     let check = Check::new(id, status, text)
         .at(odd.node)
-        .because(format!("{}; {}", odd.said(key), usual.said(key)))
+        .because(format!("{}; {}", odd.describe_setting(key), usual.describe_setting(key)))
         .fix(Fix::restart(odd.fix(key, usual)));
     // STORE follows from REDIS_HOST unless it is set.
     let is_derived = key == Key::Store && odd.source(key).or_else(|| usual.source(key)).is_none();
-    let check = if is_derived { odd.suspect(usual, &["REDIS_"], check) } else { check };
-    if splits_data { unless_it_has_the_data(check) } else { check }
+    let check = if is_derived { odd.add_differing_settings(usual, &["REDIS_"], check) } else { check };
+    if splits_data { with_data_caveat(check) } else { check }
 }
 
-/// The majority may be wrong, and then the fix would leave the data behind.
-fn unless_it_has_the_data(check: Check) -> Check {
+/// Adds a caveat to the fix: the outlier may be the node with the data, and changing its store
+/// would leave that data behind.
+fn with_data_caveat(check: Check) -> Check {
     let node = check.node.as_deref().unwrap_or_default();
     let caveat =
         format!("but if your data is in the store of {node}, change the others: nothing is copied");
@@ -150,11 +151,11 @@ fn unless_it_has_the_data(check: Check) -> Check {
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let all: Vec<Settings<'_>> = observed.nodes.iter().map(Settings::of).collect();
     let mut found = compare(&all);
-    for check in [Role::Queue, Role::Cache].into_iter().flat_map(|role| servers(observed, role)) {
+    for check in [Role::Queue, Role::Cache].into_iter().flat_map(|role| check_same_redis_server(observed, role)) {
         super::merge(&mut found, check);
     }
-    found.extend(versions(&observed.nodes));
-    found.extend(tokens(&observed.nodes));
+    found.extend(check_versions(&observed.nodes));
+    found.extend(check_token_lists(&observed.nodes));
     if all.len() > 1 && found.iter().all(|check| check.id != "DS-CONF-008") {
         found.push(Check::pass("DS-CONF-008", "the nodes of each type have the same settings"));
     }
@@ -165,13 +166,14 @@ fn names(nodes: &[&NodeObservation]) -> String {
     list(&nodes.iter().map(|node| node.node.clone()).collect::<Vec<_>>())
 }
 
-/// Different addresses may lead to one server, so the servers themselves are compared.
-fn servers(observed: &Observations, role: Role) -> Vec<Check> {
+/// Checks that the nodes of a role use the same Redis. Compares run ids, because different
+/// addresses may refer to the same server.
+fn check_same_redis_server(observed: &Observations, role: Role) -> Vec<Check> {
     let run = |node: &NodeObservation| {
         let run = node.redis.as_ref()?.run_id.clone();
         run.filter(|run| node.role == role && !run.is_empty())
     };
-    let Some((odd, usual)) = odd_ones(&observed.nodes, run, |_| false) else { return Vec::new() };
+    let Some((odd, usual)) = find_outliers(&observed.nodes, run, |_| false) else { return Vec::new() };
     let said = |node: &NodeObservation| {
         let at = node.store().unwrap_or_default();
         format!("{}: {at}, run_id {}", node.node, run(node).unwrap_or_default())
@@ -186,13 +188,13 @@ fn servers(observed: &Observations, role: Role) -> Vec<Check> {
                 .fix(Fix::restart(format!(
                     "REDIS_HOST of {name} must lead to the same server as that of {other}"
                 )));
-        unless_it_has_the_data(Settings::of(node).suspect(&Settings::of(usual), &["REDIS_"], check))
+        with_data_caveat(Settings::of(node).add_differing_settings(&Settings::of(usual), &["REDIS_"], check))
     };
     odd.into_iter().map(finding).collect()
 }
 
-fn versions(nodes: &[NodeObservation]) -> Option<Check> {
-    let (odd, usual) = odd_ones(nodes, |node| Some(node.version.clone()), |_| false)?;
+fn check_versions(nodes: &[NodeObservation]) -> Option<Check> {
+    let (odd, usual) = find_outliers(nodes, |node| Some(node.version.clone()), |_| false)?;
     let text = format!("most nodes run version {}, but not {}", usual.version, names(&odd));
     let said = odd.iter().chain([&usual]).map(|node| format!("{}: {}", node.node, node.version));
     let check = Check::warn("DS-NET-015", text).at(&odd.first()?.node).about(Subject::Whole);
@@ -207,7 +209,7 @@ fn versions(nodes: &[NodeObservation]) -> Option<Check> {
 ///
 /// The fix does not suggest copying a token list, because the latest list is unknown and an old one
 /// would undo a manual change. Another check reports unreadable lists.
-fn tokens(nodes: &[NodeObservation]) -> Option<Check> {
+fn check_token_lists(nodes: &[NodeObservation]) -> Option<Check> {
     let has_list = |node: &&NodeObservation| {
         node.settings.contains_key(TOKENS_LISTED) && !node.settings.contains_key(TOKENS_FAILURE)
     };

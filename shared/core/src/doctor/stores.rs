@@ -8,7 +8,7 @@ use crate::node::Role;
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let of = |role: Role| observed.nodes.iter().filter(move |node| node.role == role).collect();
     let roles: [Vec<&NodeObservation>; 2] = [of(Role::Queue), of(Role::Cache)];
-    roles.iter().flat_map(|nodes| shared(nodes)).collect()
+    roles.iter().flat_map(|nodes| check_shared_databases(nodes)).collect()
 }
 
 fn names(nodes: &[&NodeObservation]) -> String {
@@ -16,8 +16,8 @@ fn names(nodes: &[&NodeObservation]) -> String {
 }
 
 /// Nodes that share a Redis database although their lists do not connect them.
-fn shared(nodes: &[&NodeObservation]) -> Vec<Check> {
-    // One whose peers answer, but are not among these, has another role than it should.
+fn check_shared_databases(nodes: &[&NodeObservation]) -> Vec<Check> {
+    // Skip a node whose peers all answer but have another role: its own role is the mistake.
     let has_peers = |node: &NodeObservation| {
         let is_of_role = |name: &String| nodes.iter().any(|other| other.node == *name);
         let answers = |peer: &String| node.dials.get(peer)?.node.as_ref();
@@ -32,10 +32,10 @@ fn shared(nodes: &[&NodeObservation]) -> Vec<Check> {
             by.get_or_default((run, db)).push(node);
         }
     }
-    by.values().filter_map(|users| apart(users)).collect()
+    by.values().filter_map(|users| check_disconnected_groups(users)).collect()
 }
 
-fn apart(users: &[&NodeObservation]) -> Option<Check> {
+fn check_disconnected_groups(users: &[&NodeObservation]) -> Option<Check> {
     let leads = |from: &NodeObservation, to: &NodeObservation| {
         from.peers().iter().any(|peer| {
             *peer == to.address

@@ -1,4 +1,4 @@
-//! Unfinished upgrades, and nodes that have missed the end of one.
+//! Reports unfinished upgrades, and nodes that do not support the active format.
 
 use super::{Check, Observations};
 

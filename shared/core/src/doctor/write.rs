@@ -12,11 +12,11 @@ const SLOW_US: u64 = 500_000;
 /// Recommended client timeout, as a multiple of the p99.
 const TIMEOUT_FACTOR: u64 = 3;
 /// Acceptable number of committed entries that are not applied yet.
-const BEHIND: u64 = 1_000;
+const MAX_APPLY_LAG: u64 = 1_000;
 
-/// All checks of writes.
+/// Checks the results of the test writes, and that nodes apply committed entries.
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
-    let mut found = stalled(observed);
+    let mut found = check_apply_progress(observed);
     let tried = |write: &&WriteObservation| !write.probes.is_empty() || !write.failures.is_empty();
     let Some(write) = observed.write.as_ref().filter(tried) else {
         if !observed.nodes.is_empty() {
@@ -47,7 +47,8 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
              --request-id",
         ));
     }
-    // The slowest leader, each by its fastest write: a single slow one shows only a busy machine.
+    // Judge each leader by its fastest write, because a single slow write only shows a busy
+    // machine. Then report the slowest leader.
     let is_fastest = |one: &&ProbeObservation| {
         write.probes.iter().all(|other| other.leader != one.leader || other.trip_us >= one.trip_us)
     };
@@ -56,13 +57,13 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     if write.failures.is_empty() {
         found.push(Check::pass(
             "DS-WRITE-001",
-            format!("a write is committed and applied: {}", stages(slowest)),
+            format!("a write is committed and applied: {}", format_stages(slowest)),
         ));
     }
     if slowest.trip_us > SLOW_US {
-        found.extend(slow(slowest));
+        found.extend(check_slow_stage(slowest));
     }
-    found.extend(handed_on(write));
+    found.extend(check_forwarding(write));
     let needs = slowest.trip_us / 1_000 * TIMEOUT_FACTOR;
     if slowest.trip_us / 1_000 > write.timeout_ms {
         found.push(
@@ -70,19 +71,19 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
                 "DS-WRITE-005",
                 format!("writes take longer than the client's timeout of {} ms", write.timeout_ms),
             )
-            .because(stages(slowest))
+            .because(format_stages(slowest))
             .fix(format!("--timeout {needs}ms, or DSCTL_TIMEOUT={needs}ms")),
         );
     }
     found
 }
 
-fn ms(us: u64) -> String {
+fn format_ms(us: u64) -> String {
     format!("{}.{} ms", us / 1_000, us % 1_000 / 100)
 }
 
-/// The overhead of writes through nodes that are not the leader.
-fn handed_on(write: &WriteObservation) -> Vec<Check> {
+/// Checks that writes through nodes other than the leader succeed, and are not much slower.
+fn check_forwarding(write: &WriteObservation) -> Vec<Check> {
     let direct = |leader: &str| {
         write.probes.iter().filter(|probe| probe.leader == leader).map(|probe| probe.trip_us).max()
     };
@@ -91,7 +92,7 @@ fn handed_on(write: &WriteObservation) -> Vec<Check> {
         let (text, said) = match &one.trip_us {
             Ok(trip) if *trip <= SLOW_US || trip / 2 <= direct => return None,
             Ok(trip) => {
-                (format!("{} forwards writes slowly", one.by), format!("after {}", ms(*trip)))
+                (format!("{} forwards writes slowly", one.by), format!("after {}", format_ms(*trip)))
             }
             Err(why) => (format!("{} does not forward writes", one.by), why.clone()),
         };
@@ -99,7 +100,7 @@ fn handed_on(write: &WriteObservation) -> Vec<Check> {
             Check::warn("DS-WRITE-006", text)
                 .at(&one.by)
                 .because(format!("through {}: {said}", one.by))
-                .because(format!("directly at {}: after {}", one.leader, ms(direct)))
+                .because(format!("directly at {}: after {}", one.leader, format_ms(direct)))
                 .fix(format!(
                     "check the CPU load of {}, and the network between it and {}",
                     one.by, one.leader
@@ -110,32 +111,32 @@ fn handed_on(write: &WriteObservation) -> Vec<Check> {
     let trips = write.handed.iter().filter_map(|one| Some((one.trip_us.as_ref().ok()?, &one.by)));
     match trips.max().filter(|_| found.is_empty()) {
         Some((trip, by)) => {
-            let text = format!("other nodes forward writes: {by} within {}", ms(*trip));
+            let text = format!("other nodes forward writes: {by} within {}", format_ms(*trip));
             vec![Check::pass("DS-WRITE-006", text)]
         }
         None => found,
     }
 }
 
-/// The duration of each stage, in milliseconds.
-fn stages(probe: &ProbeObservation) -> String {
-    let mut parts = vec![format!("on the disk of {} after {}", probe.leader, ms(probe.flushed_us))];
+/// Formats the time after which each stage of a write had finished.
+fn format_stages(probe: &ProbeObservation) -> String {
+    let mut parts = vec![format!("on the disk of {} after {}", probe.leader, format_ms(probe.flushed_us))];
     parts.extend(
-        probe.acked_us.iter().map(|(node, us)| format!("acknowledged by {node} after {}", ms(*us))),
+        probe.acked_us.iter().map(|(node, us)| format!("acknowledged by {node} after {}", format_ms(*us))),
     );
-    parts.push(format!("committed after {}", ms(probe.committed_us)));
-    parts.push(format!("applied after {}", ms(probe.applied_us)));
-    parts.push(format!("answered after {}", ms(probe.trip_us)));
+    parts.push(format!("committed after {}", format_ms(probe.committed_us)));
+    parts.push(format!("applied after {}", format_ms(probe.applied_us)));
+    parts.push(format!("answered after {}", format_ms(probe.trip_us)));
     parts.join(", ")
 }
 
-/// The slowest stage of a slow write.
-fn slow(probe: &ProbeObservation) -> Option<Check> {
+/// Reports the stage that took at least half of a slow write's time, if there is one.
+fn check_slow_stage(probe: &ProbeObservation) -> Option<Check> {
     let half = probe.trip_us / 2;
     let leader = &probe.leader;
     if probe.flushed_us >= half {
         let text = format!("the disk of {leader} is slow");
-        return Some(Check::warn("DS-WRITE-002", text).at(leader).because(stages(probe)).fix(
+        return Some(Check::warn("DS-WRITE-002", text).at(leader).because(format_stages(probe)).fix(
             Fix::restart(format!(
                 "while the other nodes are up, stop {leader} and move its DATA_DIR to its own disk"
             )),
@@ -150,7 +151,7 @@ fn slow(probe: &ProbeObservation) -> Option<Check> {
                 format!("followers are slow to acknowledge writes: the fastest is {who}"),
             )
             .at(who)
-            .because(stages(probe))
+            .because(format_stages(probe))
             .fix(format!("check the disk, CPU and network of {who}")),
         );
     }
@@ -158,20 +159,20 @@ fn slow(probe: &ProbeObservation) -> Option<Check> {
         return Some(
             Check::fail("DS-WRITE-004", format!("{leader} applies entries slowly"))
                 .at(leader)
-                .because(stages(probe))
+                .because(format_stages(probe))
                 .fix(format!("restart {leader}; nothing is lost")),
         );
     }
     None
 }
 
-/// Nodes that do not apply committed entries.
-fn stalled(observed: &Observations) -> Vec<Check> {
+/// Reports nodes that do not apply committed entries.
+fn check_apply_progress(observed: &Observations) -> Vec<Check> {
     let gap = |raft: &RaftObservation| raft.committed.saturating_sub(raft.applied);
     let is_stalled = |node: &&NodeObservation| {
         let [first, .., last] = &node.raft[..] else { return false };
         let moved = last.applied > first.applied;
-        gap(last) > 0 && !moved && gap(first) > 0 || gap(last) > BEHIND && gap(last) > gap(first)
+        gap(last) > 0 && !moved && gap(first) > 0 || gap(last) > MAX_APPLY_LAG && gap(last) > gap(first)
     };
     let stalled = observed.nodes.iter().filter(is_stalled);
     stalled

@@ -1,5 +1,5 @@
-//! Compares the lists of nodes. A cluster forms only if all its nodes have the same members, each of
-//! them included: see `raft::formation`.
+//! Compares the member lists of nodes. A cluster forms only if all its nodes list the same members,
+//! counting themselves: see `raft::formation`.
 
 use crate::collections::vec_map::VecSet;
 use std::collections::BTreeSet;
@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 /// The members of a cluster according to one node.
 #[derive(Debug, Clone, Default)]
 pub(in crate::doctor) struct Members {
-    /// The node itself. Several: it is one of them, and which one is not known.
+    /// The node itself. Holds several candidates if it is unknown which of them is the node.
     pub(in crate::doctor) own: Vec<String>,
-    /// The others: its PEER_ADDRESSES.
+    /// The other members, from the node's PEER_ADDRESSES.
     pub(in crate::doctor) peers: BTreeSet<String>,
 }
 
@@ -18,9 +18,9 @@ pub(in crate::doctor) struct Members {
 pub(in crate::doctor) struct Difference {
     /// The index of the list in the input.
     pub(in crate::doctor) at: usize,
-    /// Members that are missing in it.
+    /// Members that are missing from the list.
     pub(in crate::doctor) lacks: Vec<String>,
-    /// What it has, and should not.
+    /// Entries that should not be in the list.
     pub(in crate::doctor) extra: Vec<String>,
 }
 
@@ -35,8 +35,8 @@ impl Members {
 }
 
 impl Difference {
-    /// How to correct the list: PEER_ADDRESSES `of` some node or `in` some file. `address` turns a
-    /// member into what belongs there.
+    /// Returns instructions for correcting the list. `place` names it, as in "of lock-1" or "in
+    /// lock-1.env", and `address` maps a member to the address to write.
     pub(in crate::doctor) fn fix(&self, place: &str, address: impl Fn(&str) -> String) -> String {
         let all = |members: &[String]| -> Vec<String> {
             members.iter().map(|member| address(member)).collect()
@@ -61,10 +61,11 @@ impl Difference {
     }
 }
 
-/// The lists that differ from those of the nodes that they are connected with.
+/// Returns how each list differs from the lists that it shares members with, directly or
+/// indirectly.
 pub(in crate::doctor) fn differences(lists: &[Members]) -> Vec<Difference> {
     let difference = |(at, list): (usize, &Members)| {
-        let group = connected(lists, list);
+        let group = connected_lists(lists, list);
         let all: VecSet<&String> = group.iter().flat_map(|one| one.all()).collect();
         let (members, strays): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|member| is_member(&group, member));
@@ -76,8 +77,8 @@ pub(in crate::doctor) fn differences(lists: &[Members]) -> Vec<Difference> {
     lists.iter().enumerate().filter_map(difference).collect()
 }
 
-/// All lists that have members in common with this one, directly or through others.
-fn connected<'a>(lists: &'a [Members], list: &'a Members) -> Vec<&'a Members> {
+/// Returns all lists that share members with `list`, directly or through other lists.
+fn connected_lists<'a>(lists: &'a [Members], list: &'a Members) -> Vec<&'a Members> {
     let mut group = vec![list];
     loop {
         let known: VecSet<&String> = group.iter().flat_map(|one| one.all()).collect();
@@ -90,8 +91,10 @@ fn connected<'a>(lists: &'a [Members], list: &'a Members) -> Vec<&'a Members> {
     }
 }
 
-/// Whether it belongs in all lists. An address that is not of a known node does if most lists have
-/// it, unless they mean a node by it that has another address.
+/// Returns whether `member` belongs in every list of the group.
+///
+/// A known node always does. An unknown address does if at least half of the lists contain it,
+/// unless it appears to be a wrong address for a known node.
 fn is_member(group: &[&Members], member: &str) -> bool {
     if group.iter().any(|one| one.own.iter().any(|own| own == member)) {
         return true;
@@ -109,8 +112,9 @@ fn is_member(group: &[&Members], member: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// Lists as `a: b c`; before the colon several names of which one is right.
-    fn of(lists: &[&str]) -> Vec<(usize, String, String)> {
+    /// Returns the differences between lists written as `own: peer peer`. Several names before the
+    /// colon are candidates for the node itself.
+    fn differences_of(lists: &[&str]) -> Vec<(usize, String, String)> {
         let words = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
         let read = |list: &&str| {
             let (own, peers) = list.split_once(':').unwrap();
@@ -121,45 +125,45 @@ mod tests {
         found.map(|one| (one.at, one.lacks.join(" "), one.extra.join(" "))).collect()
     }
 
-    fn one(at: usize, lacks: &str, extra: &str) -> (usize, String, String) {
+    fn expected_difference(at: usize, lacks: &str, extra: &str) -> (usize, String, String) {
         (at, lacks.to_owned(), extra.to_owned())
     }
 
     #[test]
-    fn lists_that_agree() {
+    fn consistent_lists_have_no_differences() {
         for lists in [
             &["a: b c", "b: a c", "c: a b"][..],
             &["a: b c", "b: a c"],
             &["a: b", "b: a", "x: y", "y: x"],
             &["a:", "b:"],
-            // One list for all of them.
+            // All nodes use the same list.
             &["a b c: a b c", "a b c: a b c", "a b c: a b c"],
             &[],
         ] {
-            assert_eq!(of(lists), [], "{lists:?}");
+            assert_eq!(differences_of(lists), [], "{lists:?}");
         }
     }
 
     #[test]
-    fn a_list_that_lacks_a_member() {
-        assert_eq!(of(&["a: b c", "b: a c", "c: a"]), [one(2, "b", "")]);
+    fn missing_members_are_reported() {
+        assert_eq!(differences_of(&["a: b c", "b: a c", "c: a"]), [expected_difference(2, "b", "")]);
         // Everybody knows the first one only.
-        assert_eq!(of(&["a: b c", "b: a", "c: a"]), [one(1, "c", ""), one(2, "b", "")]);
-        assert_eq!(of(&["b: a", "c: a"]), [one(0, "c", ""), one(1, "b", "")]);
-        assert_eq!(of(&["a: b c", "b: a"]), [one(1, "c", "")], "one that is not known");
-        assert_eq!(of(&["a: b c", "b c: a", "b c: a"]), [one(1, "b c", ""), one(2, "b c", "")]);
+        assert_eq!(differences_of(&["a: b c", "b: a", "c: a"]), [expected_difference(1, "c", ""), expected_difference(2, "b", "")]);
+        assert_eq!(differences_of(&["b: a", "c: a"]), [expected_difference(0, "c", ""), expected_difference(1, "b", "")]);
+        assert_eq!(differences_of(&["a: b c", "b: a"]), [expected_difference(1, "c", "")], "one that is not known");
+        assert_eq!(differences_of(&["a: b c", "b c: a", "b c: a"]), [expected_difference(1, "b c", ""), expected_difference(2, "b c", "")]);
     }
 
     #[test]
-    fn an_address_that_is_wrong() {
-        assert_eq!(of(&["a: b c", "b: a c", "c: a x"]), [one(2, "b", "x")]);
-        assert_eq!(of(&["a: b c x", "b: a c", "c: a b"]), [one(0, "", "x")]);
+    fn wrong_addresses_are_reported_as_extra() {
+        assert_eq!(differences_of(&["a: b c", "b: a c", "c: a x"]), [expected_difference(2, "b", "x")]);
+        assert_eq!(differences_of(&["a: b c x", "b: a c", "c: a b"]), [expected_difference(0, "", "x")]);
         // The node itself has another address than the others think.
-        assert_eq!(of(&["a: b c", "b: a c", "x: a b"]), [one(0, "x", "c"), one(1, "x", "c")]);
+        assert_eq!(differences_of(&["a: b c", "b: a c", "x: a b"]), [expected_difference(0, "x", "c"), expected_difference(1, "x", "c")]);
     }
 
     #[test]
-    fn each_difference_has_its_correction() {
+    fn fix_adds_replaces_or_removes_addresses() {
         let all = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let fix = |lacks: &[&str], extra: &[&str]| {
             Difference { at: 0, lacks: all(lacks), extra: all(extra) }

@@ -11,35 +11,35 @@ use crate::node::Role;
 /// A valid node file.
 #[derive(Debug)]
 pub(super) struct Node {
-    /// Its name as typed.
+    /// The file name, as the user typed it.
     pub(super) file: String,
     pub(super) config: NodeConfig,
-    /// Its PEER_ADDRESSES, as they are compared when a cluster forms.
+    /// The node's PEER_ADDRESSES, normalised as they are when a cluster forms.
     pub(super) peers: Vec<String>,
     /// True if the file sets the advertised address. A node that listens on all addresses can learn
     /// it from its peers.
     pub(super) tells: bool,
     /// The possible addresses of the node; empty if the files do not determine it.
     pub(super) own: Vec<String>,
-    /// Its settings, by key.
+    /// The node's settings, by key.
     pub(super) values: BTreeMap<String, String>,
-    /// Where each was set.
+    /// Where each setting was set, by key.
     pub(super) sources: BTreeMap<String, String>,
 }
 
 impl Node {
-    /// True if others reach the node there, and nowhere else.
+    /// Returns whether `address` is the only possible address of the node.
     fn is_at(&self, address: &str) -> bool {
         matches!(self.own.as_slice(), [own] if own == address)
     }
 }
 
-/// Finds out where others reach each node.
-pub(super) fn locate(nodes: &mut [Node]) {
+/// Infers the address at which the other nodes reach each node, and stores it in `own`.
+pub(super) fn infer_addresses(nodes: &mut [Node]) {
     for node in nodes.iter_mut().filter(|node| node.tells) {
         node.own = vec![spelt(&node.config.advertise)];
     }
-    // What is found out about one node leaves fewer addresses for the others.
+    // Repeat until nothing changes, because locating one node rules out its address for the others.
     for _ in 0..nodes.len() {
         let mut is_settled = true;
         for at in 0..nodes.len() {
@@ -48,7 +48,7 @@ pub(super) fn locate(nodes: &mut [Node]) {
             let peers = others().filter(|(_, one)| one.config.role == node.config.role);
             let listed: VecSet<&String> = peers.flat_map(|(_, one)| &one.peers).collect();
             let is_free = |address: &&String| !others().any(|(_, one)| one.is_at(address));
-            let own = called(node, listed.into_iter().filter(is_free));
+            let own = candidate_addresses(node, listed.into_iter().filter(is_free));
             if own != node.own
                 && let Some(node) = nodes.get_mut(at)
             {
@@ -61,16 +61,16 @@ pub(super) fn locate(nodes: &mut [Node]) {
     }
 }
 
-/// Which of the addresses that others list may be that of this node: one that it does not list
-/// itself. The node decides alike (`raft::called`).
-fn called<'a>(node: &Node, listed: impl Iterator<Item = &'a String>) -> Vec<String> {
+/// Returns the addresses in `listed` that may belong to `node`, preferring those that it does not
+/// list as peers. A running node decides in the same way (`raft::called`).
+fn candidate_addresses<'a>(node: &Node, listed: impl Iterator<Item = &'a String>) -> Vec<String> {
     let (own, others): (Vec<&String>, Vec<&String>) =
         listed.partition(|address| node.peers.contains(address));
     let at_its_port = |some: &[&String]| -> Vec<String> {
         let fitting = some.iter().filter(|address| has_port(address, node.config.port));
         fitting.map(|address| (*address).clone()).collect()
     };
-    // If all nodes have the same list, each is in its own.
+    // If all nodes use the same list, each node's own address appears in its list.
     let found = [at_its_port(&others), at_its_port(&own)].into_iter().find(|some| !some.is_empty());
     found.unwrap_or_else(|| match others.as_slice() {
         [mapped] => vec![(*mapped).clone()],
@@ -84,7 +84,7 @@ fn has_port(address: &str, port: u16) -> bool {
 
 /// Checks that lists agree, and that they have only nodes of one type.
 pub(super) fn checks(nodes: &[Node]) -> Vec<Check> {
-    let mut found: Vec<Check> = nodes.iter().flat_map(|node| of_other_types(nodes, node)).collect();
+    let mut found: Vec<Check> = nodes.iter().flat_map(|node| check_peer_roles(nodes, node)).collect();
     for role in [Role::Lock, Role::Queue, Role::Cache] {
         // Skip nodes that discover their peers through Redis or, with JOIN, through their cluster.
         let group = nodes.iter().filter(|node| node.config.role == role);
@@ -93,19 +93,19 @@ pub(super) fn checks(nodes: &[Node]) -> Vec<Check> {
             .collect();
         let lists: Vec<Members> = group.iter().map(|node| members(nodes, node)).collect();
         let different = differences(&lists).into_iter();
-        found.extend(different.filter_map(|one| Some(differs(&group, group.get(one.at)?, &one))));
-        found.extend(group.iter().filter_map(|node| mapped(node)));
+        found.extend(different.filter_map(|one| Some(difference_finding(&group, group.get(one.at)?, &one))));
+        found.extend(group.iter().filter_map(|node| check_port_mapping(node)));
     }
     found
 }
 
-/// The node at that address.
-fn at<'a>(nodes: &'a [Node], address: &str) -> Option<&'a Node> {
+/// Returns the node that has `address`.
+fn node_at<'a>(nodes: &'a [Node], address: &str) -> Option<&'a Node> {
     nodes.iter().find(|one| one.is_at(address))
 }
 
-fn of_other_types(nodes: &[Node], node: &Node) -> Vec<Check> {
-    let others = node.peers.iter().filter_map(|peer| Some((peer, at(nodes, peer)?)));
+fn check_peer_roles(nodes: &[Node], node: &Node) -> Vec<Check> {
+    let others = node.peers.iter().filter_map(|peer| Some((peer, node_at(nodes, peer)?)));
     let others = others.filter(|(_, other)| other.config.role != node.config.role);
     let id = &node.config.node_id;
     let file = &node.file;
@@ -122,21 +122,21 @@ fn of_other_types(nodes: &[Node], node: &Node) -> Vec<Check> {
 
 fn members(nodes: &[Node], node: &Node) -> Members {
     let is_peer =
-        |peer: &&String| at(nodes, peer).is_none_or(|other| other.config.role == node.config.role);
-    let own = if node.own.is_empty() { vec![unlisted(node)] } else { node.own.clone() };
+        |peer: &&String| node_at(nodes, peer).is_none_or(|other| other.config.role == node.config.role);
+    let own = if node.own.is_empty() { vec![address_placeholder(node)] } else { node.own.clone() };
     Members { own, peers: node.peers.iter().filter(is_peer).cloned().collect() }
 }
 
-/// What to write for a node whose address is in no file.
-fn unlisted(node: &Node) -> String {
+/// Returns a placeholder for the address of a node that appears in no file.
+fn address_placeholder(node: &Node) -> String {
     format!("the address of {} (port {})", node.config.node_id, node.config.port)
 }
 
-fn differs(group: &[&Node], node: &Node, difference: &Difference) -> Check {
+fn difference_finding(group: &[&Node], node: &Node, difference: &Difference) -> Check {
     let id = &node.config.node_id;
     let file = &node.file;
     let named = |member: &String| {
-        let it = group.iter().find(|one| one.is_at(member) || unlisted(one) == *member);
+        let it = group.iter().find(|one| one.is_at(member) || address_placeholder(one) == *member);
         it.map_or_else(|| member.clone(), |one| one.config.node_id.clone())
     };
     let text = if difference.lacks.is_empty() {
@@ -167,7 +167,7 @@ fn differs(group: &[&Node], node: &Node, difference: &Difference) -> Check {
 
 /// Reports a node that its peers list with a port other than its own. A container or a router may
 /// map it.
-fn mapped(node: &Node) -> Option<Check> {
+fn check_port_mapping(node: &Node) -> Option<Check> {
     let [address] = node.own.as_slice() else { return None };
     let id = &node.config.node_id;
     let port = node.config.port;
@@ -186,8 +186,8 @@ mod tests {
     use crate::config::{EnvFile, EnvLine};
     use crate::doctor::{NodeFile, Report, Status, check_files};
 
-    /// Files of lock nodes, each as `HOST PORT PEERS MORE=LINES`. The machine of `dsctl` is called
-    /// like one of theirs.
+    /// Checks files of lock nodes, each given as `HOST PORT PEERS MORE=LINES`. The machine of
+    /// `dsctl` has the same host name as one of the nodes.
     fn check(files: &[&str]) -> Report {
         let read = |(at, text): (usize, &&str)| {
             let id = format!("lock-{}", at + 1);
@@ -207,7 +207,7 @@ mod tests {
         check_files(files.iter().enumerate().map(read).collect(), "b")
     }
 
-    /// What is found, and how it is corrected.
+    /// Returns the summary and the fix of each DS-CONF-005 finding.
     fn findings(files: &[&str]) -> Vec<(String, String)> {
         let checks = check(files).checks.into_iter();
         let checks = checks.filter(|check| check.id == "DS-CONF-005" && check.is_finding());
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn everybody_lists_the_first_node_only() {
+    fn files_that_list_only_the_first_node_are_reported() {
         let add = |address: &str, file: &str| format!("add {address} to PEER_ADDRESSES in {file}");
         let lacks = |one: u8, other: u8, fix: String| {
             (format!("lock-{one} does not have lock-{other} in PEER_ADDRESSES"), fix)
@@ -228,7 +228,7 @@ mod tests {
         let wanted =
             [lacks(2, 3, add("c:8001", "lock-2.env")), lacks(3, 2, add("b:8001", "lock-3.env"))];
         assert_eq!(found, wanted);
-        // The third file is elsewhere.
+        // The third node's file is not among those checked.
         let found = findings(&["a 8001 b:8001,c:8001", "b 8001 a:8001"]);
         let lacking = "lock-2 does not have c:8001 in PEER_ADDRESSES";
         assert_eq!(found, [(lacking.to_owned(), add("c:8001", "lock-2.env"))]);
@@ -244,14 +244,14 @@ mod tests {
         assert_eq!(fixes, [both("lock-2.env"), both("lock-3.env")]);
     }
 
-    /// Three machines with the same port, and one machine with three.
+    /// Covers three machines that use the same port, and one machine with three ports.
     #[test]
-    fn files_that_leave_the_address_to_the_others() {
+    fn wildcard_hosts_pass_if_the_peer_lists_agree() {
         for files in [
             ["0.0.0.0 8001 b:8001,c:8001", "0.0.0.0 8001 a:8001,c:8001", ":: 8001 a:8001,b:8001"],
             ["0.0.0.0 8001 h:8002,h:8003", "0.0.0.0 8002 h:8001,h:8003", ":: 8003 h:8001,h:8002"],
             ["0.0.0.0 8001 b:8001,c:8001", "b 8001 a:8001,c:8001", "0.0.0.0 8001 a:8001,b:8001"],
-            // One list for all.
+            // All nodes use the same list.
             ["0.0.0.0 8001 a:8001,b:8001,c:8001"; 3],
         ] {
             let report = check(&files);
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn what_files_do_not_say_is_unknown() {
+    fn checks_are_unknown_if_files_do_not_determine_addresses() {
         let alone = check(&["0.0.0.0 8001 -", "0.0.0.0 8001 -"]);
         assert_eq!(status(&alone, "DS-CONF-004"), Status::Unknown, "{alone:#?}");
         let mapped = check(&["a 8001 b:9001", "0.0.0.0 8001 a:8001"]);
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_with_a_redis_find_each_other() {
+    fn peer_lists_are_not_compared_for_nodes_on_redis() {
         let queue = "NODE_TYPE=queue REDIS_HOST=redis";
         let files = [format!("a 9001 - {queue}"), format!("b 9001 a:9001 {queue}")];
         let files = files.each_ref().map(String::as_str);

@@ -33,90 +33,91 @@ pub struct Port {
 /// A service.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Service {
-    /// Its name.
+    /// The name of the service.
     pub name: String,
-    /// How it is built.
+    /// The build settings, if the service builds its image.
     pub build: Option<Build>,
-    /// Its image.
+    /// The name of the service's image.
     pub image: Option<String>,
-    /// Its environment variables.
+    /// The environment variables of the service.
     pub environment: BTreeMap<String, String>,
     /// Files with more variables, relative to the Compose file; the last one wins.
     pub env_files: Vec<String>,
-    /// Those files that may be missing.
+    /// The entries of `env_files` that are allowed to be missing.
     pub optional_files: Vec<String>,
-    /// Problems of those files.
+    /// Problems found while reading `env_files`.
     pub file_problems: Vec<String>,
-    /// Its command, if it differs from that of the image.
+    /// The command of the service, if it overrides that of the image.
     pub command: Option<String>,
-    /// It extends a service in another file, which is not known here.
+    /// Whether the service extends one in another file, whose settings are unknown.
     pub extends: bool,
-    /// Its networks; empty: the default network.
+    /// The networks of the service. If empty, it uses the default network.
     pub networks: Vec<String>,
-    /// Its network mode, such as `host`.
+    /// The network mode, such as `host`.
     pub network_mode: Option<String>,
-    /// Its aliases on its networks.
+    /// The network aliases of the service.
     pub aliases: Vec<String>,
-    /// Named volumes that it mounts.
+    /// The named volumes that the service mounts.
     pub volumes: Vec<String>,
-    /// Its ports.
+    /// The ports that the service publishes.
     pub ports: Vec<Port>,
     /// Services that it depends on, with the condition.
     pub depends_on: Vec<(String, String)>,
-    /// The command of its health check.
+    /// The command of the service's health check.
     pub health: Option<String>,
-    /// Its fixed container name.
+    /// The fixed container name, if any.
     pub container_name: Option<String>,
-    /// Its number of replicas; 0: not set.
+    /// The number of replicas, or 0 if it is not set.
     pub replicas: u64,
-    /// It is started only with one of these; empty: always.
+    /// The profiles that enable the service. If empty, it is always started.
     pub profiles: Vec<String>,
 }
 
 /// A compose file.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Compose {
-    /// Its services.
+    /// The services that the file defines.
     pub services: Vec<Service>,
-    /// Networks that it defines.
+    /// The networks that the file defines.
     pub networks: BTreeSet<String>,
-    /// Volumes that it defines.
+    /// The volumes that the file defines.
     pub volumes: BTreeSet<String>,
 }
 
 impl Service {
-    /// True if it has settings that only nodes have.
+    /// Returns whether the service has settings that only dsync nodes use.
     pub(super) fn is_node(&self) -> bool {
         let keys =
             ["NODE_PORT", "NODE_TYPE", "NODE_ID", "NODE_ADVERTISE", "JOIN", "PEER_ADDRESSES"];
         keys.iter().any(|key| self.environment.contains_key(*key))
     }
 
-    /// The value of a variable; also empty if the value is not known here.
+    /// Returns the value of a variable, or an empty string if it is unset or cannot be expanded.
     pub(super) fn value(&self, key: &str) -> &str {
         self.environment.get(key).filter(|value| is_known(value)).map_or("", String::as_str)
     }
 
-    /// True if other services on its networks can use that name for it.
-    fn is_called(&self, name: &str) -> bool {
+    /// Returns whether other services on the same network can reach this service as `name`.
+    fn has_host_name(&self, name: &str) -> bool {
         let mut named = [&self.name].into_iter().chain(&self.container_name).chain(&self.aliases);
         named.any(|one| one == name)
     }
 
-    /// True if both can run at the same time: services of different profiles usually stand in for
-    /// each other.
+    /// Returns whether both services can run at the same time. Services in different profiles are
+    /// usually alternatives to each other.
     pub(super) fn runs_with(&self, other: &Self) -> bool {
         let is_shared = |profile| other.profiles.contains(profile);
         self.profiles.is_empty() || other.profiles.is_empty() || self.profiles.iter().any(is_shared)
     }
 
-    /// True if it uses the network of the host, so that all its ports are ports of the host.
-    fn is_on_the_host(&self) -> bool {
+    /// Returns whether the service uses the host's network, so that all its ports are host ports.
+    fn uses_host_network(&self) -> bool {
         self.network_mode.as_deref() == Some("host")
     }
 
-    /// Its networks; empty if it uses the network of another container or of the host.
-    fn places(&self) -> Vec<String> {
+    /// Returns the networks of the service, or none if it uses the network of the host or of
+    /// another container.
+    fn effective_networks(&self) -> Vec<String> {
         match (&self.network_mode, self.networks.is_empty()) {
             (Some(_), _) => Vec::new(),
             (None, true) => vec!["default".to_owned()],
@@ -128,13 +129,13 @@ impl Service {
 /// Expands a value like Compose: `${A:-b}` is the value of A in `known`, or b. An unknown variable
 /// remains as `$A`, and values that contain `$` are not checked.
 pub fn expanded(text: &str, known: &dyn Fn(&str) -> Option<String>) -> String {
-    expanded_at(text, known, 0)
+    expand_at_depth(text, known, 0)
 }
 
 /// Maximum depth of nested defaults.
-const DEPTH: u8 = 4;
+const MAX_DEFAULT_DEPTH: u8 = 4;
 
-fn expanded_at(text: &str, known: &dyn Fn(&str) -> Option<String>, depth: u8) -> String {
+fn expand_at_depth(text: &str, known: &dyn Fn(&str) -> Option<String>, depth: u8) -> String {
     let mut all = String::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('$') {
@@ -146,21 +147,22 @@ fn expanded_at(text: &str, known: &dyn Fn(&str) -> Option<String>, depth: u8) ->
             continue;
         }
         let (inside, next) = match after.strip_prefix('{') {
-            Some(inside) => inside.split_at(closing(inside)),
-            None => after.split_at(after.find(|c| !is_of_name(c)).unwrap_or(after.len())),
+            Some(inside) => inside.split_at(find_closing_brace(inside)),
+            None => after.split_at(after.find(|c| !is_variable_name_char(c)).unwrap_or(after.len())),
         };
         rest = if after.starts_with('{') { next.strip_prefix('}').unwrap_or(next) } else { next };
-        all.push_str(&variable(inside, known, depth));
+        all.push_str(&expand_variable(inside, known, depth));
     }
     all + rest
 }
 
-fn is_of_name(c: char) -> bool {
+fn is_variable_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
 
-/// The position of the closing brace: a default may contain variables itself.
-fn closing(text: &str) -> usize {
+/// Returns the position of the matching closing brace. Braces can nest, because a default may
+/// contain variables.
+fn find_closing_brace(text: &str) -> usize {
     let mut open = 1_usize;
     for (at, c) in text.char_indices() {
         open = match c {
@@ -176,19 +178,19 @@ fn closing(text: &str) -> usize {
 }
 
 /// Evaluates the text between the braces: a name, and optionally a rule for missing values.
-fn variable(inside: &str, known: &dyn Fn(&str) -> Option<String>, depth: u8) -> String {
-    let rule = inside.trim_start_matches(is_of_name);
+fn expand_variable(inside: &str, known: &dyn Fn(&str) -> Option<String>, depth: u8) -> String {
+    let rule = inside.trim_start_matches(is_variable_name_char);
     let name = inside.strip_suffix(rule).unwrap_or(inside);
     let value = known(name);
     let default = rule.strip_prefix(":-").or_else(|| rule.strip_prefix('-'));
     match (value, default) {
         (Some(value), _) if !rule.contains('+') => value,
-        (None, Some(default)) if depth < DEPTH => expanded_at(default, known, depth + 1),
+        (None, Some(default)) if depth < MAX_DEFAULT_DEPTH => expand_at_depth(default, known, depth + 1),
         _ => format!("${name}"),
     }
 }
 
-/// True if the value contains no variable that is unknown here.
+/// Returns whether a value is fully expanded, that is, contains no `$`.
 pub(super) fn is_known(text: &str) -> bool {
     !text.contains('$')
 }
@@ -205,17 +207,18 @@ impl Compose {
         address: &str,
     ) -> impl Iterator<Item = &Service> + Clone {
         let (host, port) = address.rsplit_once(':').unwrap_or_default();
-        let in_host = from.is_on_the_host() && is_loopback(address);
+        let in_host = from.uses_host_network() && is_loopback(address);
         self.services.iter().filter(move |service| {
             if in_host {
-                service.is_on_the_host() && service.value("NODE_PORT") == port
+                service.uses_host_network() && service.value("NODE_PORT") == port
             } else {
-                service.is_called(host)
+                service.has_host_name(host)
             }
         })
     }
 
-    /// The service that an address leads to. Of several, it is one that runs at the same time.
+    /// Returns the service that `address` refers to. If several match, prefers one that can run
+    /// together with `from`.
     pub(super) fn at(&self, from: &Service, address: &str) -> Option<&Service> {
         let mut all = self.all_at(from, address);
         all.clone().find(|service| service.runs_with(from)).or_else(|| all.next())
@@ -235,10 +238,10 @@ pub(super) fn checks(compose: &Compose, path: &str) -> Vec<Check> {
         );
     }
     for service in &compose.services {
-        found.extend(undefined(compose, service));
-        found.extend(waits(compose, service));
+        found.extend(check_undefined_references(compose, service));
+        found.extend(check_dependencies_and_health(compose, service));
         if service.is_node() {
-            found.extend(node(compose, service));
+            found.extend(check_node_service(compose, service));
         }
         if let (Some(name), true) =
             (&service.container_name, service.replicas > 1 || service.name.contains("scalable"))
@@ -253,25 +256,25 @@ pub(super) fn checks(compose: &Compose, path: &str) -> Vec<Check> {
             );
         }
     }
-    found.extend(apart(compose));
-    found.extend(ports::ports(compose));
-    found.extend(ports::names(compose));
+    found.extend(check_common_network(compose));
+    found.extend(ports::check_duplicate_ports(compose));
+    found.extend(ports::check_node_ids(compose));
     found
 }
 
-/// Nodes that are not on the network of most other nodes.
-fn apart(compose: &Compose) -> Vec<Check> {
+/// Reports nodes that are not on the network that most nodes use.
+fn check_common_network(compose: &Compose) -> Vec<Check> {
     let nodes: Vec<&Service> = compose.services.iter().filter(|one| one.is_node()).collect();
     let known =
         |one: &&&Service| one.network_mode.is_none() && one.networks.iter().all(|n| is_known(n));
     let mut on: BTreeMap<String, usize> = BTreeMap::new();
-    for network in nodes.iter().filter(known).flat_map(|one| one.places()) {
+    for network in nodes.iter().filter(known).flat_map(|one| one.effective_networks()) {
         *on.entry(network).or_default() += 1;
     }
     // If two networks have the same number of nodes, prefer that of the included file.
     let most = on.into_iter().max_by_key(|(network, count)| (*count, network == NETWORK));
     let Some((common, _)) = most else { return Vec::new() };
-    let apart = nodes.iter().filter(known).filter(|one| !one.places().contains(&common));
+    let apart = nodes.iter().filter(known).filter(|one| !one.effective_networks().contains(&common));
     apart
         .map(|service| {
             let name = &service.name;
@@ -280,14 +283,14 @@ fn apart(compose: &Compose) -> Vec<Check> {
                 format!("{name} is not on {common}, where the other nodes are"),
             )
             .at(name)
-            .because(format!("networks of {name}: {}", list(&service.places())))
+            .because(format!("networks of {name}: {}", list(&service.effective_networks())))
             .fix(format!("networks: [{common}] for {name}"))
         })
         .collect()
 }
 
-/// Networks, volumes and services that are used but not defined.
-fn undefined(compose: &Compose, service: &Service) -> Vec<Check> {
+/// Reports networks and volumes that a service uses but the file does not define.
+fn check_undefined_references(compose: &Compose, service: &Service) -> Vec<Check> {
     let mut found = Vec::new();
     let networks =
         service.networks.iter().filter(|one| !compose.networks.contains(*one) && *one != "default");
@@ -320,7 +323,7 @@ fn undefined(compose: &Compose, service: &Service) -> Vec<Check> {
     found
 }
 
-fn waits(compose: &Compose, service: &Service) -> Vec<Check> {
+fn check_dependencies_and_health(compose: &Compose, service: &Service) -> Vec<Check> {
     let mut found = Vec::new();
     for (other, condition) in &service.depends_on {
         let Some(waited) = compose.service(other) else {
@@ -370,7 +373,7 @@ fn waits(compose: &Compose, service: &Service) -> Vec<Check> {
 }
 
 /// Checks the settings of a node against the rest of the file.
-fn node(compose: &Compose, service: &Service) -> Vec<Check> {
+fn check_node_service(compose: &Compose, service: &Service) -> Vec<Check> {
     let mut found = Vec::new();
     let name = &service.name;
     let port = service.value("NODE_PORT");
@@ -424,7 +427,7 @@ fn node(compose: &Compose, service: &Service) -> Vec<Check> {
         }
     }
     let redis = service.value("REDIS_HOST");
-    let is_there = compose.services.iter().any(|one| one.is_called(redis));
+    let is_there = compose.services.iter().any(|one| one.has_host_name(redis));
     let elsewhere = service.network_mode.is_some() || redis.contains('.') && !is_loopback(redis);
     if !redis.is_empty() && !is_there && !elsewhere && compose.service("redis").is_some() {
         found.push(

@@ -10,7 +10,7 @@ use super::oddities;
 use crate::problem::Explanation;
 
 /// Number of restarts above which a container is reported.
-const RESTARTS: u64 = 3;
+const MAX_RESTARTS: u64 = 3;
 /// Exit code of a killed process, for example by the OOM killer.
 const KILLED: i64 = 137;
 /// The service that prepares the secret, and that all others wait for.
@@ -19,41 +19,41 @@ const INIT: &str = "init";
 /// A container created by Compose.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ContainerObservation {
-    /// Its Compose project.
+    /// The Compose project of the container.
     pub project: String,
-    /// Its service.
+    /// The Compose service of the container.
     pub service: String,
-    /// Its name.
+    /// The name of the container.
     pub name: String,
-    /// `running`, `exited`, `restarting`, …
+    /// The state of the container, such as `running`, `exited` or `restarting`.
     pub state: String,
-    /// Its last exit code.
+    /// The last exit code of the container.
     pub exit_code: i64,
-    /// It was killed because it ran out of memory.
+    /// Whether the container was killed because it ran out of memory.
     pub out_of_memory: bool,
     /// Number of restarts.
     pub restarts: u64,
-    /// Its networks.
+    /// The networks that the container is connected to.
     pub networks: Vec<String>,
-    /// Its published ports on the host.
+    /// The host ports that the container publishes.
     pub published: Vec<String>,
-    /// Its names on its networks; `None`: they are not known.
+    /// The network aliases of the container, or `None` if they are unknown.
     pub aliases: Option<Vec<String>>,
-    /// The end of its log, if it has stopped or was restarted.
+    /// The end of the container's log, if it has stopped or was restarted.
     pub log: String,
-    /// Its variables with the name and the address of a node.
+    /// The environment variables that set the node's name and address.
     pub variables: BTreeMap<String, String>,
-    /// Its volumes and folders of the host, by where they are mounted.
+    /// The mounted volumes and host directories, by mount point.
     pub mounts: BTreeMap<String, String>,
-    /// The user that it runs as.
+    /// The user that the container runs as.
     pub user: String,
-    /// Its memory limit in bytes; 0: none.
+    /// The memory limit in bytes, or 0 if there is none.
     pub memory_limit: u64,
 }
 
 impl ContainerObservation {
-    /// True if `host:port` leads to it: by the name of its service in other containers, or by a
-    /// published port on this machine.
+    /// Returns whether `address` refers to this container, either by its service or container name,
+    /// or by a port that it publishes on this machine.
     pub fn is_at(&self, address: &str) -> bool {
         let Some((host, port)) = address.rsplit_once(':') else { return false };
         host == self.service
@@ -69,18 +69,20 @@ impl ContainerObservation {
         parse_exit_reason_from_log(&self.log).or_else(|| last.map(Explanation::new))
     }
 
-    /// True if it is an `init` that has failed, so that Compose has not started the others.
+    /// Returns whether this is a failed `init` container, which keeps Compose from starting the
+    /// others.
     pub fn is_failed_init(&self) -> bool {
         self.service == INIT && self.state == "exited" && self.exit_code != 0
     }
 
-    /// True if it was never started because of that container.
+    /// Returns whether this container was never started because `init` failed.
     fn waits_for(&self, init: &Self) -> bool {
         self.state == "created" && self.project == init.project && init.is_failed_init()
     }
 
-    /// What a failed `init` means, and the fix. Starting the others by hand would bypass it.
-    pub(in super::super) fn init_trouble(&self) -> (String, String) {
+    /// Returns the description and the fix for a failed `init` container. The fix does not suggest
+    /// starting the others by hand, which would bypass `init`.
+    pub(in super::super) fn describe_init_failure(&self) -> (String, String) {
         let Self { name, exit_code, .. } = self;
         (
             format!("container {name} exited with code {exit_code}, and the others wait for it"),
@@ -91,10 +93,11 @@ impl ContainerObservation {
         )
     }
 
-    /// Why others cannot reach it, and a fix; `None`: it is running on the right network.
-    pub(in super::super) fn trouble(&self, all: &[Self]) -> Option<(String, String)> {
+    /// Returns a description of the container's problem and a fix, or `None` if it runs normally on
+    /// the right network.
+    pub(in super::super) fn describe_problem(&self, all: &[Self]) -> Option<(String, String)> {
         if let Some(init) = all.iter().find(|init| self.waits_for(init)) {
-            return Some(init.init_trouble());
+            return Some(init.describe_init_failure());
         }
         let Self { name, exit_code, restarts, .. } = self;
         let anew = format!("docker compose up -d {}", self.service);
@@ -116,18 +119,18 @@ impl ContainerObservation {
                 format!("ran out of memory (exit code {exit_code}, restarted {restarts} times)"),
                 format!("give {name} more memory (mem_limit); then {anew}"),
             ),
-            "running" if self.is_apart() => {
-                (format!("is not on {NETWORK}, but on {}", self.places()), self.join())
+            "running" if self.is_off_network() => {
+                (format!("is not on {NETWORK}, but on {}", self.format_networks()), self.connect_command())
             }
             "running" if self.lacks_alias() => (
                 format!("is on {NETWORK} without the name {}", self.service),
                 format!(
                     "docker network disconnect {}_{NETWORK} {name} && {}",
                     self.project,
-                    self.join()
+                    self.connect_command()
                 ),
             ),
-            "running" if *restarts <= RESTARTS => return None,
+            "running" if *restarts <= MAX_RESTARTS => return None,
             "running" | "restarting" => {
                 stopped(format!("was restarted {restarts} times, last after exit code {exit_code}"))
             }
@@ -138,30 +141,32 @@ impl ContainerObservation {
         Some((format!("container {name} {what}"), fix))
     }
 
-    /// True if it was connected to the network by hand, so that others do not find it by its service.
+    /// Returns whether the container lacks its service name as an alias, as happens when it is
+    /// connected to the network by hand.
     fn lacks_alias(&self) -> bool {
         self.aliases.as_ref().is_some_and(|all| !all.contains(&self.service))
     }
 
-    /// True if it is running, but not on the network of the others.
-    fn is_apart(&self) -> bool {
+    /// Returns whether the container is running, but is not on the nodes' network.
+    fn is_off_network(&self) -> bool {
         // Compose prefixes the name of a network with that of the project.
-        let ours = |name: &String| name.strip_suffix(NETWORK).is_some_and(is_project);
+        let ours = |name: &String| name.strip_suffix(NETWORK).is_some_and(is_project_prefix);
         self.state == "running" && !self.networks.iter().any(ours)
     }
 
-    /// The command that connects it to the network, with the name of its service as an alias.
-    fn join(&self) -> String {
+    /// Returns the command that connects the container to the network, with its service name as an
+    /// alias.
+    fn connect_command(&self) -> String {
         let Self { project, service, name, .. } = self;
         format!("docker network connect --alias {service} {project}_{NETWORK} {name}")
     }
 
-    fn places(&self) -> String {
+    fn format_networks(&self) -> String {
         if self.networks.is_empty() { "no network".to_owned() } else { list(&self.networks) }
     }
 }
 
-fn is_project(before: &str) -> bool {
+fn is_project_prefix(before: &str) -> bool {
     before.is_empty() || before.ends_with('_')
 }
 
@@ -172,14 +177,14 @@ pub fn check_containers(compose: Option<&Compose>, all: &[ContainerObservation])
     let (inits, others): (Vec<_>, Vec<_>) =
         staying.clone().filter(|one| !waits(one)).partition(|one| one.is_failed_init());
     let has_begun = inits.is_empty() && !all.is_empty();
-    // The first is the root cause.
-    let mut found: Vec<Check> = inits.into_iter().map(failed_init).collect();
-    found.extend(others.into_iter().filter_map(|one| troubled(compose, one)));
+    // List failed `init` containers first, because the first finding becomes the root cause.
+    let mut found: Vec<Check> = inits.into_iter().map(failed_init_finding).collect();
+    found.extend(others.into_iter().filter_map(|one| check_container_state(compose, one)));
     found.extend(
-        compose.filter(|_| has_begun).into_iter().flat_map(|compose| removed(compose, all)),
+        compose.filter(|_| has_begun).into_iter().flat_map(|compose| check_missing_containers(compose, all)),
     );
     let odd =
-        all.iter().flat_map(|one| oddities::of(one, all).into_iter().map(|it| it.finding(one)));
+        all.iter().flat_map(|one| oddities::find_differences(one, all).into_iter().map(|it| it.finding(one)));
     found.extend(odd);
     if !all.is_empty() && found.iter().all(|check| check.id != "DS-DOCK-050") {
         let text = format!("{} containers are running", staying.count());
@@ -188,8 +193,9 @@ pub fn check_containers(compose: Option<&Compose>, all: &[ContainerObservation])
     found
 }
 
-/// Services without a container that running ones need: they have its name in an address.
-fn removed(compose: &Compose, all: &[ContainerObservation]) -> Vec<Check> {
+/// Reports services that have no container, although a service with a container names them in
+/// PEER_ADDRESSES or REDIS_HOST.
+fn check_missing_containers(compose: &Compose, all: &[ContainerObservation]) -> Vec<Check> {
     let has_one = |name: &str| all.iter().any(|one| one.service == name);
     let needs = |name: &str| {
         let running = compose.services.iter().filter(|service| has_one(&service.name));
@@ -209,7 +215,7 @@ fn removed(compose: &Compose, all: &[ContainerObservation]) -> Vec<Check> {
     missing.filter_map(finding).collect()
 }
 
-/// True if it has finished a task that other services depend on.
+/// Returns whether the container has successfully finished a task that other services depend on.
 fn is_done(compose: Option<&Compose>, one: &ContainerObservation) -> bool {
     let mut waits = compose.iter().flat_map(|it| &it.services).flat_map(|one| &one.depends_on);
     let is_awaited = |(service, condition): &(String, String)| {
@@ -218,23 +224,24 @@ fn is_done(compose: Option<&Compose>, one: &ContainerObservation) -> bool {
     one.state == "exited" && one.exit_code == 0 && (one.service == INIT || waits.any(is_awaited))
 }
 
-fn failed_init(init: &ContainerObservation) -> Check {
-    let (said, fix) = init.init_trouble();
+fn failed_init_finding(init: &ContainerObservation) -> Check {
+    let (said, fix) = init.describe_init_failure();
     Check::fail("DS-DOCK-050", format!("{INIT} has failed, so Compose starts no other service"))
         .at(INIT)
         .because(said)
         .fix(fix)
 }
 
-fn troubled(compose: Option<&Compose>, one: &ContainerObservation) -> Option<Check> {
+fn check_container_state(compose: Option<&Compose>, one: &ContainerObservation) -> Option<Check> {
     let ContainerObservation { service, state, exit_code, restarts, .. } = one;
     let is_running = state == "running" && !one.out_of_memory;
-    let is_unreachable = is_running && (one.is_apart() || one.lacks_alias());
+    let is_unreachable = is_running && (one.is_off_network() || one.lacks_alias());
     let mut services = compose.iter().flat_map(|compose| &compose.services);
     let belongs =
         services.any(|it| it.name == *service && it.networks.iter().any(|at| at == NETWORK));
-    // Other files than ours may have other networks.
-    let (text, fix) = one.trouble(&[]).filter(|_| !is_unreachable || belongs)?;
+    // Report a wrong network only if the file puts the service on ours. Custom files may use
+    // others.
+    let (text, fix) = one.describe_problem(&[]).filter(|_| !is_unreachable || belongs)?;
     let check = match (is_unreachable, is_running) {
         (true, _) => Check::fail("DS-DOCK-012", text),
         (false, true) => Check::warn("DS-DOCK-050", text),

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::{Check, DockerfileObservation};
 
-/// All instructions.
-const KNOWN: [&str; 18] = [
+/// All valid Dockerfile instructions.
+const INSTRUCTION_NAMES: [&str; 18] = [
     "ADD",
     "ARG",
     "CMD",
@@ -28,7 +28,7 @@ const KNOWN: [&str; 18] = [
 /// Crates that need a system library to build; the crate that can provide its source instead; and
 /// the Debian package of the library. Crates that always include the source (`libz-sys`,
 /// `libgit2-sys`) are not listed.
-const SYSTEM: [(&str, &str, &str); 3] = [
+const SYSTEM_LIBRARY_CRATES: [(&str, &str, &str); 3] = [
     ("openssl-sys", "openssl-src", "libssl-dev"),
     ("libudev-sys", "", "libudev-dev"),
     ("pq-sys", "pq-src", "libpq-dev"),
@@ -37,9 +37,9 @@ const SYSTEM: [(&str, &str, &str); 3] = [
 /// An instruction that copies from the build context.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Copy {
-    /// Its line.
+    /// The line number of the instruction.
     pub line: usize,
-    /// Its source.
+    /// The source path in the build context.
     pub source: String,
 }
 
@@ -73,7 +73,7 @@ fn instructions(text: &str) -> Result<Vec<Instruction>, usize> {
         let name = name.to_uppercase();
         let rest = rest.trim().to_owned();
         if matches!(name.as_str(), "RUN" | "COPY" | "ADD") {
-            for end in rest.split_whitespace().filter_map(end_of_text) {
+            for end in rest.split_whitespace().filter_map(heredoc_end_marker) {
                 lines.by_ref().map(|(_, line)| line.trim()).find(|line| *line == end);
             }
         }
@@ -86,7 +86,7 @@ fn instructions(text: &str) -> Result<Vec<Instruction>, usize> {
 }
 
 /// The end marker of a here-document: EOF for `<<EOF`, `<<-EOF` and `<<"EOF"`.
-fn end_of_text(word: &str) -> Option<&str> {
+fn heredoc_end_marker(word: &str) -> Option<&str> {
     let end = word.trim_start_matches(|c: char| c.is_ascii_digit()).strip_prefix("<<")?;
     let end = end.trim_start_matches('-').trim_matches(['"', '\'']);
     (!end.is_empty() && !end.contains('<')).then_some(end)
@@ -102,7 +102,7 @@ pub fn copies(text: &str) -> Vec<Copy> {
             let words = one.rest.split_whitespace().filter(|word| !word.starts_with("--"));
             let mut words: Vec<&str> = words.collect();
             words.pop();
-            let is_file = |word: &&str| !word.contains("://") && end_of_text(word).is_none();
+            let is_file = |word: &&str| !word.contains("://") && heredoc_end_marker(word).is_none();
             let sources = words.into_iter().filter(is_file);
             sources
                 .map(|source| Copy { line: one.line, source: source.to_owned() })
@@ -157,8 +157,8 @@ pub(super) fn checks(service: &str, file: &DockerfileObservation) -> Vec<Check> 
             ];
         }
     };
-    let mut found = form(service, path, &all);
-    found.extend(sources(service, file, text));
+    let mut found = check_structure(service, path, &all);
+    found.extend(check_copy_sources(service, file, text));
     let locked = all.iter().find(|one| one.name == "RUN" && one.rest.contains("--locked"));
     if let Some(one) = locked.filter(|_| file.locked.is_none()) {
         found.push(
@@ -171,16 +171,16 @@ pub(super) fn checks(service: &str, file: &DockerfileObservation) -> Vec<Check> 
             .fix("cargo generate-lockfile, and commit Cargo.lock"),
         );
     }
-    found.extend(libraries(service, file, &all));
+    found.extend(check_system_libraries(service, file, &all));
     found
 }
 
-/// Packages that need a missing system library.
-fn libraries(service: &str, file: &DockerfileObservation, all: &[Instruction]) -> Vec<Check> {
+/// Reports crates in Cargo.lock that need a system library which the Dockerfile does not install.
+fn check_system_libraries(service: &str, file: &DockerfileObservation, all: &[Instruction]) -> Vec<Check> {
     let runs = |what: &str| all.iter().any(|one| one.name == "RUN" && one.rest.contains(what));
     let none = BTreeSet::new();
     let locked = file.locked.as_ref().unwrap_or(&none);
-    let missing = SYSTEM.iter().filter(|(package, source, library)| {
+    let missing = SYSTEM_LIBRARY_CRATES.iter().filter(|(package, source, library)| {
         runs("cargo ") && locked.contains(*package) && !locked.contains(*source) && !runs(library)
     });
     missing
@@ -201,7 +201,7 @@ pub fn locked(text: &str) -> BTreeSet<String> {
 }
 
 /// Checks the structure: order, known instructions, existing stages.
-fn form(service: &str, path: &str, all: &[Instruction]) -> Vec<Check> {
+fn check_structure(service: &str, path: &str, all: &[Instruction]) -> Vec<Check> {
     let mut found = Vec::new();
     let wrong = |line: usize, what: String, fix: String| {
         Check::fail("DS-DOCK-030", format!("{path} is not valid"))
@@ -213,9 +213,9 @@ fn form(service: &str, path: &str, all: &[Instruction]) -> Vec<Check> {
     let mut begun = false;
     let mut count = 0;
     for one in all {
-        if !KNOWN.contains(&one.name.as_str()) {
+        if !INSTRUCTION_NAMES.contains(&one.name.as_str()) {
             let what = format!("{} is not an instruction", one.name);
-            let fix = near(&one.name).map_or_else(
+            let fix = nearest_instruction(&one.name).map_or_else(
                 || {
                     "see the Dockerfile reference; is a \\ missing at the end of the line before?"
                         .to_owned()
@@ -271,7 +271,7 @@ fn form(service: &str, path: &str, all: &[Instruction]) -> Vec<Check> {
 }
 
 /// The most similar instruction to a misspelled one.
-fn near(name: &str) -> Option<&'static str> {
+fn nearest_instruction(name: &str) -> Option<&'static str> {
     let distance = |known: &str| {
         let mut row: Vec<usize> = (0..=known.len()).collect();
         for (i, a) in (1..).zip(name.chars()) {
@@ -288,10 +288,10 @@ fn near(name: &str) -> Option<&'static str> {
         }
         row.last().copied().unwrap_or(usize::MAX)
     };
-    KNOWN.into_iter().min_by_key(|known| distance(known)).filter(|known| distance(known) <= 2)
+    INSTRUCTION_NAMES.into_iter().min_by_key(|known| distance(known)).filter(|known| distance(known) <= 2)
 }
 
-fn sources(service: &str, file: &DockerfileObservation, text: &str) -> Vec<Check> {
+fn check_copy_sources(service: &str, file: &DockerfileObservation, text: &str) -> Vec<Check> {
     let mut found = Vec::new();
     for Copy { line, source } in copies(text) {
         let Some((there, ignored)) = file.sources.get(&source) else { continue };

@@ -35,26 +35,26 @@ pub fn is_ignored(patterns: &str, path: &str) -> bool {
 fn covers(pattern: &str, path: &str) -> bool {
     let wanted: Vec<&str> = pattern.split('/').collect();
     let parts: Vec<&str> = path.split('/').collect();
-    (1..=parts.len()).any(|upto| parts.get(..upto).is_some_and(|head| matches(&wanted, head)))
+    (1..=parts.len()).any(|upto| parts.get(..upto).is_some_and(|head| matches_segments(&wanted, head)))
 }
 
-fn matches(pattern: &[&str], parts: &[&str]) -> bool {
-    fits(pattern, parts, |one| *one == "**", |one, part| word(one, part))
+fn matches_segments(pattern: &[&str], parts: &[&str]) -> bool {
+    matches_with_wildcards(pattern, parts, |one| *one == "**", |one, part| matches_glob(one, part))
 }
 
 /// Matches with `*` for any text and `?` for one character.
-fn word(pattern: &str, text: &str) -> bool {
+fn matches_glob(pattern: &str, text: &str) -> bool {
     let (pattern, text): (Vec<char>, Vec<char>) =
         (pattern.chars().collect(), text.chars().collect());
-    fits(&pattern, &text, |one| *one == '*', |one, c| one == c || *one == '?')
+    matches_with_wildcards(&pattern, &text, |one| *one == '*', |one, c| one == c || *one == '?')
 }
 
-/// True if the pattern matches everything: `many` of its items match any number of items, the
-/// others exactly one.
+/// Returns whether `pattern` matches the whole of `all`. Pattern items for which `many` is true
+/// match any number of items. The others match exactly one, compared with `same`.
 ///
-/// Only the last wildcard is ever tried again, because earlier ones could not use the skipped items
-/// better. So the time is at most the product of both lengths.
-fn fits<P, T>(
+/// Backtracking only returns to the last wildcard, because retrying an earlier one cannot find
+/// another match. The running time is therefore at most the product of both lengths.
+fn matches_with_wildcards<P, T>(
     pattern: &[P],
     all: &[T],
     many: impl Fn(&P) -> bool,
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_as_the_reference_has_them() {
+    fn patterns_match_as_in_the_dockerfile_reference() {
         for (patterns, path, ignored) in [
             ("target", "target", true),
             ("target", "target/release/x", true),
@@ -111,9 +111,9 @@ mod tests {
         }
     }
 
-    /// One that tries each `*` with each other would never come back.
+    /// A matcher that backtracks over every `*` would take exponential time on these inputs.
     #[test]
-    fn many_stars_cost_little() {
+    fn many_wildcards_do_not_cause_exponential_backtracking() {
         assert!(!is_ignored(&"*a".repeat(60), &format!("{}b", "a".repeat(200))));
         assert!(!is_ignored(&format!("{}c", "**/a/".repeat(60)), &"a/".repeat(200)));
     }

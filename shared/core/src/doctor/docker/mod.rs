@@ -28,22 +28,22 @@ const LEAST_INODES: u64 = 200_000;
 /// The state of a tool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Tool {
-    /// It works; with its version.
+    /// The tool works. Holds its version.
     There(String),
-    /// It is not installed.
+    /// The tool is not installed.
     Missing,
-    /// This user is not allowed to use it; with the reason.
+    /// This user is not allowed to use the tool. Holds the reason.
     Denied(String),
-    /// It does not answer; with the reason.
+    /// The tool does not answer. Holds the reason.
     Down(String),
 }
 
 /// A Dockerfile of a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DockerfileObservation {
-    /// Its path, for messages.
+    /// The path of the Dockerfile, for messages.
     pub path: String,
-    /// Its text; `None`: the file does not exist.
+    /// The contents of the Dockerfile, or `None` if it does not exist.
     pub text: Option<String>,
     /// True if the build context exists.
     pub context: bool,
@@ -77,7 +77,7 @@ pub struct DockerObservation {
     pub machine: Option<(u64, u64)>,
     /// Free bytes on the disk of the engine.
     pub disk_free: Option<u64>,
-    /// Free inodes there; `None` also if there is no limit.
+    /// Free inodes on the disk of the engine, or `None` if unknown or unlimited.
     pub inodes_free: Option<u64>,
     /// Containers of this Compose file.
     pub containers: Vec<ContainerObservation>,
@@ -85,9 +85,9 @@ pub struct DockerObservation {
     pub volumes: Vec<String>,
 }
 
-/// Checks the observations.
+/// Derives a report from the observations about Docker.
 pub fn check_docker(observed: &DockerObservation) -> Report {
-    let mut checks = tools(observed);
+    let mut checks = check_tools(observed);
     match &observed.compose {
         Err(why) => checks.push(
             Check::fail("DS-DOCK-010", format!("{} cannot be read", observed.path))
@@ -105,7 +105,7 @@ pub fn check_docker(observed: &DockerObservation) -> Report {
     for (service, file) in &observed.dockerfiles {
         checks.extend(dockerfile::checks(service, file));
     }
-    checks.extend(resources(observed));
+    checks.extend(check_resources(observed));
     checks.extend(check_containers(observed.compose.as_ref().ok(), &observed.containers));
     for (id, text) in [
         ("DS-DOCK-010", format!("{} can be read", observed.path)),
@@ -128,7 +128,7 @@ pub fn check_docker(observed: &DockerObservation) -> Report {
 }
 
 /// Checks the tools in order: if one is missing, the checks that need it are skipped.
-fn tools(observed: &DockerObservation) -> Vec<Check> {
+fn check_tools(observed: &DockerObservation) -> Vec<Check> {
     let mut found = Vec::new();
     match &observed.client {
         Tool::There(version) => found.push(Check::pass("DS-DOCK-001", format!("docker {version}"))),
@@ -159,7 +159,7 @@ fn tools(observed: &DockerObservation) -> Vec<Check> {
             .fix("start it: sudo systemctl start docker, or Docker Desktop"),
     });
     found.push(match &observed.compose_tool {
-        Tool::There(version) if is_outgrown(version, &observed.engine) => {
+        Tool::There(version) if is_compose_too_old_for_engine(version, &observed.engine) => {
             let text =
                 format!("docker-compose {version} cannot recreate containers with this engine");
             Check::warn("DS-DOCK-004", text)
@@ -177,19 +177,20 @@ fn tools(observed: &DockerObservation) -> Vec<Check> {
             Check::skip("DS-DOCK-004", "neither `docker compose` nor docker-compose is installed")
         }
     });
-    found.push(buildx(observed));
+    found.push(check_buildx(observed));
     found
 }
 
 /// True if version 1 of Compose needs a field that newer engines do not send.
-fn is_outgrown(compose: &str, engine: &Tool) -> bool {
+fn is_compose_too_old_for_engine(compose: &str, engine: &Tool) -> bool {
     let major = |version: &str| version.split('.').next().and_then(|part| part.parse::<u32>().ok());
     let Tool::There(engine) = engine else { return false };
     major(compose) == Some(1) && major(engine).is_some_and(|engine| engine >= 25)
 }
 
-/// The old builder is enough for files that do not need `BuildKit`.
-fn buildx(observed: &DockerObservation) -> Check {
+/// Checks that buildx is installed if a Dockerfile needs `BuildKit`. Otherwise the old builder is
+/// enough.
+fn check_buildx(observed: &DockerObservation) -> Check {
     let asks = |file: &DockerfileObservation| {
         let (line, what) = dockerfile::asks_for_buildkit(file.text.as_deref()?)?;
         Some(format!("{}:{line}: {what}", file.path))
@@ -207,7 +208,7 @@ fn buildx(observed: &DockerObservation) -> Check {
     }
 }
 
-fn resources(observed: &DockerObservation) -> Vec<Check> {
+fn check_resources(observed: &DockerObservation) -> Vec<Check> {
     let mut found = Vec::new();
     if let Some((cores, memory)) = observed.machine {
         let text =

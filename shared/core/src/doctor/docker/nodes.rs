@@ -8,30 +8,31 @@ use crate::doctor::list;
 use crate::node::Role;
 
 /// Settings in the image of the nodes.
-const OF_THE_IMAGE: [(Key, &str); 2] =
+const IMAGE_DEFAULTS: [(Key, &str); 2] =
     [(Key::NodeHost, "0.0.0.0"), (Key::DataDir, "/var/lib/dsync")];
 
 pub(super) fn checks(compose: &Compose) -> Vec<Check> {
     let mut found = Vec::new();
     let mut nodes = Vec::new();
     for service in compose.services.iter().filter(|service| service.is_node()) {
-        found.extend(misspelt(service));
-        found.extend(files(service));
+        found.extend(check_misspelled_keys(service));
+        found.extend(check_env_files(service));
         // Files inside the container, and other Compose files, are not known here.
         let known = |command: &String| !command.contains("--env-file");
         if !service.extends && service.command.as_ref().is_none_or(known) {
-            match read(service) {
+            match resolve_config(service) {
                 Ok(config) => nodes.extend(config.map(|config| (service, config))),
                 Err(check) => found.push(*check),
             }
         }
     }
-    found.extend(lists(compose, &nodes));
+    found.extend(check_peer_lists(compose, &nodes));
     found
 }
 
-/// The configuration of a node; `None`: a part of it is not known here.
-fn read(service: &Service) -> Result<Option<NodeConfig>, Box<Check>> {
+/// Resolves the configuration of a node's service. Returns `None` if it depends on values that are
+/// unknown, and a finding if it is invalid.
+fn resolve_config(service: &Service) -> Result<Option<NodeConfig>, Box<Check>> {
     let (given, unknown): (Vec<_>, Vec<_>) =
         service.environment.iter().partition(|(_, value)| is_known(value));
     let line = |(key, value): (Key, &str)| EnvLine {
@@ -43,12 +44,12 @@ fn read(service: &Service) -> Result<Option<NodeConfig>, Box<Check>> {
     let secrets = unknown.iter().filter(|(key, _)| Key::find(key).is_some_and(Key::is_secret));
     let secrets = secrets.map(|(key, _)| ((*key).clone(), "unknown".to_owned()));
     let given = given.into_iter().map(|(key, value)| (key.clone(), value.clone()));
-    let image = EnvFile { name: "image".to_owned(), lines: OF_THE_IMAGE.map(line).into() };
+    let image = EnvFile { name: "image".to_owned(), lines: IMAGE_DEFAULTS.map(line).into() };
     let mut inputs = Inputs {
         flags: flags(service.command.as_deref().unwrap_or_default()),
         environment: given.chain(secrets).collect(),
         files: vec![image],
-        // Other containers reach it by that name.
+        // Other containers reach the node by its service name.
         host_name: service.name.clone(),
         ..Inputs::default()
     };
@@ -97,8 +98,8 @@ fn flags(command: &str) -> Vec<Flag> {
     found
 }
 
-/// Variables that are not settings of a node, but similar to one that is not set.
-fn misspelt(service: &Service) -> Vec<Check> {
+/// Reports variables that are not settings, but resemble a setting that is not set.
+fn check_misspelled_keys(service: &Service) -> Vec<Check> {
     let name = &service.name;
     let is_open = |meant: &Key| !service.environment.contains_key(meant.name());
     let near =
@@ -114,8 +115,8 @@ fn misspelt(service: &Service) -> Vec<Check> {
         .collect()
 }
 
-/// Checks the files with variables for problems with Compose or the node.
-fn files(service: &Service) -> Option<Check> {
+/// Reports the problems that were found in a service's `env_file` entries.
+fn check_env_files(service: &Service) -> Option<Check> {
     let name = &service.name;
     let first = service.file_problems.first()?;
     let text = format!("an env_file of {name} cannot be used");
@@ -132,9 +133,9 @@ fn named<'a>(nodes: &'a [Node<'a>], name: &str) -> Option<&'a Node<'a>> {
 }
 
 /// Checks that the Raft nodes of one type list each other: all of them, and no others.
-fn lists(compose: &Compose, nodes: &[Node<'_>]) -> Vec<Check> {
+fn check_peer_lists(compose: &Compose, nodes: &[Node<'_>]) -> Vec<Check> {
     let mut found: Vec<Check> =
-        nodes.iter().flat_map(|node| of_other_types(compose, nodes, node)).collect();
+        nodes.iter().flat_map(|node| check_peer_roles(compose, nodes, node)).collect();
     for role in [Role::Lock, Role::Queue, Role::Cache] {
         let is_one = |node: &NodeConfig| {
             node.role == role && node.store == Store::Raft && !node.has_join_addresses()
@@ -149,12 +150,12 @@ fn lists(compose: &Compose, nodes: &[Node<'_>]) -> Vec<Check> {
         };
         let lists: Vec<Members> = group.iter().map(members).collect();
         let different = differences(&lists).into_iter();
-        found.extend(different.filter_map(|one| differs(nodes, group.get(one.at)?, one)));
+        found.extend(different.filter_map(|one| difference_finding(nodes, group.get(one.at)?, one)));
     }
     found
 }
 
-fn of_other_types(compose: &Compose, nodes: &[Node<'_>], (service, node): &Node<'_>) -> Vec<Check> {
+fn check_peer_roles(compose: &Compose, nodes: &[Node<'_>], (service, node): &Node<'_>) -> Vec<Check> {
     let name = &service.name;
     let others = node.peers.iter().filter_map(|peer| {
         let (other, config) = named(nodes, &compose.at(service, peer)?.name)?;
@@ -171,7 +172,7 @@ fn of_other_types(compose: &Compose, nodes: &[Node<'_>], (service, node): &Node<
         .collect()
 }
 
-fn differs(
+fn difference_finding(
     nodes: &[Node<'_>],
     (service, node): &Node<'_>,
     mut difference: Difference,
@@ -202,8 +203,9 @@ fn differs(
 mod tests {
     use super::*;
 
-    /// Services as `NAME TYPE PEERS PROFILE…`.
-    fn found(services: &[&str]) -> Vec<(String, String)> {
+    /// Returns the summary and fix of each finding for services given as `NAME TYPE PEERS
+    /// PROFILE…`.
+    fn findings_for(services: &[&str]) -> Vec<(String, String)> {
         let service = |text: &&str| {
             let mut words = text.split_whitespace();
             let [name, kind, peers] = [(); 3].map(|()| words.next().unwrap());
@@ -218,7 +220,7 @@ mod tests {
             Service {
                 name: name.to_owned(),
                 environment: settings.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
-                // Both are reached by the name of the first one.
+                // A `-debug` service is reachable under the name of the service that it replaces.
                 aliases: name.strip_suffix("-debug").map(str::to_owned).into_iter().collect(),
                 profiles: words.map(str::to_owned).collect(),
                 ..Service::default()
@@ -229,27 +231,27 @@ mod tests {
         found.map(|check| (check.summary, check.fix.unwrap().action)).collect()
     }
 
-    fn lacks(one: &str, other: &str) -> (String, String) {
+    fn missing_peer_finding(one: &str, other: &str) -> (String, String) {
         let fix = format!("add {other}:8001 to PEER_ADDRESSES of {one}");
         (format!("{one} does not have {other} in PEER_ADDRESSES"), fix)
     }
 
     #[test]
-    fn everybody_lists_the_first_node_only() {
-        let found = found(&["a lock b:8001,c:8001", "b lock a:8001", "c lock a:8001"]);
-        assert_eq!(found, [lacks("b", "c"), lacks("c", "b")]);
+    fn services_that_list_only_the_first_node_are_reported() {
+        let found = findings_for(&["a lock b:8001,c:8001", "b lock a:8001", "c lock a:8001"]);
+        assert_eq!(found, [missing_peer_finding("b", "c"), missing_peer_finding("c", "b")]);
     }
 
     #[test]
-    fn a_node_of_another_type_among_the_peers() {
-        let found = found(&["a lock b:8001,q:9001", "b lock a:8001", "q queue q:9001"]);
+    fn peer_of_another_role_is_reported() {
+        let found = findings_for(&["a lock b:8001,q:9001", "b lock a:8001", "q queue q:9001"]);
         let text = "a has q, a queue node, in PEER_ADDRESSES".to_owned();
         assert_eq!(found, [(text, "move q:9001 to CLUSTER_ADDRESSES of a".to_owned())]);
     }
 
     #[test]
-    fn services_that_stand_in_for_each_other_do_not_list_each_other() {
+    fn services_in_different_profiles_need_not_list_each_other() {
         let two = ["a lock b:8001", "b lock a:8001 normal", "b-debug lock a:8001 debug"];
-        assert_eq!(found(&two), []);
+        assert_eq!(findings_for(&two), []);
     }
 }

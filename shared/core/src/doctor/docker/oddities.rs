@@ -1,4 +1,5 @@
-//! How the container of a node differs from those of the other nodes, in what no node can see of itself.
+//! Finds differences between a node's container and those of the other nodes, such as volumes and
+//! users, which a node cannot detect itself.
 
 use super::super::Check;
 use super::ContainerObservation;
@@ -6,19 +7,19 @@ use crate::config::AUTO;
 
 /// With less memory than this, a node stalls or is killed under little load.
 const MEMORY_MIN: u64 = 64 << 20;
-/// The length of the name that the engine makes up for a volume.
-const ANONYMOUS: usize = 64;
+/// The length of the name that Docker generates for an anonymous volume.
+const ANONYMOUS_VOLUME_NAME_LEN: usize = 64;
 
-/// The findings that a difference can be the reason of.
+/// The kind of finding that a container difference can cause.
 #[derive(Debug)]
 enum Effect {
     /// A node that does not answer.
     Silence,
-    /// Errors about files there, and for a folder that all nodes share, those of access.
+    /// File errors that mention `at` and, if `is_shared` is set, also authentication errors.
     Files { at: String, is_shared: bool },
 }
 
-/// A difference.
+/// A difference between one node's container and the others, or a suspicious container setting.
 #[derive(Debug)]
 pub(in super::super) struct Oddity {
     pub(in super::super) said: String,
@@ -27,12 +28,12 @@ pub(in super::super) struct Oddity {
 }
 
 impl Oddity {
-    /// What to change, and how that takes effect.
+    /// Returns the change to make in the Compose file, and the command that applies it.
     pub(in super::super) fn fix(&self, of: &ContainerObservation) -> String {
         format!("{} in the compose file; then docker compose up -d {}", self.change, of.service)
     }
 
-    /// True if it is a reason for that finding about its node.
+    /// Returns whether this difference can be the cause of `check`, a finding about the same node.
     pub(in super::super) fn explains(&self, check: &Check) -> bool {
         match &self.effect {
             Effect::Silence => ["DS-NET-002", "DS-NET-009", "DS-NET-012"].contains(&check.id),
@@ -45,7 +46,7 @@ impl Oddity {
         }
     }
 
-    /// The finding for the difference by itself.
+    /// Creates a standalone warning about this difference.
     pub(super) fn finding(&self, of: &ContainerObservation) -> Check {
         let check = Check::warn("DS-DOCK-051", &self.said).at(&of.service);
         check.because(format!("docker inspect {}", of.name)).fix(self.fix(of))
@@ -57,35 +58,37 @@ impl ContainerObservation {
         self.variables.get(name).map_or("", String::as_str)
     }
 
-    /// True if it runs the node with that NODE_ID.
+    /// Returns whether this container runs the node with the given NODE_ID, service name or
+    /// address.
     pub(in super::super) fn has_node(&self, name: &str) -> bool {
         self.variable("NODE_ID") == name || self.service == name || self.is_at(name)
     }
 
-    /// What is mounted there, as the compose file names it; `None`: nothing that outlasts the container.
+    /// Returns the volume mounted at `at`, as the Compose file names it. Returns `None` if nothing
+    /// is mounted there or the volume is anonymous.
     fn volume(&self, at: &str) -> Option<&str> {
-        let source = self.mounts.get(at).filter(|it| it.contains('/') || it.len() != ANONYMOUS)?;
+        let source = self.mounts.get(at).filter(|it| it.contains('/') || it.len() != ANONYMOUS_VOLUME_NAME_LEN)?;
         Some(source.strip_prefix(&format!("{}_", self.project)).unwrap_or(source))
     }
 }
 
-/// The differences of one container.
-pub(in super::super) fn of(
+/// Returns how the container `one` differs from the other node containers in `all`.
+pub(in super::super) fn find_differences(
     one: &ContainerObservation,
     all: &[ContainerObservation],
 ) -> Vec<Oddity> {
     // Scaled nodes keep no data.
     let is_fixed = |it: &ContainerObservation| !["", AUTO].contains(&it.variable("NODE_ID"));
-    let mut found = Vec::from_iter(memory(one));
+    let mut found = Vec::from_iter(check_memory_limit(one));
     if !is_fixed(one) {
         return found;
     }
     let others =
         all.iter().filter(|it| is_fixed(it) && it.project == one.project && it.name != one.name);
     let others: Vec<&ContainerObservation> = others.collect();
-    found.extend(address(one));
+    found.extend(check_listen_address(one));
     if let [first, _, ..] = others[..] {
-        found.extend(first.mounts.keys().filter_map(|at| mount(one, &others, at)));
+        found.extend(first.mounts.keys().filter_map(|at| check_mount(one, &others, at)));
         if one.user != first.user && others.iter().all(|other| other.user == first.user) {
             let said = format!(
                 "{} runs as user {}, the other nodes as {}",
@@ -102,7 +105,7 @@ pub(in super::super) fn of(
     found
 }
 
-fn memory(one: &ContainerObservation) -> Option<Oddity> {
+fn check_memory_limit(one: &ContainerObservation) -> Option<Oddity> {
     let service = &one.service;
     (1..MEMORY_MIN).contains(&one.memory_limit).then(|| Oddity {
         said: format!("{service} may use only {} MiB of memory", one.memory_limit >> 20),
@@ -111,8 +114,9 @@ fn memory(one: &ContainerObservation) -> Option<Oddity> {
     })
 }
 
-/// The others connect to its service, where no port is translated.
-fn address(one: &ContainerObservation) -> Option<Oddity> {
+/// Checks that the node listens where it advertises. Other nodes connect by service name, so no
+/// port mapping applies.
+fn check_listen_address(one: &ContainerObservation) -> Option<Oddity> {
     let service = &one.service;
     let host = one.variable("NODE_HOST");
     let port = one.variable("NODE_PORT");
@@ -131,13 +135,14 @@ fn address(one: &ContainerObservation) -> Option<Oddity> {
     Some(Oddity { said, change, effect: Effect::Silence })
 }
 
-/// At one place, either all nodes have the same volume, or each has its own.
-fn mount(one: &ContainerObservation, others: &[&ContainerObservation], at: &str) -> Option<Oddity> {
+/// Checks the volume at one mount point: either all nodes share one volume, or each has its own.
+fn check_mount(one: &ContainerObservation, others: &[&ContainerObservation], at: &str) -> Option<Oddity> {
     let theirs: Vec<&str> = others.iter().map(|other| other.volume(at)).collect::<Option<_>>()?;
     let service = &one.service;
     let mine = one.volume(at);
     let usual = *theirs.first()?;
-    // Of only three nodes, two with one volume may be right or wrong: its name tells whether it is one node's.
+    // With only three nodes, a volume that two of them share may be right or wrong. Use its name to
+    // decide whether it belongs to one node.
     let has_owner = |volume: &str| others.iter().any(|other| other.service.ends_with(volume));
     let is_shared = theirs.iter().all(|volume| *volume == usual) && !has_owner(usual);
     let is_each_own =

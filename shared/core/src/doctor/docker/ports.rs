@@ -1,4 +1,5 @@
-//! What only one running service can have: a port of the host, a NODE_ID.
+//! Checks for conflicts between services that run together: duplicate host ports and duplicate
+//! NODE_IDs.
 
 use std::net::IpAddr;
 
@@ -16,7 +17,8 @@ struct Published<'a> {
 }
 
 impl<'a> Published<'a> {
-    /// `None`: the engine chooses the port, or it is not known here.
+    /// Parses a published port or range. Returns `None` if the engine chooses the port or the value
+    /// is unknown.
     fn of(service: &'a Service, port: &'a Port) -> Option<Self> {
         let published = port.published.as_deref().filter(|text| is_known(text))?;
         let (host, ports) = published.rsplit_once(':').unwrap_or(("", published));
@@ -25,13 +27,14 @@ impl<'a> Published<'a> {
         let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
         let first = first.parse().ok()?;
         let last = last.parse().ok()?;
-        // Of a range for one port of the container, the engine takes one that is free.
+        // If a host range maps to a single container port, the engine picks any free port in the
+        // range.
         let is_fixed = first == last || port.target.contains('-');
         is_fixed.then_some(Self { service, host, first, last, protocol: &port.protocol })
     }
 
-    /// The first port that both need.
-    fn shared(&self, other: &Self) -> Option<u16> {
+    /// Returns the first host port that both entries need, if they conflict.
+    fn first_conflict(&self, other: &Self) -> Option<u16> {
         let is_same_host = match (self.host, other.host) {
             (Some(one), Some(another)) => {
                 let is_any = one.is_unspecified() || another.is_unspecified();
@@ -48,8 +51,8 @@ impl<'a> Published<'a> {
     }
 }
 
-/// Ports of the host that are published twice.
-pub(super) fn ports(compose: &Compose) -> Vec<Check> {
+/// Reports host ports that are published twice.
+pub(super) fn check_duplicate_ports(compose: &Compose) -> Vec<Check> {
     let published = compose.services.iter().flat_map(|service| {
         service.ports.iter().filter_map(move |port| Published::of(service, port))
     });
@@ -57,7 +60,7 @@ pub(super) fn ports(compose: &Compose) -> Vec<Check> {
     let mut found = Vec::new();
     for (at, port) in published.iter().enumerate() {
         let mut earlier = published.iter().take(at);
-        let double = earlier.find_map(|one| Some((&one.service.name, one.shared(port)?)));
+        let double = earlier.find_map(|one| Some((&one.service.name, one.first_conflict(port)?)));
         let Some((other, number)) = double else { continue };
         let name = &port.service.name;
         let text = if other == name {
@@ -75,8 +78,8 @@ pub(super) fn ports(compose: &Compose) -> Vec<Check> {
     found
 }
 
-/// Nodes without a name of their own.
-pub(super) fn names(compose: &Compose) -> Vec<Check> {
+/// Reports services that share a NODE_ID, and replicated services that have none.
+pub(super) fn check_node_ids(compose: &Compose) -> Vec<Check> {
     let nodes: Vec<&Service> = compose.services.iter().filter(|one| one.is_node()).collect();
     let mut found = Vec::new();
     for (at, service) in nodes.iter().enumerate() {
@@ -113,8 +116,8 @@ pub(super) fn names(compose: &Compose) -> Vec<Check> {
 mod tests {
     use super::*;
 
-    /// Services that publish these ports, each as `HOST:CONTAINER PROFILE…`.
-    fn found(services: &[&str]) -> Vec<String> {
+    /// Returns the port conflicts between services that are given as `HOST:CONTAINER PROFILE…`.
+    fn port_conflicts(services: &[&str]) -> Vec<String> {
         let service = |(at, text): (usize, &&str)| {
             let mut words = text.split_whitespace();
             let (published, target) = words.next().unwrap().rsplit_once(':').unwrap();
@@ -129,11 +132,11 @@ mod tests {
         };
         let services = services.iter().enumerate().map(service).collect();
         let compose = Compose { services, ..Compose::default() };
-        ports(&compose).into_iter().map(|check| check.summary).collect()
+        check_duplicate_ports(&compose).into_iter().map(|check| check.summary).collect()
     }
 
     #[test]
-    fn ports_that_two_services_need() {
+    fn overlapping_published_ports_are_reported() {
         for (one, other, port) in [
             ("8001:8001", "8001:8002", 8001),
             ("127.0.0.1:8001:8001", "8001:8001", 8001),
@@ -144,26 +147,26 @@ mod tests {
             ("8001:8001 a", "8001:8001", 8001),
         ] {
             let said = format!("two services publish port {port}");
-            assert_eq!(found(&[one, other]), [said], "{one} {other}");
+            assert_eq!(port_conflicts(&[one, other]), [said], "{one} {other}");
         }
     }
 
     #[test]
-    fn ports_that_do_not_get_in_each_others_way() {
+    fn distinct_addresses_ranges_and_profiles_do_not_conflict() {
         for (one, other) in [
             ("127.0.0.1:8001:8001", "127.0.0.2:8001:8001"),
             ("127.0.0.1:8001:8001", "[::1]:8001:8001"),
             ("8001-8002:8001-8002", "8003:8003"),
-            // The engine takes one of them that is free.
+            // The engine picks a free port from the range.
             ("8001-8002:80", "8001:80"),
             ("8001:8001 a", "8001:8001 b"),
         ] {
-            assert_eq!(found(&[one, other]), [""; 0], "{one} {other}");
+            assert_eq!(port_conflicts(&[one, other]), [""; 0], "{one} {other}");
         }
     }
 
     #[test]
-    fn services_that_stand_in_for_each_other_may_have_one_name() {
+    fn services_in_different_profiles_may_share_a_node_id() {
         let service = |name: &str, profile: &str| Service {
             name: name.to_owned(),
             environment: [("NODE_ID".to_owned(), "one".to_owned())].into(),
@@ -174,7 +177,7 @@ mod tests {
             services: vec![service("one", "a"), service("other", profile)],
             ..Compose::default()
         };
-        assert_eq!(names(&of("b")), []);
-        assert_eq!(names(&of("a")).len(), 1);
+        assert_eq!(check_node_ids(&of("b")), []);
+        assert_eq!(check_node_ids(&of("a")).len(), 1);
     }
 }

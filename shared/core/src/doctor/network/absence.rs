@@ -3,20 +3,20 @@
 use super::super::dial::{Dial, DialClass};
 use super::super::docker::ContainerObservation;
 use super::super::observations::Observations;
-use super::super::security::shut;
+use super::super::security::access_failure_finding;
 use super::super::{Absence, Check};
 use super::{exit_reason, is_loopback, links, unanswered};
 use crate::access::any_token_hint;
 
-/// Checks that a node answers. `None`: none does, but other checks report why.
-pub(super) fn anybody(observed: &Observations) -> Option<Check> {
+/// Checks that at least one node answers. Returns `None` if none does but other checks report why.
+pub(super) fn check_any_node_answers(observed: &Observations) -> Option<Check> {
     if !observed.nodes.is_empty() {
         let count = observed.nodes.len();
         let text =
             if count == 1 { "1 node answers".to_owned() } else { format!("{count} nodes answer") };
         return Some(Check::pass("DS-NET-001", text));
     }
-    if is_any_mute(observed) {
+    if is_any_unresponsive(observed) {
         return None;
     }
     if let Some(check) = rejected_caller(observed) {
@@ -34,8 +34,8 @@ pub(super) fn anybody(observed: &Observations) -> Option<Check> {
     };
     let mut inits = observed.containers.iter().filter(|one| is_local && one.is_failed_init());
     let ended: Vec<_> = match inits.find(is_meant) {
-        Some(init) => vec![init.init_trouble()],
-        None => behind.iter().filter_map(|one| one.trouble(&observed.containers)).collect(),
+        Some(init) => vec![init.describe_init_failure()],
+        None => behind.iter().filter_map(|one| one.describe_problem(&observed.containers)).collect(),
     };
     let down: Vec<&str> =
         behind.iter().filter(|one| one.state == "exited").map(|one| one.name.as_str()).collect();
@@ -77,7 +77,7 @@ pub(super) fn anybody(observed: &Observations) -> Option<Check> {
 
 /// Returns the finding for nodes that reject the credentials of this caller.
 fn rejected_caller(observed: &Observations) -> Option<Check> {
-    let knocked = observed.reach.iter().find_map(|one| Some((one, shut(&one.address, &one.dial)?)));
+    let knocked = observed.reach.iter().find_map(|one| Some((one, access_failure_finding(&one.address, &one.dial)?)));
     let (one, mut check) = knocked?;
     if one.dial.class == DialClass::Secret {
         // No node accepts this caller, so the nodes are probably not at fault.
@@ -94,17 +94,18 @@ fn rejected_caller(observed: &Observations) -> Option<Check> {
 }
 
 /// True if some address accepts connections but does not answer.
-pub(super) fn is_any_mute(observed: &Observations) -> bool {
-    observed.reach.iter().any(|one| one.dial.class.is_mute() || unanswered::is_greeted(one))
+pub(super) fn is_any_unresponsive(observed: &Observations) -> bool {
+    observed.reach.iter().any(|one| one.dial.class.is_mute() || unanswered::is_silent_after_handshake(one))
 }
 
-/// A finding for an address at which no node answers, with all that is known of why.
-pub(super) fn absent(observed: &Observations, name: &str, address: &str, dial: &Dial) -> Check {
+/// Creates the finding for an address at which no node answers, including the node's exit reason or
+/// container state if known.
+pub(super) fn absent_node_finding(observed: &Observations, name: &str, address: &str, dial: &Dial) -> Check {
     // The proxy of Docker accepts connections also for a container that has ended.
     let may_have_ended = dial.class.is_nobody() || dial.class.is_mute();
     let ended = exit_reason::finding(observed, name, address).filter(|_| may_have_ended);
     ended
-        .unwrap_or_else(|| with_container(observed, address, of_dial(name, address, dial).at(name)))
+        .unwrap_or_else(|| with_container(observed, address, failed_dial_finding(name, address, dial).at(name)))
 }
 
 /// Adds the state of the container at that address, which is closer to the cause.
@@ -114,7 +115,7 @@ pub(in super::super) fn with_container(
     check: Check,
 ) -> Check {
     let mut behind = observed.containers.iter().filter(|one| one.is_at(address));
-    let Some((said, fix)) = behind.find_map(|one| one.trouble(&observed.containers)) else {
+    let Some((said, fix)) = behind.find_map(|one| one.describe_problem(&observed.containers)) else {
         return check;
     };
     Check { summary: format!("{}: {said}", check.summary), is_vague: false, ..check }
@@ -122,19 +123,19 @@ pub(in super::super) fn with_container(
         .fix(fix)
 }
 
-fn of_dial(name: &str, address: &str, dial: &Dial) -> Check {
-    if let Some(check) = shut(name, dial) {
+fn failed_dial_finding(name: &str, address: &str, dial: &Dial) -> Check {
+    if let Some(check) = access_failure_finding(name, dial) {
         return check;
     }
     if dial.class.is_other() {
-        return other_program(name, address, dial);
+        return other_program_finding(name, address, dial);
     }
     let where_ = if name == address { String::new() } else { format!(" ({address})") };
     match dial.class {
         DialClass::Parse => Check::fail("DS-NET-013", format!("{address} is not an address"))
             .fix(format!("write host:port instead of {address}")),
-        DialClass::Timeout => links::lost(name, &where_, address),
-        DialClass::Unreachable => links::none(name, &where_, address),
+        DialClass::Timeout => links::dropped_packets_finding(name, &where_, address),
+        DialClass::Unreachable => links::no_route_finding(name, &where_, address),
         class if class.is_mute() => {
 // If no node name is known for the address, another program may be listening there.
 let doubt = if name == address { "check that this is the address of a dsd, and not of another program; if so, " } else { "" };
@@ -152,7 +153,7 @@ let doubt = if name == address { "check that this is the address of a dsd, and n
             Check::warn("DS-NET-012", text).fix(Absence::TurnedAway.advice(name))
         }
         _ => {
-            // If no node ever heard of it, it is unknown whether it uses another port.
+            // If no node knows a name for this address, the missing node may be using another port.
             let keys = if name == address { "NODE_PORT" } else { "JOIN and NODE_HOST" };
             Check::fail("DS-NET-002", format!("{name}{where_} is down")).fix(format!(
                 "start {name}; if it stops again, the last lines of its log say why; if it is running, correct its {keys}"
@@ -161,7 +162,7 @@ let doubt = if name == address { "check that this is the address of a dsd, and n
     }
 }
 
-fn other_program(name: &str, address: &str, dial: &Dial) -> Check {
+fn other_program_finding(name: &str, address: &str, dial: &Dial) -> Check {
     let meant = if name == address { "the node" } else { name };
     let what = match dial.class {
         DialClass::Redis => "a Redis",

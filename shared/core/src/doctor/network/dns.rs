@@ -15,11 +15,11 @@ const SLOW_MS: u64 = 300;
 /// This enum is sent over the wire, so only append variants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LookUp {
-    /// It has found addresses.
+    /// The lookup succeeded.
     Took(u64),
-    /// It has not ended yet.
+    /// The lookup is still running.
     Running(u64),
-    /// It has failed, for this reason.
+    /// The lookup failed, for the given reason.
     Failed(u64, String),
 }
 
@@ -32,8 +32,8 @@ fn fix(node: &NodeObservation, address: &str) -> String {
     )
 }
 
-/// A running node whose name `node` cannot resolve.
-pub(super) fn unresolved(node: &NodeObservation, peer: &str, name: &str) -> Check {
+/// Creates the finding for a running peer whose host name `node` cannot resolve.
+pub(super) fn unresolved_host_finding(node: &NodeObservation, peer: &str, name: &str) -> Check {
     let text = format!("{} cannot resolve the host name of {name}, which is running", node.node);
     Check::fail("DS-NET-013", text).at(&node.node).fix(fix(node, peer))
 }

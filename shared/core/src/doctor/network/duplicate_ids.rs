@@ -1,4 +1,4 @@
-//! Names that two nodes use as their NODE_ID.
+//! Detects nodes that use the same NODE_ID.
 
 use super::super::Check;
 use super::super::dial::{AddressSource, DialResult};
@@ -10,7 +10,7 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     for (at, node) in observed.nodes.iter().enumerate() {
         let mut earlier = observed.nodes.iter().take(at);
         if let Some(twin) = earlier.find(|other| other.node == node.node && other.run != node.run) {
-            // The one that came later has taken the name of the other.
+            // Blame the node that started later, because the other one had the name first.
             let later = if twin.uptime_ms < node.uptime_ms { twin } else { node };
             let said = [twin, node].map(|one| {
                 let source = one.sources.get("NODE_ID").map_or("NODE_ID", String::as_str);
@@ -22,7 +22,7 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let files = observed.reach.iter().filter(|one| one.listed == AddressSource::File);
     let files: Vec<&DialResult> = files.collect();
     for one in &files {
-        // The file of a running node, copied for one that cannot start.
+        // Detect a copy of a running node's file whose own node is not running.
         let has_name = |other: &&&DialResult| other.node == one.node && other.dial.node == one.node;
         let first = files.iter().find(has_name).filter(|_| one.dial.class.is_nobody());
         if let Some((name, first)) = one.node.as_ref().zip(first) {
@@ -36,7 +36,7 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     found
 }
 
-/// The node at that address has the name of another one.
+/// Creates the finding for a node at `address` that uses the NODE_ID of another node.
 pub(super) fn finding(name: &str, address: &str) -> Check {
     Check::fail("DS-NET-006", format!("two nodes have the NODE_ID {name}")).at(name).fix(
         Fix::start(format!(

@@ -1,19 +1,20 @@
-//! Nodes that have said why they ended: to other nodes, on this machine, or in the log of their container.
+//! Finds out why a node exited, from the report that it sent to its peers or saved on this machine,
+//! or from its container's log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::observations::{NodeObservation, Observations};
 use super::super::{Check, ExitReport, UNNAMED, list, replicas};
-use super::{duplicate_ids, who};
+use super::{duplicate_ids, node_id_at};
 use crate::compat::released_texts::doctor::parse_exit_reason_from_log;
 use crate::config::spelt;
 use crate::problem::{Condition, Fix};
 
-/// The time between two questions to a node, by which the ages in its answers may differ.
+/// Tolerance for comparing ages that a node reported in answers to two separate requests.
 const SKEW_MS: u64 = 3_000;
 
-/// The last words of the node that is missed at an address.
-pub(super) fn of<'a>(
+/// Returns the exit report of the node that is expected at `address`.
+pub(super) fn find_exit_report<'a>(
     observed: &'a Observations,
     name: &str,
     address: &str,
@@ -24,7 +25,8 @@ pub(super) fn of<'a>(
     let is_running = |one: &ExitReport| observed.nodes.iter().any(|node| node.node == one.node);
     let missing =
         observed.nodes.iter().find(|node| node.peers().iter().any(|peer| peer == address));
-    // Another node has tried to take this port, which says nothing of its owner.
+    // Ignore a different node that failed to take this port: its report says nothing about the
+    // owner.
     let is_intruder = |one: &ExitReport| {
         let has_other_role = missing.is_some_and(|node| node.role != one.role);
         (one.reason.condition.is_address_or_data_dir_unavailable() || has_other_role)
@@ -36,12 +38,14 @@ pub(super) fn of<'a>(
         |one: &ExitReport| is_from_removed_member(one) && ![address, &one.node].contains(&name);
     latest(&|one| spelt(&one.address) == spelt(address) && !is_intruder(one) && !is_former(one))
         .or_else(|| latest(&|one| one.node == name))
-        .or_else(|| stray(observed, missing?, name, address))
+        .or_else(|| find_report_with_wrong_address(observed, missing?, name, address))
 }
 
-/// With a wrong port, a node has told of another address. Then it is one that `node` misses, if as many have
-/// ended as are missed, and none of them was heard since.
-fn stray<'a>(
+/// Finds the exit report of a node that reported another address because its port was wrong.
+///
+/// Such reports are matched to the missing peers of `node` only if their numbers are equal, and the
+/// peer has not answered since the exit.
+fn find_report_with_wrong_address<'a>(
     observed: &'a Observations,
     node: &NodeObservation,
     name: &str,
@@ -49,7 +53,7 @@ fn stray<'a>(
 ) -> Option<&'a ExitReport> {
     let is_stray = |one: &&ExitReport| {
         let is_listed = observed.nodes.iter().any(|node| node.dials.contains_key(&one.address));
-        let is_taken = who(observed, &one.address).is_some_and(|there| there != one.node);
+        let is_taken = node_id_at(observed, &one.address).is_some_and(|there| there != one.node);
         let was_heard =
             node.heard_ms_ago.get(address).is_some_and(|ago| ago + SKEW_MS < one.ms_ago);
         observed.nodes.iter().all(|node| node.node != one.node)
@@ -67,11 +71,11 @@ fn stray<'a>(
     pairs.find(|(missed, _)| *missed == address).map(|(_, words)| *words)
 }
 
-/// The finding for the node that is missed at an address, if it has said why.
+/// Returns the finding for the missing node at `address`, if its exit reason is known.
 pub(super) fn finding(observed: &Observations, name: &str, address: &str) -> Option<Check> {
     let container = observed.containers.iter().find(|one| one.is_at(address));
     let logged = container.and_then(|one| parse_exit_reason_from_log(&one.log));
-    let words = of(observed, name, address);
+    let words = find_exit_report(observed, name, address);
     if let Some(words) = words.filter(|words| is_from_removed_member(words)) {
         return Some(removed_member_finding(observed, &words.node, address));
     }
@@ -89,8 +93,9 @@ pub(super) fn finding(observed: &Observations, name: &str, address: &str) -> Opt
 
     let at = |words: &ExitReport| observed.nodes.iter().find(|node| node.address == words.address);
     let fix = match (&reason.condition, words.and_then(at), reason.fix.clone()) {
-        (Condition::Diverged, ..) => replicas::renew(name).into(),
-        // Its own advice is to take the name in the folder, which is taken.
+        (Condition::Diverged, ..) => replicas::resync_fix(name).into(),
+        // The node's own advice is to adopt the name stored in the directory, but a running node
+        // has it.
         (Condition::DataDirOfNode { node }, ..) if is_twin(&node.as_str()) => Fix::from(format!(
             "give {name} a DATA_DIR of its own; if this one is a copy of the other node's, move \
              it away, and start {name} with an empty one: it gets its data from the leader"

@@ -6,8 +6,8 @@ use super::super::observations::{NodeObservation, Observations};
 use super::is_loopback;
 use crate::problem::Fix;
 
-/// A running node that `node` cannot reach at that address.
-pub(super) fn closed(
+/// Reports a peer that is running, but that `node` cannot reach at the address `peer`.
+pub(super) fn check_blocked_link(
     observed: &Observations,
     node: &NodeObservation,
     peer: &str,
@@ -23,7 +23,7 @@ pub(super) fn closed(
     }
     if let (None, Some(itself), true) = (by, itself, others().any(|other| dialed(other).is_some()))
     {
-        // If several nodes cannot reach it, it is at fault, not the others.
+        // If several nodes cannot reach the peer, blame the peer instead of them.
         let check =
             Check::fail("DS-NET-009", format!("no other node can reach {name}, which is running"));
         let port = peer.rsplit_once(':').map_or(peer, |(_, port)| port);
@@ -44,8 +44,9 @@ pub(super) fn closed(
     Some(Check::fail("DS-NET-009", text).at(&node.node).because(by).fix(fix))
 }
 
-/// Packets are lost: for a hanging process, the operating system would still accept connections.
-pub(super) fn lost(name: &str, where_: &str, address: &str) -> Check {
+/// Creates the finding for a connection timeout. Packets must be getting lost, because the
+/// operating system would still accept connections for a hung process.
+pub(super) fn dropped_packets_finding(name: &str, where_: &str, address: &str) -> Check {
     let text = format!("no reply from {name}{where_}: packets are dropped, or its machine is off");
     Check::fail("DS-NET-012", text).fix(format!(
         "check that the machine of {name} is running, and that its firewall allows {address} \
@@ -53,16 +54,17 @@ pub(super) fn lost(name: &str, where_: &str, address: &str) -> Check {
     ))
 }
 
-/// There is no route.
-pub(super) fn none(name: &str, where_: &str, address: &str) -> Check {
+/// Creates the finding for an address to which there is no route.
+pub(super) fn no_route_finding(name: &str, where_: &str, address: &str) -> Check {
     Check::fail("DS-NET-009", format!("there is no route to {name}{where_}")).fix(format!(
         "check the network of the machines: cables, interfaces, and the route to {address} (ip \
          route get)"
     ))
 }
 
-/// A node that its peers reach by their lists, but that tells the others an address at which they do not find it.
-pub(super) fn misadvertised(observed: &Observations, node: &NodeObservation) -> Option<Check> {
+/// Reports a node that its peers reach at the address in their lists, but not at the address that
+/// it advertises.
+pub(super) fn check_advertised_address(observed: &Observations, node: &NodeObservation) -> Option<Check> {
     let name = &node.node;
     let told = &node.address;
     let leads = |dial: &Dial| dial.class == DialClass::Ok && dial.node.as_ref() == Some(name);
@@ -78,7 +80,7 @@ pub(super) fn misadvertised(observed: &Observations, node: &NodeObservation) -> 
     let is_inside = node.container == Some(true) && is_loopback(told) && !is_loopback(listed);
     let is_lost =
         others().any(|other| other.dials.get(told).is_some_and(|dial| dial.class.is_nobody()));
-    // While no cluster has formed, the lists of members tell the same.
+    // Before the cluster has formed, the comparison of member lists reports this problem.
     let has_formed = node.raft_now().is_none_or(|raft| !raft.voters.is_empty());
     ((is_inside || is_lost) && has_formed).then(|| {
         let text = format!("{name} advertises {told}, where the other nodes do not find it");

@@ -3,18 +3,18 @@
 use super::super::dial::{AddressSource, DialClass};
 use super::super::observations::{NodeObservation, Observations};
 use super::super::{Check, list};
-use super::{absent, exit_reason, who, with_container};
+use super::{absent_node_finding, exit_reason, node_id_at, with_container};
 use crate::collections::vec_map::VecMap;
 
-/// Nodes that were reachable before have failed. If nobody has heard of a node, it may not exist
-/// yet.
+/// Checks the nodes in CLUSTER_ADDRESSES. A missing node that was reachable before is a failure.
+/// One that has never answered may not exist yet.
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let mut found = Vec::new();
     let mut unheard: VecMap<String, Vec<String>> = VecMap::new();
     for node in &observed.nodes {
         for address in node.addresses("CLUSTER_ADDRESSES") {
             let Some(dial) = node.dials.get(&address) else { continue };
-            let name = who(observed, &address);
+            let name = node_id_at(observed, &address);
             let reaches = |other: &NodeObservation| {
                 let dial = other.dials.get(&address);
                 name.as_ref() == Some(&other.node)
@@ -33,25 +33,26 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
                     unheard.get_or_default(address).push(said);
                     continue;
                 }
-                let check = absent(observed, &address, &address, dial).because(said);
+                let check = absent_node_finding(observed, &address, &address, dial).because(said);
                 found.push(if dial.class.is_shut() { check } else { check.only_warns() });
                 continue;
             };
-            found.push(absent(observed, &name, &address, dial).because(said));
+            found.push(absent_node_finding(observed, &name, &address, dial).because(said));
         }
     }
-    // Those that the user asked for are reported one by one.
+    // Addresses that the user asked for explicitly are reported individually by another check.
     let is_asked_for = |address: &str| {
         let mut reach = observed.reach.iter().filter(|one| one.address == address);
         reach.any(|one| matches!(one.listed, AddressSource::Endpoint | AddressSource::File))
     };
     unheard.retain(|address, _| !is_asked_for(address));
-    found.extend(never_heard(observed, unheard));
+    found.extend(never_answered_finding(observed, unheard));
     found
 }
 
-/// After a restart of all other nodes, nodes that are down look like nodes that never existed.
-fn never_heard(observed: &Observations, unheard: VecMap<String, Vec<String>>) -> Option<Check> {
+/// Creates one warning for all addresses that have never answered. It is not a failure, because
+/// after all other nodes restart, a stopped node looks like one that never existed.
+fn never_answered_finding(observed: &Observations, unheard: VecMap<String, Vec<String>>) -> Option<Check> {
     let addresses: Vec<String> = unheard.keys().cloned().collect();
     let first = addresses.first()?;
     let lists = |node: &&NodeObservation| {

@@ -6,13 +6,14 @@ use super::super::dial::DialClass;
 use super::super::observations::{NodeObservation, Observations};
 use super::super::{Check, Status, list};
 
-/// Passes what was checked. What could not be checked is unknown.
+/// Returns a result for each network check without a finding: passed, or unknown if it could not be
+/// performed.
 pub(super) fn checks(observed: &Observations, found: &[Check]) -> Vec<Check> {
     if observed.nodes.is_empty() {
         return Vec::new();
     }
     let clean = |id: &str| found.iter().all(|check| check.id != id);
-    let unseen = unseen(observed);
+    let unseen = unchecked_addresses(observed);
     let passes = [
         ("DS-NET-002", "every expected node is running"),
         ("DS-NET-003", "nodes listen at the addresses that the others use"),
@@ -28,7 +29,7 @@ pub(super) fn checks(observed: &Observations, found: &[Check]) -> Vec<Check> {
         }
         _ => Check::pass(id, text),
     });
-    passes.chain([connections(observed)]).filter(|check| clean(check.id)).collect()
+    passes.chain([summarize_connections(observed)]).filter(|check| clean(check.id)).collect()
 }
 
 /// The addresses in the lists of a node.
@@ -37,7 +38,7 @@ fn listed(node: &NodeObservation) -> BTreeSet<String> {
 }
 
 /// Listed addresses that no node has connected to, and at which no node was found.
-fn unseen(observed: &Observations) -> Vec<String> {
+fn unchecked_addresses(observed: &Observations) -> Vec<String> {
     let all: BTreeSet<String> = observed.nodes.iter().flat_map(listed).collect();
     let is_seen = |address: &String| {
         observed
@@ -48,7 +49,7 @@ fn unseen(observed: &Observations) -> Vec<String> {
     all.into_iter().filter(|address| !is_seen(address)).collect()
 }
 
-fn connections(observed: &Observations) -> Check {
+fn summarize_connections(observed: &Observations) -> Check {
     let checked = observed.nodes.iter().flat_map(|node| node.dials.values());
     let good = checked.clone().filter(|dial| dial.class == DialClass::Ok).count();
     let checked = checked.count();

@@ -4,7 +4,7 @@ use super::super::config::agreement::{Difference, Members, differences};
 use super::super::dial::{Dial, DialClass};
 use super::super::observations::{NodeObservation, Observations};
 use super::super::{Check, list};
-use super::{absent, exit_reason, label, who};
+use super::{absent_node_finding, exit_reason, label, node_id_at};
 use crate::config::spelt;
 use crate::node::Role;
 use crate::problem::Fix;
@@ -18,7 +18,7 @@ fn is_found_by_redis(node: &NodeObservation) -> bool {
     node.settings.get("STORE").is_some_and(|store| store == "redis")
 }
 
-/// True if an address in the list of one node leads to the other.
+/// Returns whether an address in the peer list of `from` refers to the node `to`.
 pub(super) fn lists(from: &NodeObservation, to: &NodeObservation) -> bool {
     let leads = |peer: &String| {
         *peer == to.address
@@ -29,7 +29,7 @@ pub(super) fn lists(from: &NodeObservation, to: &NodeObservation) -> bool {
 
 /// Reports a node that runs at another address than in the list of `node`: either its port or the
 /// list is wrong.
-pub(super) fn elsewhere(
+pub(super) fn check_address_mismatch(
     observed: &Observations,
     node: &NodeObservation,
     peer: &str,
@@ -39,11 +39,11 @@ pub(super) fn elsewhere(
     let has_no_list =
         node.has_join_setting() && node.raft_now().is_some_and(|raft| !raft.voters.is_empty());
     let key = if node.has_join_setting() { "JOIN" } else { "PEER_ADDRESSES" };
-    if has_no_list || !dial.class.is_nobody() || exit_reason::of(observed, peer, peer).is_some() {
+    if has_no_list || !dial.class.is_nobody() || exit_reason::find_exit_report(observed, peer, peer).is_some() {
         return None;
     }
-    if let Some(moved) = moved(observed, node, peer) {
-        if let Some(check) = left_behind(observed, moved, peer) {
+    if let Some(moved) = find_moved_node(observed, node, peer) {
+        if let Some(check) = check_outdated_lists(observed, moved, peer) {
             return Some(check);
         }
         let text = format!("{} answers on {}, not on {peer}", moved.node, port(&moved.listen));
@@ -62,15 +62,15 @@ pub(super) fn elsewhere(
         }
         return Some(Check::fail("DS-NET-003", text).at(&moved.node).fix(Fix::restart(fix)));
     }
-    let (_, meant) = mistaken(observed, node).into_iter().find(|(address, _)| address == peer)?;
+    let (_, meant) = find_wrong_addresses(observed, node).into_iter().find(|(address, _)| address == peer)?;
     let text =
         format!("{} looks for {} at {peer} instead of {}", node.node, meant.node, meant.address);
     let fix = format!("replace {peer} with {} in {key} of {}", meant.address, node.node);
     Some(Check::fail("DS-NET-003", text).at(&node.node).fix(Fix::restart(fix)))
 }
 
-/// The log has the new address of a node already, so the lists with the old one are what is outdated.
-fn left_behind(observed: &Observations, moved: &NodeObservation, old: &str) -> Option<Check> {
+/// Reports outdated peer lists if the Raft log already has the new address of the node that moved.
+fn check_outdated_lists(observed: &Observations, moved: &NodeObservation, old: &str) -> Option<Check> {
     let name = &moved.node;
     let new = &moved.address;
     moved.raft_now()?.voters.iter().find(|(voter, at)| voter == name && at == new)?;
@@ -79,7 +79,7 @@ fn left_behind(observed: &Observations, moved: &NodeObservation, old: &str) -> O
     let text = format!("{name} has moved to {new}, but PEER_ADDRESSES of {outdated} has {old}");
     let fix = format!(
         "{}, and restart each of these in turn; or, if the move was a mistake, start {name} at {old} again",
-        replace(old, new, &outdated)
+        replace_address_fix(old, new, &outdated)
     );
     Some(Check::fail("DS-NET-003", text).at(name).fix(fix))
 }
@@ -90,19 +90,19 @@ pub(super) fn is_elsewhere(observed: &Observations, address: &str) -> bool {
         |node| {
             node.dials
                 .get(address)
-                .is_some_and(|dial| elsewhere(observed, node, address, dial).is_some())
+                .is_some_and(|dial| check_address_mismatch(observed, node, address, dial).is_some())
         },
     )
 }
 
-/// The node that is meant by an address at which none answers: the known one, or otherwise a node
-/// of that type that is in no PEER_ADDRESSES.
-fn moved<'a>(
+/// Returns the running node that the unanswered address `peer` probably refers to: the node known
+/// by that address, or else a node of the same role that no peer lists.
+fn find_moved_node<'a>(
     observed: &'a Observations,
     node: &NodeObservation,
     peer: &str,
 ) -> Option<&'a NodeObservation> {
-    let known = who(observed, peer);
+    let known = node_id_at(observed, peer);
     let is_unlisted = |other: &NodeObservation| {
         let has =
             |one: &NodeObservation| one.node != other.node && one.peers().contains(&other.address);
@@ -118,7 +118,7 @@ fn moved<'a>(
 
 /// Wrong addresses in a node's list, each with the node that is probably meant: one that others
 /// list and this node does not.
-fn mistaken<'a>(
+fn find_wrong_addresses<'a>(
     observed: &'a Observations,
     node: &NodeObservation,
 ) -> Vec<(String, &'a NodeObservation)> {
@@ -126,7 +126,7 @@ fn mistaken<'a>(
     let others: Vec<&NodeObservation> = observed.nodes.iter().filter(is_other).collect();
     let is_stray = |peer: &String| {
         node.dials.get(peer).is_some_and(|dial| dial.class.is_nobody())
-            && who(observed, peer).is_none()
+            && node_id_at(observed, peer).is_none()
             && !others.iter().any(|other| other.peers().contains(peer))
     };
     let is_lacking = |other: &&NodeObservation| {
@@ -137,13 +137,13 @@ fn mistaken<'a>(
     node.peers().into_iter().filter(is_stray).zip(lacking).collect()
 }
 
-fn replace(wrong: &str, right: &str, node: &str) -> String {
+fn replace_address_fix(wrong: &str, right: &str, node: &str) -> String {
     format!("replace {wrong} with {right} in PEER_ADDRESSES of {node}")
 }
 
-/// The member that an address in the list of a node stands for: the NODE_ID if it is known. `None`:
-/// something else answers there, which another check reports.
-fn member(observed: &Observations, node: &NodeObservation, peer: &str) -> Option<String> {
+/// Returns the member that `peer` refers to, by NODE_ID if it is known. Returns `None` if something
+/// else answers there, which another check reports.
+fn resolve_member(observed: &Observations, node: &NodeObservation, peer: &str) -> Option<String> {
     let dial = node.dials.get(peer);
     let name = dial.and_then(|dial| dial.node.as_ref());
     let leads = |other: &&NodeObservation| other.address == *peer || name == Some(&other.node);
@@ -156,7 +156,7 @@ fn member(observed: &Observations, node: &NodeObservation, peer: &str) -> Option
 }
 
 /// Checks that the nodes of one type list each other: all of them, and no others.
-pub(super) fn agreement(observed: &Observations) -> Vec<Check> {
+pub(super) fn check_lists_agree(observed: &Observations) -> Vec<Check> {
     let mut found = Vec::new();
     for role in [Role::Lock, Role::Queue, Role::Cache] {
         let nodes = observed.nodes.iter().filter(|node| node.role == role);
@@ -164,16 +164,16 @@ pub(super) fn agreement(observed: &Observations) -> Vec<Check> {
             nodes.filter(|node| !is_found_by_redis(node) && !node.has_join_setting()).collect();
         let members = |node: &&NodeObservation| Members {
             own: vec![node.node.clone()],
-            peers: node.peers().iter().filter_map(|peer| member(observed, node, peer)).collect(),
+            peers: node.peers().iter().filter_map(|peer| resolve_member(observed, node, peer)).collect(),
         };
         let lists: Vec<Members> = nodes.iter().map(members).collect();
         let different = differences(&lists).into_iter();
-        found.extend(different.filter_map(|one| differs(&nodes, nodes.get(one.at)?, one)));
+        found.extend(different.filter_map(|one| difference_finding(&nodes, nodes.get(one.at)?, one)));
     }
     found
 }
 
-fn differs(
+fn difference_finding(
     nodes: &[&NodeObservation],
     node: &NodeObservation,
     mut difference: Difference,
@@ -187,7 +187,8 @@ fn differs(
     if is_forming(node) && nodes.iter().any(|other| is_member(other) && lists(node, other)) {
         return None;
     }
-    // A cluster keeps its own list of members. Only a new one needs those that do not answer.
+    // A formed cluster keeps its own member list, so unreachable nodes only matter during
+    // formation.
     if !is_forming(node) {
         let voters = node.raft_now().map_or(&[][..], |raft| &raft.voters);
         let is_latecomer =
@@ -227,9 +228,9 @@ fn differs(
     )
 }
 
-/// Running nodes that are in no list, such as those with generated names, and that now hang.
-/// Stopped ones were scaled down.
-pub(super) fn beside(observed: &Observations) -> Vec<Check> {
+/// Reports hung nodes that are in no list, such as those with generated names. Stopped ones are
+/// ignored, because they were scaled down.
+pub(super) fn check_unlisted_nodes(observed: &Observations) -> Vec<Check> {
     let mut found = Vec::new();
     for node in &observed.nodes {
         let lists = [node.peers(), node.addresses("CLUSTER_ADDRESSES")].concat();
@@ -242,7 +243,7 @@ pub(super) fn beside(observed: &Observations) -> Vec<Check> {
             if !observed.nodes.iter().any(reaches) {
                 let name = label(observed, address);
                 let said = format!("{} connected to {address}: {}", node.node, dial.detail);
-                found.push(absent(observed, &name, address, dial).because(said));
+                found.push(absent_node_finding(observed, &name, address, dial).because(said));
             }
         }
     }
@@ -255,8 +256,9 @@ mod tests {
     use crate::doctor::Status;
     use crate::doctor::tests::healthy;
 
-    /// Three lock nodes with these lists; `led`: they have formed a cluster.
-    fn found(lists: [&str; 3], led: bool) -> Vec<(Status, String, String)> {
+    /// Returns the findings for three lock nodes with these peer lists. If `led` is set, they have
+    /// formed a cluster.
+    fn findings_for(lists: [&str; 3], led: bool) -> Vec<(Status, String, String)> {
         let mut observed = healthy();
         let known: Vec<(String, String)> =
             observed.nodes.iter().map(|node| (node.address.clone(), node.node.clone())).collect();
@@ -271,30 +273,30 @@ mod tests {
             node.dials = node.peers().into_iter().map(dial).collect();
             node.raft.iter_mut().filter(|_| !led).for_each(|raft| raft.voters.clear());
         }
-        let found = agreement(&observed).into_iter();
+        let found = check_lists_agree(&observed).into_iter();
         found.map(|check| (check.status, check.summary, check.fix.unwrap().action)).collect()
     }
 
-    fn lacks(status: Status, one: u8, other: u8) -> (Status, String, String) {
+    fn missing_peer_finding(status: Status, one: u8, other: u8) -> (Status, String, String) {
         let text = format!("lock-{one} does not have lock-{other} in PEER_ADDRESSES");
         (status, text, format!("add h:800{other} to PEER_ADDRESSES of lock-{one}"))
     }
 
     #[test]
-    fn everybody_lists_the_first_node_only() {
+    fn incomplete_lists_fail_before_formation_and_warn_afterwards() {
         let lists = ["h:8002,h:8003", "h:8001", "h:8001"];
         for (led, status) in [(false, Status::Fail), (true, Status::Warn)] {
-            assert_eq!(found(lists, led), [lacks(status, 2, 3), lacks(status, 3, 2)]);
+            assert_eq!(findings_for(lists, led), [missing_peer_finding(status, 2, 3), missing_peer_finding(status, 3, 2)]);
         }
     }
 
-    /// A cluster that is there does without it; a new one waits for it.
+    /// A formed cluster does not need the stopped node, but a new cluster waits for it.
     #[test]
-    fn a_node_that_does_not_run_is_in_some_lists_only() {
+    fn partly_listed_stopped_node_is_reported_only_before_formation() {
         let lists = ["h:8002,h:8003,h:8004", "h:8001,h:8003,h:8004", "h:8001,h:8002"];
         let text = "lock-3 does not have h:8004 in PEER_ADDRESSES".to_owned();
         let fix = "add h:8004 to PEER_ADDRESSES of lock-3".to_owned();
-        assert_eq!(found(lists, false), [(Status::Fail, text, fix)]);
-        assert_eq!(found(lists, true), []);
+        assert_eq!(findings_for(lists, false), [(Status::Fail, text, fix)]);
+        assert_eq!(findings_for(lists, true), []);
     }
 }

@@ -1,21 +1,23 @@
-//! Nodes that greet, but answer no request: a process that hangs, or a connection that is too slow.
+//! Detects nodes that complete the handshake but answer no request, because the process hangs or
+//! the connection is too slow.
 
 use super::super::Check;
 use super::super::dial::{Dial, DialClass, DialResult};
 use super::super::observations::{NodeObservation, Observations};
 use super::label;
 
-/// True if `dsctl` was greeted there, but got no answer.
-pub(super) fn is_greeted(one: &DialResult) -> bool {
+/// Returns whether `dsctl` completed the handshake at this address, but got no answer to its
+/// request.
+pub(super) fn is_silent_after_handshake(one: &DialResult) -> bool {
     let direct = one.silence.as_ref().is_some_and(|silence| silence.through.is_none());
     direct && one.dial.class == DialClass::Ok
 }
 
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
-    observed.reach.iter().filter_map(|one| silent(observed, one)).collect()
+    observed.reach.iter().filter_map(|one| check_unanswered_request(observed, one)).collect()
 }
 
-fn silent(observed: &Observations, one: &DialResult) -> Option<Check> {
+fn check_unanswered_request(observed: &Observations, one: &DialResult) -> Option<Check> {
     let address = &one.address;
     let silence = one.silence.as_ref()?;
     // If the handshake failed on the same route, another check reports why.

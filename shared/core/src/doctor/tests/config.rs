@@ -20,7 +20,7 @@ fn lock(number: u16, peers: &str) -> NodeFile {
     )
 }
 
-fn three() -> Vec<NodeFile> {
+fn three_valid_files() -> Vec<NodeFile> {
     let at = |n: u16| format!("127.0.0.1:800{n}");
     vec![
         lock(1, &format!("{},{}", at(2), at(3))),
@@ -30,7 +30,7 @@ fn three() -> Vec<NodeFile> {
 }
 
 #[track_caller]
-fn found(files: Vec<NodeFile>, verdict: Verdict, id: &str, says: &str) {
+fn assert_root_cause(files: Vec<NodeFile>, verdict: Verdict, id: &str, says: &str) {
     let report = check_files(files, "machine");
     let root = report.root_cause.clone().unwrap_or_else(|| panic!("{report:#?}"));
     assert_eq!((report.verdict, root.id), (verdict, id), "{report:#?}");
@@ -40,15 +40,15 @@ fn found(files: Vec<NodeFile>, verdict: Verdict, id: &str, says: &str) {
 }
 
 #[test]
-fn good_files() {
-    let report = check_files(three(), "machine");
+fn valid_node_files_are_healthy() {
+    let report = check_files(three_valid_files(), "machine");
     assert!(report.is_healthy(), "{report:#?}");
 }
 
 #[test]
-fn each_mistake_is_told_with_its_place() {
+fn each_mistake_is_reported_with_its_location() {
     let change = |change: &dyn Fn(&mut Vec<NodeFile>)| {
-        let mut files = three();
+        let mut files = three_valid_files();
         change(&mut files);
         files
     };
@@ -56,27 +56,27 @@ fn each_mistake_is_told_with_its_place() {
         file.file.lines.iter_mut().find(|line| line.key == key).unwrap().value = value.to_owned();
     };
     let port = change(&|files| set(&mut files[0], "NODE_PORT", "none"));
-    found(port, Verdict::Failed, "DS-CONF-001", "envs/lock_node1.env:2: ");
+    assert_root_cause(port, Verdict::Failed, "DS-CONF-001", "envs/lock_node1.env:2: ");
     let key = change(&|files| files[1].file.lines[2].key = "PEER_ADRESSES".to_owned());
-    found(key, Verdict::Degraded, "DS-CONF-002", "PEER_ADRESSES");
+    assert_root_cause(key, Verdict::Degraded, "DS-CONF-002", "PEER_ADRESSES");
     let id = change(&|files| set(&mut files[2], "NODE_ID", "lock-1"));
-    found(id, Verdict::Failed, "DS-CONF-003", "envs/lock_node1.env and envs/lock_node3.env");
+    assert_root_cause(id, Verdict::Failed, "DS-CONF-003", "envs/lock_node1.env and envs/lock_node3.env");
     let same = change(&|files| set(&mut files[2], "NODE_PORT", "8001"));
-    found(same, Verdict::Failed, "DS-CONF-004", "127.0.0.1:8001");
+    assert_root_cause(same, Verdict::Failed, "DS-CONF-004", "127.0.0.1:8001");
     let one_way = change(&|files| set(&mut files[2], "PEER_ADDRESSES", "127.0.0.1:8001"));
-    found(one_way, Verdict::Degraded, "DS-CONF-005", "lock-3 does not have lock-2");
+    assert_root_cause(one_way, Verdict::Degraded, "DS-CONF-005", "lock-3 does not have lock-2");
     let marked = change(&|files| files[0].marked = true);
-    found(marked, Verdict::Degraded, "DS-CONF-006", "envs/lock_node1.env:1");
+    assert_root_cause(marked, Verdict::Degraded, "DS-CONF-006", "envs/lock_node1.env:1");
     let windows = change(&|files| files[0].carriage_return = Some(4));
-    found(windows, Verdict::Degraded, "DS-CONF-006", "envs/lock_node1.env:4");
+    assert_root_cause(windows, Verdict::Degraded, "DS-CONF-006", "envs/lock_node1.env:4");
     let spaces = "127.0.0.1:8002, 127.0.0.1:8003";
     let spaces = change(&|files| set(&mut files[0], "PEER_ADDRESSES", spaces));
-    found(spaces, Verdict::Degraded, "DS-CONF-007", "envs/lock_node1.env:3");
+    assert_root_cause(spaces, Verdict::Degraded, "DS-CONF-007", "envs/lock_node1.env:3");
 }
 
 #[test]
 fn a_wrong_port_in_a_list_is_replaced() {
-    let mut files = three();
+    let mut files = three_valid_files();
     files[2].file.lines[2].value = "127.0.0.1:8001,127.0.0.1:8012".to_owned();
     let fix = check_files(files, "machine").root_cause.unwrap().fix;
     let right =
@@ -85,10 +85,10 @@ fn a_wrong_port_in_a_list_is_replaced() {
 }
 
 #[test]
-fn a_node_of_another_type_among_the_peers() {
-    let mut files = three();
+fn peer_of_another_role_fails_the_file_check() {
+    let mut files = three_valid_files();
     files.push(file("q.env", &[("NODE_TYPE", "queue"), ("NODE_ID", "q"), ("NODE_PORT", "9001")]));
     let peers = "127.0.0.1:8002,127.0.0.1:8003,127.0.0.1:9001";
     files[0].file.lines[2].value = peers.to_owned();
-    found(files, Verdict::Failed, "DS-CONF-005", "lock-1 has a queue node");
+    assert_root_cause(files, Verdict::Failed, "DS-CONF-005", "lock-1 has a queue node");
 }

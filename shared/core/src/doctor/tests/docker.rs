@@ -27,7 +27,7 @@ fn node(name: &str, port: u16, peers: &str) -> Service {
 const TEXT: &str = "FROM rust:1 AS build\nCOPY Cargo.toml src ./\nRUN cargo build \\\n  --locked\n\
                     FROM debian:bookworm-slim\nCOPY --from=build /x /y\nCMD [\"/y\"]\n";
 
-fn good() -> DockerObservation {
+fn healthy_project() -> DockerObservation {
     let there = |version: &str| Tool::There(version.to_owned());
     let redis = Service {
         name: "redis".to_owned(),
@@ -68,8 +68,8 @@ fn good() -> DockerObservation {
 }
 
 #[track_caller]
-fn found(change: impl FnOnce(&mut DockerObservation), verdict: Verdict, id: &str, says: &str) {
-    let mut docker = good();
+fn assert_root_cause(change: impl FnOnce(&mut DockerObservation), verdict: Verdict, id: &str, says: &str) {
+    let mut docker = healthy_project();
     change(&mut docker);
     let report = check_docker(&docker);
     let root = report.root_cause.clone().unwrap_or_else(|| panic!("{report:#?}"));
@@ -81,8 +81,8 @@ fn found(change: impl FnOnce(&mut DockerObservation), verdict: Verdict, id: &str
 }
 
 #[test]
-fn a_good_project() {
-    let report = check_docker(&good());
+fn valid_compose_project_is_healthy() {
+    let report = check_docker(&healthy_project());
     assert!(report.is_healthy(), "{report:#?}");
 }
 
@@ -94,16 +94,16 @@ fn tools_that_are_missing_are_skipped() {
         |docker| docker.buildx = Tool::Missing,
     ];
     for change in changes {
-        let mut docker = good();
+        let mut docker = healthy_project();
         change(&mut docker);
         let report = check_docker(&docker);
         assert!(report.is_healthy(), "{report:#?}");
         assert!(report.checks.iter().any(|check| check.status == Status::Skip), "{report:#?}");
     }
     let down = Tool::Down("Cannot connect to the Docker daemon".to_owned());
-    found(|docker| docker.engine = down, Verdict::Failed, "DS-DOCK-002", "systemctl start docker");
+    assert_root_cause(|docker| docker.engine = down, Verdict::Failed, "DS-DOCK-002", "systemctl start docker");
     let denied = Tool::Denied("permission denied on the socket".to_owned());
-    found(|docker| docker.engine = denied, Verdict::Failed, "DS-DOCK-003", "usermod -aG docker");
+    assert_root_cause(|docker| docker.engine = denied, Verdict::Failed, "DS-DOCK-003", "usermod -aG docker");
 }
 
 fn service<'a>(docker: &'a mut DockerObservation, name: &str) -> &'a mut Service {
@@ -116,22 +116,22 @@ fn set(docker: &mut DockerObservation, key: &str, value: &str) {
 }
 
 #[test]
-fn what_does_not_fit_together_in_a_compose_file() {
+fn inconsistencies_in_a_compose_file_are_reported() {
     use Verdict::Failed;
     let broken = |docker: &mut DockerObservation| {
         docker.compose = Err("line 3: expected a mapping".to_owned());
     };
-    found(broken, Failed, "DS-DOCK-010", "line 3");
+    assert_root_cause(broken, Failed, "DS-DOCK-010", "line 3");
     let network = |docker: &mut DockerObservation| {
         service(docker, "node_2").networks.push("dist_sys".to_owned());
     };
-    found(network, Failed, "DS-DOCK-011", "dist_sys is not listed under networks:");
+    assert_root_cause(network, Failed, "DS-DOCK-011", "dist_sys is not listed under networks:");
     let volume = |docker: &mut DockerObservation| {
         service(docker, "node_2").volumes = vec!["lost".to_owned()];
     };
-    found(volume, Failed, "DS-DOCK-011", "lost is not listed under volumes:");
+    assert_root_cause(volume, Failed, "DS-DOCK-011", "lost is not listed under volumes:");
     let off = |docker: &mut DockerObservation| service(docker, "node_2").networks.clear();
-    found(off, Failed, "DS-DOCK-012", "node_2 is not on dist_sys_net");
+    assert_root_cause(off, Failed, "DS-DOCK-012", "node_2 is not on dist_sys_net");
     let twice = |docker: &mut DockerObservation| {
         set(docker, "NODE_PORT", "8001");
         let ports = service(docker, "node_1").ports.clone();
@@ -140,31 +140,31 @@ fn what_does_not_fit_together_in_a_compose_file() {
             .environment
             .insert("PEER_ADDRESSES".to_owned(), "node_2:8001".to_owned());
     };
-    found(twice, Failed, "DS-DOCK-014", "two services publish port 8001");
+    assert_root_cause(twice, Failed, "DS-DOCK-014", "two services publish port 8001");
     let fixed = |docker: &mut DockerObservation| {
         let service = service(docker, "node_2");
         (service.container_name, service.replicas) = (Some("n".to_owned()), 3);
     };
-    found(fixed, Failed, "DS-DOCK-015", "container_name: n");
-    found(|docker| set(docker, "NODE_ID", "node-1"), Failed, "DS-DOCK-016", "node_1 and node_2");
+    assert_root_cause(fixed, Failed, "DS-DOCK-015", "container_name: n");
+    assert_root_cause(|docker| set(docker, "NODE_ID", "node-1"), Failed, "DS-DOCK-016", "node_1 and node_2");
     let port = |docker: &mut DockerObservation| {
         service(docker, "node_2").ports[0].target = "8003".to_owned();
     };
-    found(port, Failed, "DS-DOCK-017", "NODE_PORT=8002, ports: …:8003");
+    assert_root_cause(port, Failed, "DS-DOCK-017", "NODE_PORT=8002, ports: …:8003");
     for (peers, why) in [
         ("node_9:8001", "there is no service node_9"),
         ("node_1:8009", "node_1 has NODE_PORT=8001"),
         ("localhost:8001", "localhost is the container itself"),
     ] {
-        found(|docker| set(docker, "PEER_ADDRESSES", peers), Failed, "DS-DOCK-018", why);
+        assert_root_cause(|docker| set(docker, "PEER_ADDRESSES", peers), Failed, "DS-DOCK-018", why);
     }
-    found(
+    assert_root_cause(
         |docker| set(docker, "REDIS_HOST", "localhost"),
         Failed,
         "DS-DOCK-019",
         "REDIS_HOST: redis",
     );
-    found(
+    assert_root_cause(
         |docker| service(docker, "redis").health = None,
         Failed,
         "DS-DOCK-020",
@@ -173,11 +173,11 @@ fn what_does_not_fit_together_in_a_compose_file() {
     let curl = |docker: &mut DockerObservation| {
         service(docker, "node_2").health = Some("CMD curl -f localhost".to_owned());
     };
-    found(curl, Failed, "DS-DOCK-020", "healthcheck");
+    assert_root_cause(curl, Failed, "DS-DOCK-020", "healthcheck");
 }
 
 #[test]
-fn what_only_the_machine_that_runs_compose_knows_is_no_finding() {
+fn variables_are_expanded_and_unknown_ones_cause_no_finding() {
     for (text, value) in [
         ("${REDIS_HOST:-redis}", "redis"),
         ("a${X-b}:${Y:-1}", "ab:1"),
@@ -193,7 +193,7 @@ fn what_only_the_machine_that_runs_compose_knows_is_no_finding() {
         let known = |name: &str| (name == "HOST").then(|| "db".to_owned());
         assert_eq!(expanded(text, &known), value);
     }
-    let mut docker = good();
+    let mut docker = healthy_project();
     for key in ["REDIS_HOST", "PEER_ADDRESSES", "NODE_ID", "NODE_PORT"] {
         set(&mut docker, key, "$X");
     }
@@ -205,8 +205,8 @@ fn what_only_the_machine_that_runs_compose_knows_is_no_finding() {
 }
 
 #[test]
-fn each_protocol_has_its_own_ports() {
-    let mut docker = good();
+fn tcp_and_udp_may_publish_the_same_port() {
+    let mut docker = healthy_project();
     let dns = |protocol: &str| Port {
         published: Some("53".to_owned()),
         target: "53".to_owned(),
@@ -216,7 +216,7 @@ fn each_protocol_has_its_own_ports() {
     assert!(check_docker(&docker).is_healthy());
 }
 
-/// Compose files as people write them: what one service says, and whether `dsd` would take it.
+/// Each case removes or breaks one setting of a service, and expects a finding about it.
 #[test]
 fn the_settings_of_each_service_are_read_as_dsd_reads_them() {
     use Verdict::Failed;
@@ -225,34 +225,34 @@ fn the_settings_of_each_service_are_read_as_dsd_reads_them() {
             drop(service(docker, "node_2").environment.remove(key));
         }
     };
-    found(without("NODE_ID"), Failed, "DS-DOCK-021", "NODE_ID is required");
-    found(without("NODE_TYPE"), Failed, "DS-DOCK-021", "NODE_TYPE is required");
-    found(without("CLUSTER_SECRET_FILE"), Failed, "DS-DOCK-021", "without CLUSTER_SECRET");
-    found(without("PEER_ADDRESSES"), Failed, "DS-DOCK-022", "node_2 does not have node_1");
+    assert_root_cause(without("NODE_ID"), Failed, "DS-DOCK-021", "NODE_ID is required");
+    assert_root_cause(without("NODE_TYPE"), Failed, "DS-DOCK-021", "NODE_TYPE is required");
+    assert_root_cause(without("CLUSTER_SECRET_FILE"), Failed, "DS-DOCK-021", "without CLUSTER_SECRET");
+    assert_root_cause(without("PEER_ADDRESSES"), Failed, "DS-DOCK-022", "node_2 does not have node_1");
     for (key, value, id, says) in [
         ("NODE_TYPE", "locks", "DS-DOCK-021", "\"locks\" is not a node type"),
         ("STORE", "disk", "DS-DOCK-021", "is not a store"),
         ("LOG_LEVEL", "loud", "DS-DOCK-021", "is not a log level"),
         ("MAX_NODES", "1", "DS-DOCK-021", "no leader could be elected"),
     ] {
-        found(|docker| set(docker, key, value), Failed, id, says);
+        assert_root_cause(|docker| set(docker, key, value), Failed, id, says);
     }
     let misspelt = |docker: &mut DockerObservation| {
         without("PEER_ADDRESSES")(docker);
         set(docker, "PEER_ADDRESES", "node_1:8001");
     };
-    found(misspelt, Failed, "DS-DOCK-021", "write PEER_ADDRESSES instead of PEER_ADDRESES");
+    assert_root_cause(misspelt, Failed, "DS-DOCK-021", "write PEER_ADDRESSES instead of PEER_ADDRESES");
     let file = |docker: &mut DockerObservation| {
         service(docker, "node_2").file_problems = vec!["two.env: there is no such file".to_owned()];
     };
-    found(file, Failed, "DS-DOCK-021", "there is no such file");
+    assert_root_cause(file, Failed, "DS-DOCK-021", "there is no such file");
 }
 
 #[test]
-fn good_files_of_all_kinds_are_taken() {
+fn valid_compose_variants_are_healthy() {
     type Change = fn(&mut DockerObservation);
     let changes: [Change; 7] = [
-        // No `networks:` at all: compose makes one.
+        // Without any `networks:`, Compose creates a default network.
         |docker| {
             docker
                 .compose
@@ -270,7 +270,7 @@ fn good_files_of_all_kinds_are_taken() {
             service(docker, "node_1").container_name = Some("first".to_owned());
             set(docker, "PEER_ADDRESSES", "first:8001");
         },
-        // Each on the network of the machine.
+        // All nodes use the host's network.
         |docker| {
             for (name, peer) in [("node_1", "localhost:8002"), ("node_2", "127.0.0.1:8001")] {
                 let one = service(docker, name);
@@ -280,7 +280,7 @@ fn good_files_of_all_kinds_are_taken() {
                 one.environment.insert("REDIS_HOST".to_owned(), "localhost".to_owned());
             }
         },
-        // The type is said in the command, or all is in a file that only the container has.
+        // The type is set in the command, or the settings are in a file inside the container.
         |docker| {
             let one = service(docker, "node_2");
             one.environment.remove("NODE_TYPE");
@@ -294,7 +294,7 @@ fn good_files_of_all_kinds_are_taken() {
         |docker| set(docker, "DSCTL_ENDPOINTS", "127.0.0.1:8002"),
     ];
     for (number, change) in changes.into_iter().enumerate() {
-        let mut docker = good();
+        let mut docker = healthy_project();
         change(&mut docker);
         let report = check_docker(&docker);
         assert!(report.is_healthy(), "{number}: {report:#?}");
@@ -302,26 +302,26 @@ fn good_files_of_all_kinds_are_taken() {
 }
 
 #[test]
-fn a_compose_that_its_engine_has_outgrown() {
+fn compose_1_with_a_recent_engine_is_a_warning() {
     let old =
         |docker: &mut DockerObservation| docker.compose_tool = Tool::There("1.29.2".to_owned());
-    found(old, Verdict::Degraded, "DS-DOCK-004", "ContainerConfig");
-    let mut docker = good();
+    assert_root_cause(old, Verdict::Degraded, "DS-DOCK-004", "ContainerConfig");
+    let mut docker = healthy_project();
     old(&mut docker);
     docker.engine = Tool::There("20.10.24".to_owned());
     assert!(check_docker(&docker).is_healthy());
 }
 
-fn dockerfile(change: impl FnOnce(&mut DockerfileObservation), id: &str, says: &str) {
+fn assert_dockerfile_fails(change: impl FnOnce(&mut DockerfileObservation), id: &str, says: &str) {
     let change =
         |docker: &mut DockerObservation| change(docker.dockerfiles.get_mut("node_1").unwrap());
-    found(change, Verdict::Failed, id, says);
+    assert_root_cause(change, Verdict::Failed, id, says);
 }
 
 #[test]
-fn what_is_wrong_with_a_dockerfile() {
-    dockerfile(|file| file.text = None, "DS-DOCK-013", "there is no docker/Dockerfile.node");
-    dockerfile(|file| file.context = false, "DS-DOCK-013", "build context");
+fn dockerfile_mistakes_are_reported() {
+    assert_dockerfile_fails(|file| file.text = None, "DS-DOCK-013", "there is no docker/Dockerfile.node");
+    assert_dockerfile_fails(|file| file.context = false, "DS-DOCK-013", "build context");
     for (text, says) in [
         ("RUN x\nFROM a\n", "docker/Dockerfile.node:1: RUN comes before FROM"),
         ("FROM a\nRUNN x\n", "docker/Dockerfile.node:2: RUNN is not an instruction write RUN"),
@@ -330,14 +330,14 @@ fn what_is_wrong_with_a_dockerfile() {
         ("# nothing\n", "there is no FROM"),
         ("FROM a\nRUN x &&\n  y\n", "Y is not an instruction"),
     ] {
-        dockerfile(|file| file.text = Some(text.to_owned()), "DS-DOCK-030", says);
+        assert_dockerfile_fails(|file| file.text = Some(text.to_owned()), "DS-DOCK-030", says);
     }
     for text in [
         "FROM a\nRUN <<EOF\nset -e\nmake\nEOF\nCMD [\"x\"]\n",
         "FROM a\nCOPY <<-\"END\" /x\n\tany text\n\tEND\n",
         "ARG X\nFROM a\nCOPY --from=${X} /x /y\n",
     ] {
-        let mut docker = good();
+        let mut docker = healthy_project();
         docker.dockerfiles.get_mut("node_1").unwrap().text = Some(text.to_owned());
         let report = check_docker(&docker);
         assert!(report.is_healthy(), "{report:#?}");
@@ -347,22 +347,22 @@ fn what_is_wrong_with_a_dockerfile() {
         file.sources.insert("src".to_owned(), docker);
     };
     let missing = "docker/Dockerfile.node:2: there is no src";
-    dockerfile(|file| source(file, (false, false)), "DS-DOCK-031", missing);
+    assert_dockerfile_fails(|file| source(file, (false, false)), "DS-DOCK-031", missing);
     let ignored = ".dockerignore excludes src";
-    dockerfile(|file| source(file, (true, true)), "DS-DOCK-031", ignored);
-    dockerfile(|file| file.locked = None, "DS-DOCK-032", "Cargo.lock");
+    assert_dockerfile_fails(|file| source(file, (true, true)), "DS-DOCK-031", ignored);
+    assert_dockerfile_fails(|file| file.locked = None, "DS-DOCK-032", "Cargo.lock");
 }
 
 #[test]
-fn a_crate_that_needs_a_library_of_the_system() {
+fn missing_system_library_of_a_crate_is_a_warning() {
     let lock = |text: &'static str| {
         move |docker: &mut DockerObservation| {
             docker.dockerfiles.get_mut("node_1").unwrap().locked = Some(locked(text));
         }
     };
     let linked = lock("name = \"openssl-sys\"\n");
-    found(linked, Verdict::Degraded, "DS-DOCK-032", "apt-get install -y libssl-dev pkg-config");
-    let mut docker = good();
+    assert_root_cause(linked, Verdict::Degraded, "DS-DOCK-032", "apt-get install -y libssl-dev pkg-config");
+    let mut docker = healthy_project();
     lock("name = \"openssl-src\"\nname = \"openssl-sys\"\n")(&mut docker);
     assert!(check_docker(&docker).is_healthy());
     linked(&mut docker);
@@ -372,20 +372,20 @@ fn a_crate_that_needs_a_library_of_the_system() {
 }
 
 #[test]
-fn what_the_machine_lacks_and_how_containers_end() {
+fn low_resources_and_failed_containers_are_reported() {
     use Verdict::{Degraded, Failed};
     let small = "docker compose -f docker/docker-compose.yml build --build-arg CARGO_BUILD_JOBS=1";
-    found(|docker| docker.machine = Some((2, 2 << 30)), Degraded, "DS-DOCK-040", small);
+    assert_root_cause(|docker| docker.machine = Some((2, 2 << 30)), Degraded, "DS-DOCK-040", small);
     let full = |docker: &mut DockerObservation| docker.disk_free = Some(1 << 30);
-    found(full, Degraded, "DS-DOCK-041", "would destroy docker_redis_data");
+    assert_root_cause(full, Degraded, "DS-DOCK-041", "would destroy docker_redis_data");
     let many = |docker: &mut DockerObservation| docker.inodes_free = Some(7);
-    found(many, Degraded, "DS-DOCK-041", "only 7 more files");
+    assert_root_cause(many, Degraded, "DS-DOCK-041", "only 7 more files");
     let mount = |docker: &mut DockerObservation| {
         docker.buildx = Tool::Missing;
         let file = docker.dockerfiles.get_mut("node_1").unwrap();
         file.text = Some("FROM a\nRUN --mount=type=cache,target=/x y\n".to_owned());
     };
-    found(mount, Failed, "DS-DOCK-005", "docker/Dockerfile.node:2: RUN --mount");
+    assert_root_cause(mount, Failed, "DS-DOCK-005", "docker/Dockerfile.node:2: RUN --mount");
     let container = |state: &str, exit_code: i64| ContainerObservation {
         project: "docker".to_owned(),
         service: "node_1".to_owned(),
@@ -396,11 +396,11 @@ fn what_the_machine_lacks_and_how_containers_end() {
         ..ContainerObservation::default()
     };
     let memory = ContainerObservation { out_of_memory: true, ..container("exited", 137) };
-    found(|docker| docker.containers = vec![memory], Failed, "DS-DOCK-050", "ran out of memory");
+    assert_root_cause(|docker| docker.containers = vec![memory], Failed, "DS-DOCK-050", "ran out of memory");
     let ended = container("exited", 78);
-    found(|docker| docker.containers = vec![ended], Failed, "DS-DOCK-050", "exit code 78");
-    // One that others waited for has done its work.
-    let mut docker = good();
+    assert_root_cause(|docker| docker.containers = vec![ended], Failed, "DS-DOCK-050", "exit code 78");
+    // An exited container is only healthy if other services wait for its completion.
+    let mut docker = healthy_project();
     docker.containers = vec![container("exited", 0), container("running", 0)];
     let running =
         |name: &str| ContainerObservation { service: name.to_owned(), ..container("running", 0) };
@@ -411,10 +411,10 @@ fn what_the_machine_lacks_and_how_containers_end() {
     assert!(check_docker(&docker).is_healthy());
     let again = ContainerObservation { restarts: 9, ..container("running", 1) };
     let all = vec![again, running("node_2"), running("redis")];
-    found(|docker| docker.containers = all, Degraded, "DS-DOCK-050", "restarted 9 times");
+    assert_root_cause(|docker| docker.containers = all, Degraded, "DS-DOCK-050", "restarted 9 times");
     let apart = ContainerObservation { networks: Vec::new(), ..container("running", 0) };
     let join = "docker network connect --alias node_1 docker_dist_sys_net docker_node_1_1";
-    found(|docker| docker.containers = vec![apart], Failed, "DS-DOCK-012", join);
+    assert_root_cause(|docker| docker.containers = vec![apart], Failed, "DS-DOCK-012", join);
 }
 
 #[test]
@@ -431,7 +431,7 @@ fn a_failed_init_explains_the_containers_that_wait_for_it() {
     let node = container("node_1", "created", 0);
     let init = container("init", "exited", 64);
     let fix = "docker logs --tail 20 docker-init-1";
-    // As Compose 2 leaves them, and as Compose 1 does.
+    // Compose 2 creates the node containers after a failed init, and Compose 1 does not.
     for containers in [vec![node, init.clone()], vec![init]] {
         let report = check_docker(&DockerObservation { containers: containers.clone(), ..good() });
         let root = report.root_cause.unwrap();
@@ -441,15 +441,15 @@ fn a_failed_init_explains_the_containers_that_wait_for_it() {
         let mut docker = healthy();
         (docker.nodes, docker.write, docker.containers) = (Vec::new(), None, containers);
         let address = "127.0.0.1:8001".to_owned();
-        let dial = not(DialClass::Refused);
+        let dial = failed_dial(DialClass::Refused);
         docker.reach = vec![DialResult { address, dial, ..reach(1, AddressSource::Default) }];
-        let root = root_is(&docker, Verdict::Failed, "DS-NET-001", None).root_cause.unwrap();
+        let root = assert_root_cause_is(&docker, Verdict::Failed, "DS-NET-001", None).root_cause.unwrap();
         assert!(root.fix.starts_with(fix), "{root:?}");
     }
 }
 
 #[test]
-fn a_machine() {
+fn host_check_reports_occupied_ports_and_low_resources() {
     let ports = vec![
         ("127.0.0.1:8001".to_owned(), Some("a".to_owned()), Occupied::Node("a".to_owned())),
         ("127.0.0.1:8002".to_owned(), Some("b".to_owned()), Occupied::Free),

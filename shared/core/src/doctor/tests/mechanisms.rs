@@ -1,13 +1,14 @@
-//! Faults that no rule knows: they are found by what nodes say, by probes, by comparison and by dependence.
+//! Tests of faults that have no specific rule. They are found through node reports, probes, the
+//! comparison of settings, and dependencies between findings.
 
-use super::redis::with;
+use super::redis::with_redis;
 use super::*;
 use crate::Code;
 use crate::protocol::error::CausedFault;
 
 #[track_caller]
-fn root(observed: &Observations, id: &str, node: &str) -> RootCause {
-    root_is(observed, Verdict::Failed, id, Some(node)).root_cause.unwrap()
+fn assert_failed_root_cause(observed: &Observations, id: &str, node: &str) -> RootCause {
+    assert_root_cause_is(observed, Verdict::Failed, id, Some(node)).root_cause.unwrap()
 }
 
 fn probes(role: Role, results: &[(&str, Option<&CausedFault>)]) -> Vec<ClientProbe> {
@@ -21,40 +22,40 @@ fn probes(role: Role, results: &[(&str, Option<&CausedFault>)]) -> Vec<ClientPro
 }
 
 #[test]
-fn a_problem_of_a_serving_node_is_a_finding_in_its_own_words() {
+fn problem_reported_by_a_node_becomes_a_finding_with_its_text() {
     let mut observed = healthy();
     observed.nodes[1].problems =
         vec![Problem::failure("DS-NEW-001", Explanation::new("a fan stands").advise("check it"))];
-    let root = root(&observed, NOT_SERVING, "lock-2");
+    let root = assert_failed_root_cause(&observed, NOT_SERVING, "lock-2");
     assert_eq!((&*root.summary, &*root.fix), ("lock-2: a fan stands", "lock-2: check it"));
 }
 
 #[test]
-fn a_failed_probe_has_the_error_of_a_client() {
-    let mut observed = with(|_| {});
+fn failed_probe_reports_the_error_that_a_client_would_get() {
+    let mut observed = with_redis(|_| {});
     let unknown = CausedFault::new(Code::Internal, "out of luck").hint("toss again");
     observed.probes =
         probes(Role::Queue, &[("lock-1", Some(&unknown)), ("queue-2", Some(&unknown))]);
-    let found = root(&observed, "DS-WRITE-007", "queue-2");
+    let found = assert_failed_root_cause(&observed, "DS-WRITE-007", "queue-2");
     assert!(found.summary.ends_with("at queue-2: out of luck") && found.fix == "toss again");
     let redis =
         CausedFault::unavailable("Redis at redis:6379 denies this node access: NOPERM evalsha")
             .because(KnownError::Forbidden.at("redis:6379"));
     observed.probes = probes(Role::Queue, &[("queue-1", Some(&redis))]);
-    let found = root(&observed, "DS-REDIS-006", "queue-1");
+    let found = assert_failed_root_cause(&observed, "DS-REDIS-006", "queue-1");
     assert!(found.summary.ends_with("NOPERM evalsha") && found.effects.len() == 1, "{found:?}");
-    // The queue nodes serve.
+    // The queue nodes work, so the forwarding node is blamed.
     observed.probes = probes(Role::Queue, &[("lock-1", Some(&unknown)), ("queue-2", None)]);
-    assert!(root(&observed, "DS-WRITE-006", "lock-1").fix.contains("CLUSTER_ADDRESSES of lock-1"));
+    assert!(assert_failed_root_cause(&observed, "DS-WRITE-006", "lock-1").fix.contains("CLUSTER_ADDRESSES of lock-1"));
     observed.probes[0].fault = Some(CausedFault::unknown("it was sent, and not answered"));
     assert!(report(&observed).is_healthy());
     observed.probes[0].fault = Some(CausedFault::new(Code::WrongRole, "it has no address"));
-    root_is(&observed, Verdict::Degraded, "DS-WRITE-006", Some("lock-1"));
+    assert_root_cause_is(&observed, Verdict::Degraded, "DS-WRITE-006", Some("lock-1"));
 }
 
 #[test]
-fn what_was_only_late_is_no_finding_and_hides_no_dead_node() {
-    let mut observed = with(|_| {});
+fn timed_out_checks_are_unknown_and_do_not_hide_a_stopped_node() {
+    let mut observed = with_redis(|_| {});
     observed.nodes[3].redis.as_mut().unwrap().class = RedisClass::Timeout;
     observed.probes = probes(Role::Lock, &[("lock-1", Some(&CausedFault::unknown("no answer")))]);
     observed.probes[0].is_hurried = true;
@@ -62,26 +63,26 @@ fn what_was_only_late_is_no_finding_and_hides_no_dead_node() {
     let unknown = report.checks.iter().filter(|check| check.status == Status::Unknown);
     assert_eq!(unknown.map(|check| check.id).collect::<Vec<_>>(), ["DS-REDIS-001", "DS-WRITE-007"]);
     assert!(report.is_healthy());
-    without(&mut observed, 3, DialClass::Refused);
-    root(&observed, "DS-NET-002", "lock-3");
+    take_node_down(&mut observed, 3, DialClass::Refused);
+    assert_failed_root_cause(&observed, "DS-NET-002", "lock-3");
 }
 
 #[test]
-fn the_subject_that_explains_most_is_the_root_whatever_its_rank() {
-    let mut observed = with(|redis| redis.eviction = Some("allkeys-lru".to_owned()));
-    without(&mut observed, 2, DialClass::Refused);
-    without(&mut observed, 3, DialClass::Refused);
-    leaderless(&mut observed);
-    assert_eq!(root(&observed, "DS-NET-002", "lock-2").effects.len(), 3);
+fn root_cause_is_the_finding_that_explains_most_regardless_of_rank() {
+    let mut observed = with_redis(|redis| redis.eviction = Some("allkeys-lru".to_owned()));
+    take_node_down(&mut observed, 2, DialClass::Refused);
+    take_node_down(&mut observed, 3, DialClass::Refused);
+    remove_leader(&mut observed);
+    assert_eq!(assert_failed_root_cause(&observed, "DS-NET-002", "lock-2").effects.len(), 3);
 }
 
 #[test]
-fn the_odd_setting_is_named_with_both_values_and_its_place() {
+fn outlier_setting_is_reported_with_both_values_and_its_source() {
     let mut observed = healthy();
     for node in &mut observed.nodes {
         node.settings.insert("LOCK_DELAY_MS".to_owned(), "1000".to_owned());
     }
-    // Neither of these matters here.
+    // `LOG_LEVEL` may differ between nodes, and lock nodes do not use `CACHE_BYTES`.
     set(&mut observed.nodes[0], "LOG_LEVEL", "debug");
     set(&mut observed.nodes[0], "CACHE_BYTES", "1");
     assert!(report(&observed).is_healthy());
@@ -101,38 +102,38 @@ fn a_node_with_the_wrong_role_is_blamed_and_not_its_peers() {
     let mut observed = healthy();
     observed.nodes[2].role = Role::Queue;
     observed.nodes[2].raft.clear();
-    assert!(root(&observed, "DS-NET-008", "lock-3").fix.contains("NODE_TYPE=lock"));
+    assert!(assert_failed_root_cause(&observed, "DS-NET-008", "lock-3").fix.contains("NODE_TYPE=lock"));
     assert!(findings(&report(&observed)).iter().all(|(_, node)| *node == Some("lock-3")));
 }
 
 #[test]
-fn last_words_are_matched_also_with_a_wrong_name_or_port() {
+fn exit_reports_are_matched_despite_a_wrong_name_or_port() {
     let mut observed = healthy();
-    without(&mut observed, 3, DialClass::Refused);
+    take_node_down(&mut observed, 3, DialClass::Refused);
     let in_use = Explanation::new("taken").of(Condition::DataDirInUse);
     observed.exits = vec![exit("lock-1", "h:8003", in_use)];
-    assert!(root(&observed, "DS-NET-006", "lock-1").fix.contains("node at h:8003 its own NODE_ID"));
+    assert!(assert_failed_root_cause(&observed, "DS-NET-006", "lock-1").fix.contains("node at h:8003 its own NODE_ID"));
     observed.exits = vec![exit(
         "lock-3",
         "h:8001",
         Explanation::new("taken").of(Condition::CannotListen { is_in_use: true }),
     )];
-    assert!(root(&observed, "DS-NET-017", "lock-3").fix.contains("NODE_PORT=8003"));
-    // Whoever else has ended says nothing of this node.
+    assert!(assert_failed_root_cause(&observed, "DS-NET-017", "lock-3").fix.contains("NODE_PORT=8003"));
+    // The exit reports of unrelated nodes are not attributed to this node.
     let other =
         |address| ExitReport { role: Role::Cache, ..exit("other", address, "its disk is full") };
     observed.exits = vec![other("h:1"), other("h:8003")];
-    root(&observed, "DS-NET-002", "lock-3");
+    assert_failed_root_cause(&observed, "DS-NET-002", "lock-3");
     observed.exits = vec![exit(UNNAMED, "h:1", "NODE_ID is missing")];
-    root(&observed, "DS-NET-017", "lock-3");
+    assert_failed_root_cause(&observed, "DS-NET-017", "lock-3");
     observed.nodes[0].heard_ms_ago.insert(address(3), 500);
     observed.nodes[1].heard_ms_ago.insert(address(3), 500);
-    root(&observed, "DS-NET-002", "lock-3");
+    assert_failed_root_cause(&observed, "DS-NET-002", "lock-3");
 }
 
 #[test]
 fn a_report_without_a_check_is_not_healthy() {
-    let mut observed = with(|_| {});
+    let mut observed = with_redis(|_| {});
     observed.nodes.drain(..3);
     (observed.reach, observed.write) = (Vec::new(), None);
     for scope in [Scope::Raft, Scope::Write] {
@@ -140,7 +141,7 @@ fn a_report_without_a_check_is_not_healthy() {
         assert!(root.summary.starts_with("nothing was checked"), "{root:?}");
     }
     set(&mut observed.nodes[0], "CLUSTER_ADDRESSES", "h:8001");
-    observed.nodes[0].dials.insert(address(1), not(DialClass::Refused));
+    observed.nodes[0].dials.insert(address(1), failed_dial(DialClass::Refused));
     let report = diagnose(&observed, Scope::Raft);
     assert_eq!(report.verdict, Verdict::Failed);
     assert_eq!(report.root_cause.unwrap().fix, "start the lock nodes");
@@ -158,16 +159,16 @@ fn container(service: &str, state: &str) -> ContainerObservation {
 }
 
 #[test]
-fn a_stopped_redis_is_to_be_started() {
-    let mut observed = with(|redis| redis.class = RedisClass::Dns);
-    assert!(root(&observed, "DS-REDIS-001", "queue-1").fix.starts_with("start Redis"));
+fn fix_for_a_stopped_redis_is_to_start_it() {
+    let mut observed = with_redis(|redis| redis.class = RedisClass::Dns);
+    assert!(assert_failed_root_cause(&observed, "DS-REDIS-001", "queue-1").fix.starts_with("start Redis"));
     observed.containers = vec![container("redis", "exited")];
-    let fix = root(&observed, "DS-REDIS-001", "queue-1").fix;
+    let fix = assert_failed_root_cause(&observed, "DS-REDIS-001", "queue-1").fix;
     assert_eq!(fix, "start the service redis: docker start p-redis-1");
 }
 
 #[test]
-fn containers_that_are_paused_removed_nameless_or_refused() {
+fn paused_missing_unaliased_and_misconfigured_containers_get_fixes() {
     let service = |name: &str| Service {
         name: name.to_owned(),
         networks: vec!["dist_sys_net".to_owned()],
@@ -215,7 +216,7 @@ fn in_containers() -> Observations {
 }
 
 #[test]
-fn how_its_container_differs_explains_a_node() {
+fn container_differences_explain_node_failures() {
     type Change = fn(&mut ContainerObservation);
     let cases: [(Change, DialClass, &str); 4] = [
         (|it| it.memory_limit = 6 << 20, DialClass::Silent, "raise or remove mem_limit of node_3"),
@@ -239,7 +240,7 @@ fn how_its_container_differs_explains_a_node() {
     for (change, class, fix) in cases {
         let mut observed = in_containers();
         change(&mut observed.containers[2]);
-        without(&mut observed, 3, class);
+        take_node_down(&mut observed, 3, class);
         if class == DialClass::Dns {
             observed.exits = vec![exit("lock-3", "h:8003", "DATA_DIR /data is not its own")];
         }
@@ -262,44 +263,44 @@ fn a_fix_says_how_a_changed_setting_takes_effect() {
 }
 
 #[test]
-fn that_redis_does_not_answer_gives_way_to_its_reason() {
-    let mut observed = with(|redis| redis.eviction = Some("allkeys-lru".to_owned()));
+fn specific_redis_finding_outranks_a_vague_timeout() {
+    let mut observed = with_redis(|redis| redis.eviction = Some("allkeys-lru".to_owned()));
     observed.nodes[3].problems =
         vec![Problem::from_redis_failure(&KnownError::Silent.at("redis:6379"), "silence")];
     observed.containers = vec![container("redis", "running")];
-    let fix = root(&observed, "DS-REDIS-011", "queue-1").fix;
+    let fix = assert_failed_root_cause(&observed, "DS-REDIS-011", "queue-1").fix;
     assert!(fix.starts_with("set --maxmemory-policy noeviction in the command of redis"), "{fix}");
 }
 
 #[test]
-fn an_advertised_address_that_leads_nowhere() {
+fn loopback_address_advertised_from_a_container_is_reported() {
     let mut observed = healthy();
     observed.nodes[2].address = "localhost:8003".to_owned();
     assert!(report(&observed).is_healthy(), "on one machine, both names lead to it");
     observed.nodes[2].container = Some(true);
-    assert!(root(&observed, "DS-NET-018", "lock-3").fix.starts_with("NODE_ADVERTISE=h:8003"));
+    assert!(assert_failed_root_cause(&observed, "DS-NET-018", "lock-3").fix.starts_with("NODE_ADVERTISE=h:8003"));
 }
 
 #[test]
-fn a_probe_blames_redis_only_by_its_cause() {
+fn probe_error_is_not_blamed_on_redis_because_of_its_text() {
     let mut observed = healthy();
-    without(&mut observed, 2, DialClass::Refused);
-    without(&mut observed, 3, DialClass::Refused);
-    leaderless(&mut observed);
+    take_node_down(&mut observed, 2, DialClass::Refused);
+    take_node_down(&mut observed, 3, DialClass::Refused);
+    remove_leader(&mut observed);
     let fault =
         CausedFault::unavailable("sentinel-1 at Redis:1 has no leader: maxmemory-2 is down");
     observed.probes = probes(Role::Lock, &[("lock-1", Some(&fault))]);
-    root(&observed, "DS-NET-002", "lock-2");
+    assert_failed_root_cause(&observed, "DS-NET-002", "lock-2");
 }
 
 #[test]
-fn an_exit_gets_its_fix_by_its_condition_and_its_kind() {
+fn exit_fix_depends_on_the_condition_and_fix_kind_not_the_text() {
     let fix = |mut observed: Observations, reason: Explanation| {
-        without(&mut observed, 3, DialClass::Refused);
+        take_node_down(&mut observed, 3, DialClass::Refused);
         observed.exits = vec![exit("lock-3", "h:8003", reason)];
-        root(&observed, "DS-NET-017", "lock-3").fix
+        assert_failed_root_cause(&observed, "DS-NET-017", "lock-3").fix
     };
-    // These words meant something in the texts of released nodes.
+    // These phrases have a special meaning in the messages of released nodes, but must not here.
     let words = format!("{}; cannot listen on; belongs to node \"lock-1\"", released::CONTRADICTED);
     let plain = Explanation::new(words).advise(Fix::start("start over"));
     assert_eq!(fix(healthy(), plain.clone()), "lock-3: start over; then start it");
@@ -313,7 +314,7 @@ fn an_exit_gets_its_fix_by_its_condition_and_its_kind() {
 }
 
 #[test]
-fn a_problem_keeps_its_finding_on_the_way_through_a_released_node() {
+fn problems_round_trip_through_the_legacy_report() {
     let silent =
         Problem::from_redis_failure(&KnownError::Silent.at("r:1"), "Redis at r:1 did not answer");
     let evicts = Problem::from_redis_failure(&KnownError::Evicts.at("r:1"), "it evicts");

@@ -14,13 +14,13 @@ mod net;
 mod raft;
 mod redis;
 
-/// A dial that reached that node.
-fn ok(node: &str) -> Dial {
+/// Returns a successful connection attempt to `node`.
+fn successful_dial(node: &str) -> Dial {
     Dial { class: DialClass::Ok, detail: format!("lock node {node}"), node: Some(node.to_owned()) }
 }
 
-/// A dial that did not get so far.
-fn not(class: DialClass) -> Dial {
+/// Returns a connection attempt that failed with `class`.
+fn failed_dial(class: DialClass) -> Dial {
     Dial { class, detail: format!("{class:?}"), node: None }
 }
 
@@ -78,7 +78,7 @@ fn node(number: usize) -> NodeObservation {
         container: Some(false),
         supervisor: None,
         settings: settings.map(|(key, value)| (key.to_owned(), value)).into(),
-        dials: others.iter().map(|n| (address(*n), ok(&name(*n)))).collect(),
+        dials: others.iter().map(|n| (address(*n), successful_dial(&name(*n)))).collect(),
         raft: vec![raft(number == 1); 2],
         redis: None,
         disk_free: Some(1 << 40),
@@ -88,7 +88,7 @@ fn node(number: usize) -> NodeObservation {
 
 fn reach(number: usize, listed: AddressSource) -> DialResult {
     let (node, role, silence) = (None, None, None);
-    DialResult { address: address(number), listed, node, role, dial: ok(&name(number)), silence }
+    DialResult { address: address(number), listed, node, role, dial: successful_dial(&name(number)), silence }
 }
 
 fn probe() -> ProbeObservation {
@@ -102,7 +102,7 @@ fn probe() -> ProbeObservation {
     }
 }
 
-/// Three lock nodes of which nothing is wrong.
+/// Returns the observations of three healthy lock nodes.
 pub(super) fn healthy() -> Observations {
     Observations {
         reach: (1..=3).map(|n| reach(n, AddressSource::Endpoint)).collect(),
@@ -117,14 +117,14 @@ pub(super) fn healthy() -> Observations {
     }
 }
 
-/// The cluster after a node has stopped.
-fn without(observed: &mut Observations, number: usize, class: DialClass) {
+/// Removes node `number`, and makes all connections to it fail with `class`.
+fn take_node_down(observed: &mut Observations, number: usize, class: DialClass) {
     observed.nodes.retain(|node| node.node != name(number));
     for node in &mut observed.nodes {
-        node.dials.insert(address(number), not(class));
+        node.dials.insert(address(number), failed_dial(class));
     }
     for one in observed.reach.iter_mut().filter(|one| one.address == address(number)) {
-        one.dial = not(class);
+        one.dial = failed_dial(class);
     }
 }
 
@@ -141,8 +141,8 @@ fn set(node: &mut NodeObservation, key: &str, value: &str) {
     node.sources.insert(key.to_owned(), format!("{}.env:7", node.node));
 }
 
-/// No node leads.
-fn leaderless(observed: &mut Observations) {
+/// Makes every node a candidate without a leader, and makes the test write fail.
+fn remove_leader(observed: &mut Observations) {
     for node in &mut observed.nodes {
         node.state = "no-leader".to_owned();
         for raft in &mut node.raft {
@@ -158,8 +158,8 @@ fn leaderless(observed: &mut Observations) {
     });
 }
 
-/// Findings whose summary is all that there is to say.
-const SAID: [&str; 1] = ["DS-RAFT-003"];
+/// Findings that need no evidence, because their summary says everything.
+const IDS_WITHOUT_EVIDENCE: [&str; 1] = ["DS-RAFT-003"];
 
 fn report(observed: &Observations) -> Report {
     let report = diagnose(observed, Scope::Cluster);
@@ -167,21 +167,21 @@ fn report(observed: &Observations) -> Report {
         assert!(entry(check.id).is_some(), "{} is in the catalogue", check.id);
         assert!(!check.is_finding() || check.fix.is_some(), "{check:?} has a fix");
         assert!(
-            !check.is_finding() || !check.evidence.is_empty() || SAID.contains(&check.id),
+            !check.is_finding() || !check.evidence.is_empty() || IDS_WITHOUT_EVIDENCE.contains(&check.id),
             "{check:?}"
         );
     }
     report
 }
 
-/// What is found, and about whom.
+/// Returns the id and the node of each finding.
 fn findings(report: &Report) -> Vec<(&str, Option<&str>)> {
     let found = report.checks.iter().filter(|check| check.is_finding());
     found.map(|check| (check.id, check.node.as_deref())).collect()
 }
 
 #[track_caller]
-fn root_is(observed: &Observations, verdict: Verdict, id: &str, node: Option<&str>) -> Report {
+fn assert_root_cause_is(observed: &Observations, verdict: Verdict, id: &str, node: Option<&str>) -> Report {
     let report = report(observed);
     let root = report.root_cause.clone().unwrap_or_else(|| panic!("{report:#?}"));
     assert_eq!((report.verdict, root.id, root.node.as_deref()), (verdict, id, node), "{report:#?}");
@@ -206,27 +206,27 @@ fn ids_are_unique_and_have_pages() {
 }
 
 #[test]
-fn nobody_answers() {
+fn no_reachable_node_yields_a_single_root_cause() {
     let mut observed = healthy();
     observed.nodes.clear();
     observed.write = None;
     for one in &mut observed.reach {
-        one.dial = not(DialClass::Refused);
+        one.dial = failed_dial(DialClass::Refused);
     }
-    let report = root_is(&observed, Verdict::Failed, "DS-NET-001", None);
+    let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-001", None);
     assert_eq!(findings(&report).len(), 1, "{report:#?}");
     for one in &mut observed.reach {
-        one.dial = not(DialClass::Secret);
+        one.dial = failed_dial(DialClass::Secret);
     }
-    let report = root_is(&observed, Verdict::Failed, "DS-SEC-001", None);
+    let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-SEC-001", None);
     let found = report.checks.iter().find(|check| check.id == "DS-SEC-001").unwrap();
     assert!(found.summary.contains("used here"), "the nodes agree: {found:?}");
 }
 
 #[test]
-fn a_part_is_asked_for_and_a_cause_elsewhere_is_told() {
+fn scoped_report_includes_causes_from_other_categories() {
     let mut observed = healthy();
-    without(&mut observed, 3, DialClass::Refused);
+    take_node_down(&mut observed, 3, DialClass::Refused);
     let report = diagnose(&observed, Scope::Raft);
     let ids: Vec<&str> = report.checks.iter().map(|check| check.id).collect();
     assert!(ids.contains(&"DS-NET-002") && ids.contains(&"DS-RAFT-001"), "{ids:?}");
@@ -241,16 +241,16 @@ fn a_queue_whose_counts_are_wrong_is_a_warning() {
     queues
         .findings
         .push((crate::protocol::name::Name::parse("queue", "mails").unwrap(), vec![why]));
-    let report = root_is(&observed, Verdict::Degraded, "DS-QUEUE-001", None);
+    let report = assert_root_cause_is(&observed, Verdict::Degraded, "DS-QUEUE-001", None);
     let root = report.root_cause.unwrap();
     assert!(root.summary.contains("mails") && root.fix.contains("export mails"), "{root:?}");
     assert!(diagnose(&observed, Scope::Redis).root_cause.is_some());
     assert!(diagnose(&observed, Scope::Raft).is_healthy());
 }
 
-/// What was not checked is said, with the reason.
+/// The summary says which queues were skipped, and why.
 #[test]
-fn queues_that_were_not_all_checked() {
+fn incomplete_queue_audit_reports_what_was_skipped() {
     let late = Some(crate::protocol::name::Name::parse("queue", "mails").unwrap());
     for (queues, status, says) in [
         (
@@ -276,11 +276,11 @@ fn queues_that_were_not_all_checked() {
     }
 }
 
-/// Whatever a part depends on is reported with it: without access or a leader, nothing works.
+/// A scope also reports what it depends on, because nothing works without access or a leader.
 #[test]
-fn a_part_names_the_cause_of_its_failures() {
+fn scoped_report_finds_a_root_cause_outside_its_scope() {
     let mut observed = healthy();
-    leaderless(&mut observed);
+    remove_leader(&mut observed);
     for (at, raft) in observed.nodes.iter_mut().flat_map(|node| &mut node.raft).enumerate() {
         raft.state = "forming".to_owned();
         raft.voters.clear();
@@ -291,29 +291,30 @@ fn a_part_names_the_cause_of_its_failures() {
     assert!(diagnose(&observed, Scope::Redis).is_healthy());
     let mut observed = healthy();
     (observed.nodes, observed.write) = (Vec::new(), None);
-    observed.reach.iter_mut().for_each(|one| one.dial = not(DialClass::Secret));
+    observed.reach.iter_mut().for_each(|one| one.dial = failed_dial(DialClass::Secret));
     let root = diagnose(&observed, Scope::Network).root_cause.unwrap();
     assert_eq!(root.id, "DS-SEC-001", "{root:?}");
 }
 
 #[test]
-fn a_clock_that_is_off() {
+fn clock_skew_of_a_node_is_a_warning() {
     let mut observed = healthy();
     observed.nodes[1].clock_ahead_ms = Some(-3_599_999);
-    let report = root_is(&observed, Verdict::Degraded, "DS-HOST-005", Some("lock-2"));
+    let report = assert_root_cause_is(&observed, Verdict::Degraded, "DS-HOST-005", Some("lock-2"));
     let found = report.checks.iter().find(|check| check.id == "DS-HOST-005").unwrap();
     assert_eq!(found.evidence, ["lock-2 is 3600 s behind this machine"]);
 }
 
-/// Whatever no rule knows is told by the node itself, and is the root cause where nothing else explains it.
+/// A problem without a rule is reported by the node, and is the root cause unless another finding
+/// explains it.
 #[test]
-fn a_node_that_says_that_it_does_not_serve() {
+fn node_that_is_not_serving_is_the_root_cause_unless_explained() {
     let mut observed = healthy();
     observed.nodes[1].state = "no-leader".to_owned();
     observed.nodes[1].problems = vec![Problem::waiting("something new")];
-    root_is(&observed, Verdict::Failed, "DS-NET-014", Some("lock-2"));
-    without(&mut observed, 3, DialClass::Refused);
-    let report = root_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"));
+    assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-014", Some("lock-2"));
+    take_node_down(&mut observed, 3, DialClass::Refused);
+    let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"));
     assert_eq!(fix(&report, "DS-NET-014"), fix(&report, "DS-NET-002"));
 }
 

@@ -2,10 +2,10 @@ use super::*;
 use crate::compat::format::{Format, Member, Upgrade};
 
 #[test]
-fn a_stopped_node() {
+fn stopped_node_is_the_root_cause() {
     let mut observed = healthy();
-    without(&mut observed, 3, DialClass::Refused);
-    let report = root_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"));
+    take_node_down(&mut observed, 3, DialClass::Refused);
+    let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"));
     assert_eq!(
         findings(&report),
         [("DS-NET-002", Some("lock-3")), ("DS-RAFT-002", Some("lock-3"))]
@@ -15,12 +15,12 @@ fn a_stopped_node() {
 }
 
 #[test]
-fn two_stopped_nodes() {
+fn two_stopped_nodes_are_reported_together_with_recovery_advice() {
     let mut observed = healthy();
-    without(&mut observed, 2, DialClass::Refused);
-    without(&mut observed, 3, DialClass::Refused);
-    leaderless(&mut observed);
-    let report = root_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-2"));
+    take_node_down(&mut observed, 2, DialClass::Refused);
+    take_node_down(&mut observed, 3, DialClass::Refused);
+    remove_leader(&mut observed);
+    let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-2"));
     let root = report.root_cause.as_ref().unwrap();
     assert_eq!(root.summary, "lock-2 (h:8002) is down; likewise lock-3");
     assert!(root.fix.starts_with("start lock-2") && root.fix.contains("recovery.md"), "{root:?}");
@@ -29,7 +29,7 @@ fn two_stopped_nodes() {
 }
 
 #[test]
-fn an_upgrade_that_nobody_finished() {
+fn unfinished_upgrade_warns_and_missed_upgrade_fails() {
     let member = Member {
         role: Role::Lock,
         node: name(3),
@@ -46,14 +46,14 @@ fn an_upgrade_that_nobody_finished() {
         members: vec![member],
     };
     let observed = Observations { upgrades: vec![open.clone()], ..healthy() };
-    let report = root_is(&observed, Verdict::Degraded, "DS-NET-016", None);
+    let report = assert_root_cause_is(&observed, Verdict::Degraded, "DS-NET-016", None);
     let fix = "start this version on every node, then: dsctl cluster upgrade --finish";
     assert_eq!(report.root_cause.unwrap().fix, fix);
     let check = report.checks.iter().find(|check| check.is_finding()).unwrap();
     assert!(check.evidence[1].starts_with("lock-3 runs an earlier version"), "{check:?}");
     let missed = Upgrade { in_force: Format(2), ..open.clone() };
     let observed = Observations { upgrades: vec![missed.clone()], ..healthy() };
-    root_is(&observed, Verdict::Failed, "DS-NET-016", None);
+    assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-016", None);
     for closed in [Upgrade { members: Vec::new(), ..missed }, Upgrade { by_itself: true, ..open }] {
         let observed = Observations { upgrades: vec![closed], ..healthy() };
         assert!(diagnose(&observed, Scope::Cluster).is_healthy());
@@ -61,17 +61,17 @@ fn an_upgrade_that_nobody_finished() {
 }
 
 #[test]
-fn a_node_at_another_port() {
+fn node_listening_on_the_wrong_port_is_the_root_cause() {
     let mut observed = healthy();
     let moved = &mut observed.nodes[1];
     moved.address = "h:8012".to_owned();
     moved.reached = "h:8012".to_owned();
     moved.listen = "0.0.0.0:8012".to_owned();
     for at in [0, 2] {
-        observed.nodes[at].dials.insert("h:8002".to_owned(), not(DialClass::Refused));
+        observed.nodes[at].dials.insert("h:8002".to_owned(), failed_dial(DialClass::Refused));
     }
-    observed.reach[1].dial = not(DialClass::Refused);
-    let report = root_is(&observed, Verdict::Failed, "DS-NET-003", Some("lock-2"));
+    observed.reach[1].dial = failed_dial(DialClass::Refused);
+    let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-003", Some("lock-2"));
     let root = report.root_cause.unwrap();
     assert_eq!(root.summary, "lock-2 answers on 8012, not on h:8002");
     assert!(root.fix.starts_with("NODE_PORT=8002 for lock-2"), "{}", root.fix);
@@ -86,19 +86,19 @@ fn after_a_move_the_lists_of_the_others_are_outdated() {
         raft.voters[1].1 = "new:8002".to_owned();
     }
     for at in [0, 2] {
-        observed.nodes[at].dials.insert("h:8002".to_owned(), not(DialClass::Refused));
+        observed.nodes[at].dials.insert("h:8002".to_owned(), failed_dial(DialClass::Refused));
     }
-    observed.reach[1].dial = not(DialClass::Refused);
-    let report = root_is(&observed, Verdict::Failed, "DS-NET-003", Some("lock-2"));
+    observed.reach[1].dial = failed_dial(DialClass::Refused);
+    let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-003", Some("lock-2"));
     let said = fix(&report, "DS-NET-003");
     assert!(said.starts_with("replace h:8002 with new:8002 in PEER_ADDRESSES of lock-1"), "{said}");
     assert!(said.contains("lock-3, and restart each"), "{said}");
 }
 
 #[test]
-fn the_endpoint_of_a_removed_member_is_not_to_be_started() {
+fn fix_for_a_removed_member_is_to_delete_its_endpoint() {
     let mut observed = healthy();
-    let dial = not(DialClass::Refused);
+    let dial = failed_dial(DialClass::Refused);
     observed.reach.push(DialResult { dial, ..reach(4, AddressSource::Endpoint) });
     assert!(fix(&report(&observed), "DS-NET-002").starts_with("start "));
     observed.exits.push(exit(
@@ -115,80 +115,80 @@ fn the_endpoint_of_a_removed_member_is_not_to_be_started() {
 }
 
 #[test]
-fn a_wrong_port_in_a_list() {
+fn a_wrong_port_in_a_list_is_the_root_cause() {
     let mut observed = healthy();
     observed.nodes[2].settings.insert("PEER_ADDRESSES".to_owned(), "h:8001,h:8012".to_owned());
     observed.nodes[2].dials.remove("h:8002");
-    observed.nodes[2].dials.insert("h:8012".to_owned(), not(DialClass::Refused));
+    observed.nodes[2].dials.insert("h:8012".to_owned(), failed_dial(DialClass::Refused));
     let right = "replace h:8012 with h:8002 in PEER_ADDRESSES of lock-3; then restart it";
-    // Asked for by hand, the address is no node either.
+    // Passing the wrong address as an endpoint must not add a finding about a missing node.
     let address = "h:8012".to_owned();
-    let dial = not(DialClass::Refused);
+    let dial = failed_dial(DialClass::Refused);
     observed.reach.push(DialResult { address, dial, ..reach(1, AddressSource::Endpoint) });
-    let report = root_is(&observed, Verdict::Failed, "DS-NET-003", Some("lock-3"));
+    let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-003", Some("lock-3"));
     assert_eq!(findings(&report), [("DS-NET-003", Some("lock-3")), ("DS-NET-004", Some("lock-3"))]);
     assert_eq!([fix(&report, "DS-NET-003"), fix(&report, "DS-NET-004")], [right, right]);
 }
 
-/// A node that names itself, and that no list has, is not the one that is down.
+/// An unlisted node with a generated name must not be mistaken for the node that is down.
 #[test]
-fn a_dead_node_beside_one_that_no_list_has() {
+fn stopped_node_is_not_confused_with_an_unlisted_node() {
     let mut observed = healthy();
     let unlisted =
         NodeObservation { node: "new".to_owned(), address: "h:8004".to_owned(), ..node(2) };
     observed.nodes.push(NodeObservation { raft: Vec::new(), run: (1, 9), ..unlisted });
-    without(&mut observed, 3, DialClass::Refused);
-    root_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"));
+    take_node_down(&mut observed, 3, DialClass::Refused);
+    assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"));
 }
 
-/// CLUSTER_ADDRESSES of the lock nodes have a cache node, which answers none of them.
-fn cache_is_away(node: Option<&str>) -> Observations {
+/// Returns a cluster whose lock nodes list an unreachable cache node in CLUSTER_ADDRESSES.
+fn with_unreachable_cache(node: Option<&str>) -> Observations {
     let mut observed = healthy();
     let address = "h:7001".to_owned();
     for one in &mut observed.nodes {
         one.settings.insert("CLUSTER_ADDRESSES".to_owned(), address.clone());
-        one.dials.insert(address.clone(), not(DialClass::Refused));
+        one.dials.insert(address.clone(), failed_dial(DialClass::Refused));
     }
     let node = node.map(str::to_owned);
-    let dial = not(DialClass::Refused);
+    let dial = failed_dial(DialClass::Refused);
     observed.reach.push(DialResult { address, node, dial, ..reach(1, AddressSource::Told) });
     observed
 }
 
 #[test]
-fn a_node_of_another_type_is_missed_once_it_was_heard() {
-    let gone = cache_is_away(Some("cache-1"));
-    let report = root_is(&gone, Verdict::Failed, "DS-NET-002", Some("cache-1"));
+fn missing_node_of_another_role_fails_only_if_it_answered_before() {
+    let gone = with_unreachable_cache(Some("cache-1"));
+    let report = assert_root_cause_is(&gone, Verdict::Failed, "DS-NET-002", Some("cache-1"));
     assert_eq!(findings(&report).len(), 1, "{report:#?}");
     // Perhaps this cluster never had a cache; or all other nodes were restarted, and it is down.
-    let never = cache_is_away(None);
-    let report = root_is(&never, Verdict::Degraded, "DS-NET-002", Some("h:7001"));
+    let never = with_unreachable_cache(None);
+    let report = assert_root_cause_is(&never, Verdict::Degraded, "DS-NET-002", Some("h:7001"));
     assert_eq!(findings(&report).len(), 1, "{report:#?}");
-    // One node reaches it: names of containers lead nowhere from here.
+    // One node reaches the cache, so it is up. Container names just do not resolve for dsctl.
     let mut observed = gone;
-    observed.nodes[1].dials.insert("h:7001".to_owned(), ok("cache-1"));
+    observed.nodes[1].dials.insert("h:7001".to_owned(), successful_dial("cache-1"));
     assert_eq!(findings(&self::report(&observed)), []);
 }
 
 #[test]
-fn a_node_that_lists_itself() {
+fn node_that_lists_itself_as_a_peer_is_a_failure() {
     let mut observed = healthy();
     observed.nodes[1].settings.insert("PEER_ADDRESSES".to_owned(), "h:8001,alias:8002".to_owned());
-    observed.nodes[1].dials.insert("alias:8002".to_owned(), ok("lock-2"));
-    root_is(&observed, Verdict::Failed, "DS-NET-005", Some("lock-2"));
+    observed.nodes[1].dials.insert("alias:8002".to_owned(), successful_dial("lock-2"));
+    assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-005", Some("lock-2"));
 }
 
 #[test]
-fn two_nodes_of_one_name() {
+fn duplicate_node_id_is_a_failure() {
     let mut observed = healthy();
     let twin = NodeObservation { node: name(2), ..node(3) };
     observed.nodes[2] = twin;
-    root_is(&observed, Verdict::Failed, "DS-NET-006", Some("lock-2"));
+    assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-006", Some("lock-2"));
 }
 
-/// A queue node has the name of a lock node: they are no peers.
+/// A queue node has the same name as a lock node, but must not be mistaken for a peer.
 #[test]
-fn one_name_in_two_roles() {
+fn duplicate_node_id_across_roles_is_not_reported_as_a_wrong_peer() {
     let mut observed = healthy();
     let role = Role::Queue;
     let at = "h:9002".to_owned();
@@ -196,13 +196,13 @@ fn one_name_in_two_roles() {
     let settings = [("STORE".to_owned(), "redis".to_owned())].into();
     let dials = std::collections::BTreeMap::new();
     observed.nodes.insert(0, NodeObservation { settings, dials, raft: Vec::new(), ..twin });
-    let report = root_is(&observed, Verdict::Failed, "DS-NET-006", Some("lock-2"));
+    let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-006", Some("lock-2"));
     assert!(findings(&report).iter().all(|(id, _)| *id != "DS-NET-008"), "{report:#?}");
 }
 
-/// A reader may not have nodes connect anywhere. What nobody has seen is unknown.
+/// A caller with a reader's token cannot make nodes test their connections.
 #[test]
-fn connections_that_were_not_checked() {
+fn unchecked_connections_are_reported_as_unknown() {
     let status = |observed: &Observations, id: &str| {
         let report = report(observed);
         let found = report.checks.into_iter().find(|check| check.id == id);
@@ -216,7 +216,7 @@ fn connections_that_were_not_checked() {
         assert_eq!(status(&observed, id).status, Status::Unknown, "{id}");
     }
     assert!(status(&observed, "DS-NET-002").summary.contains("h:8003"));
-    // Nobody lists another one: there is nothing to check.
+    // If no node lists any peer, there are no connections to check.
     for node in &mut observed.nodes {
         node.settings.insert("PEER_ADDRESSES".to_owned(), String::new());
     }
@@ -225,17 +225,17 @@ fn connections_that_were_not_checked() {
 }
 
 #[test]
-fn one_node_under_two_addresses() {
+fn peer_listed_under_two_addresses_is_a_warning() {
     let mut observed = healthy();
     observed.nodes[0]
         .settings
         .insert("PEER_ADDRESSES".to_owned(), "h:8002,b:8002,h:8003".to_owned());
-    observed.nodes[0].dials.insert("b:8002".to_owned(), ok("lock-2"));
-    root_is(&observed, Verdict::Degraded, "DS-NET-007", Some("lock-1"));
+    observed.nodes[0].dials.insert("b:8002".to_owned(), successful_dial("lock-2"));
+    assert_root_cause_is(&observed, Verdict::Degraded, "DS-NET-007", Some("lock-1"));
 }
 
 #[test]
-fn a_node_of_another_type_among_the_peers() {
+fn running_peer_of_another_role_is_a_failure() {
     let mut observed = healthy();
     let queue = NodeObservation {
         node: "queue-1".to_owned(),
@@ -252,61 +252,61 @@ fn a_node_of_another_type_among_the_peers() {
     observed.nodes[0]
         .settings
         .insert("PEER_ADDRESSES".to_owned(), "h:8002,h:8003,h:9001".to_owned());
-    observed.nodes[0].dials.insert("h:9001".to_owned(), ok("queue-1"));
-    root_is(&observed, Verdict::Failed, "DS-NET-008", Some("lock-1"));
+    observed.nodes[0].dials.insert("h:9001".to_owned(), successful_dial("queue-1"));
+    assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-008", Some("lock-1"));
 }
 
 #[test]
-fn something_else_answers() {
+fn other_program_at_a_node_address_is_a_failure() {
     for class in [DialClass::Http, DialClass::Redis, DialClass::Foreign, DialClass::Tls] {
         let mut observed = healthy();
-        without(&mut observed, 3, class);
-        root_is(&observed, Verdict::Failed, "DS-NET-011", Some("lock-3"));
+        take_node_down(&mut observed, 3, class);
+        assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-011", Some("lock-3"));
     }
 }
 
 #[test]
-fn a_node_that_stands_still() {
+fn unresponsive_node_is_a_failure() {
     for class in [DialClass::Silent, DialClass::Reset, DialClass::Timeout] {
         let mut observed = healthy();
-        without(&mut observed, 3, class);
-        root_is(&observed, Verdict::Failed, "DS-NET-012", Some("lock-3"));
+        take_node_down(&mut observed, 3, class);
+        assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-012", Some("lock-3"));
     }
 }
 
-/// Somebody is there: to start it would not help.
+/// The processes are running, so advice to start them would not help.
 #[test]
-fn all_nodes_stand_still() {
+fn hung_nodes_are_reported_even_if_no_node_answers() {
     let mut observed = healthy();
     (observed.nodes, observed.write) = (Vec::new(), None);
     for one in &mut observed.reach {
-        one.dial = not(DialClass::Silent);
+        one.dial = failed_dial(DialClass::Silent);
     }
-    observed.reach[2].dial = not(DialClass::Refused);
-    let report = root_is(&observed, Verdict::Failed, "DS-NET-012", Some("h:8001"));
+    observed.reach[2].dial = failed_dial(DialClass::Refused);
+    let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-012", Some("h:8001"));
     assert!(fix(&report, "DS-NET-012").contains("kill -CONT"), "{report:#?}");
     let also = [("DS-NET-002", Some("h:8003")), ("DS-NET-012", Some("h:8001"))];
     assert_eq!(findings(&report)[..2], also);
 }
 
 #[test]
-fn who_stands_still_is_not_to_be_started() {
+fn fix_is_to_resume_a_hung_node_and_to_start_a_stopped_one() {
     let mut observed = healthy();
-    without(&mut observed, 3, DialClass::Silent);
+    take_node_down(&mut observed, 3, DialClass::Silent);
     assert!(fix(&report(&observed), "DS-RAFT-002").contains("kill -CONT"));
-    without(&mut observed, 3, DialClass::Refused);
+    take_node_down(&mut observed, 3, DialClass::Refused);
     assert!(fix(&report(&observed), "DS-RAFT-002").starts_with("start lock-3"));
 }
 
 #[test]
-fn one_way_only() {
+fn one_way_connection_failure_is_reported() {
     let mut observed = healthy();
-    observed.nodes[0].dials.insert("h:8003".to_owned(), not(DialClass::Timeout));
-    root_is(&observed, Verdict::Failed, "DS-NET-009", Some("lock-1"));
+    observed.nodes[0].dials.insert("h:8003".to_owned(), failed_dial(DialClass::Timeout));
+    assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-009", Some("lock-1"));
 }
 
 #[test]
-fn localhost_in_a_container() {
+fn loopback_peers_in_a_container_are_a_failure() {
     let mut observed = healthy();
     for node in &mut observed.nodes {
         node.container = Some(true);
@@ -315,22 +315,22 @@ fn localhost_in_a_container() {
         .settings
         .insert("PEER_ADDRESSES".to_owned(), "localhost:8002,127.0.0.1:8003".to_owned());
     for peer in ["localhost:8002", "127.0.0.1:8003"] {
-        observed.nodes[0].dials.insert(peer.to_owned(), not(DialClass::Refused));
+        observed.nodes[0].dials.insert(peer.to_owned(), failed_dial(DialClass::Refused));
     }
-    leaderless(&mut observed);
-    root_is(&observed, Verdict::Failed, "DS-NET-010", Some("lock-1"));
-    // A whole cluster in one container: localhost is right there.
+    remove_leader(&mut observed);
+    assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-010", Some("lock-1"));
+    // If the whole cluster runs in one container, localhost is correct.
     observed.nodes[0].address = "127.0.0.1:8001".to_owned();
     let report = report(&observed);
     assert!(findings(&report).iter().all(|(id, _)| *id != "DS-NET-010"), "{report:#?}");
 }
 
 #[test]
-fn lists_that_do_not_agree() {
+fn incomplete_peer_list_in_a_formed_cluster_is_a_warning() {
     let mut observed = healthy();
     observed.nodes[2].settings.insert("PEER_ADDRESSES".to_owned(), "h:8001".to_owned());
     observed.nodes[2].dials.remove("h:8002");
-    root_is(&observed, Verdict::Degraded, "DS-NET-004", Some("lock-3"));
+    assert_root_cause_is(&observed, Verdict::Degraded, "DS-NET-004", Some("lock-3"));
 }
 
 #[test]
@@ -342,35 +342,35 @@ fn dns_is_blamed_only_for_the_names_of_running_nodes() {
     };
     assert_eq!(findings(&report(&with(LookUp::Took(299)))), []);
     for bad in [LookUp::Took(300), LookUp::Running(500), LookUp::Failed(1, "x".to_owned())] {
-        root_is(&with(bad), Verdict::Degraded, "DS-NET-013", Some("lock-1"));
+        assert_root_cause_is(&with(bad), Verdict::Degraded, "DS-NET-013", Some("lock-1"));
     }
     let mut observed = healthy();
-    observed.nodes[0].dials.insert("h:8002".to_owned(), not(DialClass::Dns));
-    root_is(&observed, Verdict::Failed, "DS-NET-013", Some("lock-1"));
+    observed.nodes[0].dials.insert("h:8002".to_owned(), failed_dial(DialClass::Dns));
+    assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-013", Some("lock-1"));
     // The name of a stopped container is gone with it.
     let mut observed = healthy();
-    without(&mut observed, 3, DialClass::Dns);
-    root_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"));
+    take_node_down(&mut observed, 3, DialClass::Dns);
+    assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"));
 }
 
-/// Names of containers do not resolve outside of them: what the nodes see counts.
+/// Container names do not resolve on the host, so the nodes' own observations decide.
 #[test]
-fn what_only_the_outside_does_not_see_is_no_finding() {
+fn addresses_that_only_dsctl_cannot_reach_cause_no_finding() {
     let mut observed = healthy();
     for one in &mut observed.reach {
         one.listed = AddressSource::Told;
-        one.dial = not(DialClass::Dns);
+        one.dial = failed_dial(DialClass::Dns);
     }
     observed.reach.push(DialResult {
         address: "127.0.0.1:9001".to_owned(),
         ..reach(1, AddressSource::Default)
     });
-    observed.reach[3].dial = not(DialClass::Refused);
+    observed.reach[3].dial = failed_dial(DialClass::Refused);
     let report = report(&observed);
     assert_eq!(findings(&report), [], "{report:#?}");
 }
 
-/// Many programs listen on 9001. A hung node that nobody heard of yet may as well.
+/// Port 9001 may belong to an unrelated program, or to a hung node that no peer knows yet.
 #[test]
 fn another_program_at_a_port_that_was_only_guessed_is_no_failure() {
     for class in [DialClass::Http, DialClass::Silent] {
@@ -378,7 +378,7 @@ fn another_program_at_a_port_that_was_only_guessed_is_no_failure() {
         let address = "127.0.0.1:9001".to_owned();
         let guessed =
             DialResult { address: address.clone(), node: None, ..reach(1, AddressSource::Default) };
-        observed.reach.push(DialResult { dial: not(class), ..guessed });
+        observed.reach.push(DialResult { dial: failed_dial(class), ..guessed });
         let report = report(&observed);
         assert_eq!(report.verdict, Verdict::Degraded, "{report:#?}");
         assert_eq!(report.root_cause.unwrap().node, Some(address));
@@ -386,23 +386,24 @@ fn another_program_at_a_port_that_was_only_guessed_is_no_failure() {
 }
 
 #[test]
-fn an_endpoint_that_was_asked_for_is_missed() {
+fn unreachable_explicit_endpoint_is_a_failure() {
     let mut observed = healthy();
     let address = "127.0.0.1:9999".to_owned();
-    let dial = not(DialClass::Refused);
+    let dial = failed_dial(DialClass::Refused);
     observed.reach.push(DialResult {
         address: address.clone(),
         dial,
         ..reach(1, AddressSource::Endpoint)
     });
-    root_is(&observed, Verdict::Failed, "DS-NET-002", Some(&address));
+    assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-002", Some(&address));
 }
 
-/// The container behind an address that nobody answers at, and what the report says of it.
+/// Puts `container` behind the address of a stopped node, and asserts the reported evidence and
+/// fix.
 #[track_caller]
-fn behind(container: ContainerObservation, evidence: &str, fix: &str) {
+fn assert_container_explains_outage(container: ContainerObservation, evidence: &str, fix: &str) {
     let mut observed = healthy();
-    without(&mut observed, 3, DialClass::Refused);
+    take_node_down(&mut observed, 3, DialClass::Refused);
     observed.containers = vec![ContainerObservation {
         project: "docker".to_owned(),
         service: "node_lock_3".to_owned(),
@@ -414,10 +415,10 @@ fn behind(container: ContainerObservation, evidence: &str, fix: &str) {
         let mut observed = observed.clone();
         for node in &mut observed.nodes {
             node.settings.insert("PEER_ADDRESSES".to_owned(), address.to_owned());
-            node.dials = [(address.to_owned(), not(DialClass::Refused))].into();
+            node.dials = [(address.to_owned(), failed_dial(DialClass::Refused))].into();
             node.raft.iter_mut().for_each(|raft| raft.voters[2].1 = address.to_owned());
         }
-        let report = root_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"));
+        let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-002", Some("lock-3"));
         let found = report.checks.iter().find(|check| check.id == "DS-NET-002").unwrap();
         assert!(found.evidence.iter().any(|line| line.contains(evidence)), "{found:#?}");
         assert!(report.root_cause.unwrap().fix.contains(fix), "{found:#?}");
@@ -425,7 +426,7 @@ fn behind(container: ContainerObservation, evidence: &str, fix: &str) {
 }
 
 #[test]
-fn a_container_says_why_its_node_is_away() {
+fn container_state_explains_why_its_node_is_down() {
     let of = |state: &str| ContainerObservation {
         state: state.to_owned(),
         networks: vec!["docker_dist_sys_net".to_owned()],
@@ -433,19 +434,19 @@ fn a_container_says_why_its_node_is_away() {
     };
     let ended = ContainerObservation { exit_code: 78, ..of("exited") };
     let name = "container docker_node_lock_3_1";
-    behind(ended, &format!("{name} exited with code 78"), "docker start docker_node_lock_3_1");
+    assert_container_explains_outage(ended, &format!("{name} exited with code 78"), "docker start docker_node_lock_3_1");
     let full = ContainerObservation { exit_code: 137, out_of_memory: true, ..of("exited") };
-    behind(full, "ran out of memory", "more memory");
+    assert_container_explains_outage(full, "ran out of memory", "more memory");
     let again = ContainerObservation { restarts: 7, exit_code: 70, ..of("restarting") };
-    behind(again, "restarted 7 times, last after exit code 70", "docker logs");
+    assert_container_explains_outage(again, "restarted 7 times, last after exit code 70", "docker logs");
     let apart = ContainerObservation { networks: vec!["bridge".to_owned()], ..of("running") };
-    behind(
+    assert_container_explains_outage(
         apart,
         "is not on dist_sys_net, but on bridge",
         "docker network connect --alias node_lock_3 docker_dist_sys_net docker_node_lock_3_1",
     );
-    behind(of("paused"), "is paused", "docker unpause");
-    behind(of("running"), "", "start lock-3");
+    assert_container_explains_outage(of("paused"), "is paused", "docker unpause");
+    assert_container_explains_outage(of("running"), "", "start lock-3");
 }
 
 #[test]
@@ -455,7 +456,7 @@ fn containers_that_all_ended_explain_why_nobody_answers() {
     observed.write = None;
     observed.reach = vec![DialResult {
         address: "127.0.0.1:8001".to_owned(),
-        dial: not(DialClass::Refused),
+        dial: failed_dial(DialClass::Refused),
         ..reach(1, AddressSource::Default)
     }];
     let container = |port: &str| ContainerObservation {
@@ -466,14 +467,14 @@ fn containers_that_all_ended_explain_why_nobody_answers() {
         ..ContainerObservation::default()
     };
     observed.containers = vec![container("8001"), container("9")];
-    let report = root_is(&observed, Verdict::Failed, "DS-NET-001", None);
+    let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-001", None);
     let found = &report.checks[0];
     assert_eq!(found.evidence.last().unwrap(), "container at_8001 exited with code 0");
     assert!(found.fix.as_ref().unwrap().action.ends_with("docker start at_8001"), "{found:?}");
     observed
         .containers
         .push(ContainerObservation { name: "other".to_owned(), ..container("8001") });
-    let report = root_is(&observed, Verdict::Failed, "DS-NET-001", None);
+    let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-001", None);
     let wanted = "docker start $(docker ps -aq --filter label=com.docker.compose.project=docker)";
     assert_eq!(report.checks[0].fix, Some(wanted.into()));
 }

@@ -1,23 +1,23 @@
 use super::*;
 
 #[test]
-fn one_node_of_three_that_never_met() {
+fn stopped_peers_explain_why_no_cluster_has_formed() {
     let mut observed = healthy();
-    without(&mut observed, 2, DialClass::Refused);
-    without(&mut observed, 3, DialClass::Refused);
-    leaderless(&mut observed);
+    take_node_down(&mut observed, 2, DialClass::Refused);
+    take_node_down(&mut observed, 3, DialClass::Refused);
+    remove_leader(&mut observed);
     for raft in &mut observed.nodes[0].raft {
         raft.state = "forming".to_owned();
         raft.voters.clear();
     }
-    let report = root_is(&observed, Verdict::Failed, "DS-NET-002", Some("h:8002"));
+    let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-002", Some("h:8002"));
     assert!(findings(&report).iter().any(|(id, _)| *id == "DS-RAFT-004"), "{report:#?}");
 }
 
 #[test]
-fn lists_that_differ_form_no_cluster() {
+fn differing_member_lists_are_reported_as_an_unformed_cluster() {
     let mut observed = healthy();
-    leaderless(&mut observed);
+    remove_leader(&mut observed);
     for (at, node) in observed.nodes.iter_mut().enumerate() {
         for raft in &mut node.raft {
             raft.state = "forming".to_owned();
@@ -25,46 +25,46 @@ fn lists_that_differ_form_no_cluster() {
             raft.fingerprint = u64::try_from(at).unwrap();
         }
     }
-    root_is(&observed, Verdict::Failed, "DS-RAFT-004", Some("lock-1"));
+    assert_root_cause_is(&observed, Verdict::Failed, "DS-RAFT-004", Some("lock-1"));
 }
 
-/// All have been heard, and what keeps them apart is told by another check.
+/// All nodes answer, and another check reports why they cannot form a cluster.
 #[test]
-fn two_nodes_of_one_name_form_no_cluster() {
+fn duplicate_node_id_explains_an_unformed_cluster() {
     let mut observed = healthy();
     observed.nodes[2] = NodeObservation { node: name(2), ..node(3) };
-    leaderless(&mut observed);
+    remove_leader(&mut observed);
     for raft in observed.nodes.iter_mut().flat_map(|node| &mut node.raft) {
         raft.state = "forming".to_owned();
         raft.voters.clear();
         raft.problems = vec!["two nodes are lock-2".to_owned()];
     }
-    let report = root_is(&observed, Verdict::Failed, "DS-NET-006", Some("lock-2"));
+    let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-006", Some("lock-2"));
     let found = report.checks.iter().find(|check| check.id == "DS-RAFT-004").unwrap();
     assert_eq!(found.fix.as_ref().map(Fix::to_string), Some(fix(&report, "DS-NET-006")));
 }
 
 #[test]
-fn elections_without_an_end() {
+fn repeated_elections_without_a_winner_are_a_failure() {
     let mut observed = healthy();
-    leaderless(&mut observed);
+    remove_leader(&mut observed);
     for node in &mut observed.nodes {
         node.raft[1].term += 4;
         node.raft[1].elections_last_minute = 30;
     }
-    root_is(&observed, Verdict::Failed, "DS-RAFT-005", Some("lock-3"));
+    assert_root_cause_is(&observed, Verdict::Failed, "DS-RAFT-005", Some("lock-3"));
 }
 
 /// dsctl reaches all of them, and a node is cut off from the others.
 #[test]
-fn a_partition_between_the_nodes() {
+fn partition_between_nodes_is_blamed_on_the_network() {
     let mut observed = healthy();
-    leaderless(&mut observed);
+    remove_leader(&mut observed);
     for number in [2, 3] {
-        observed.nodes[0].dials.insert(address(number), not(DialClass::Timeout));
-        observed.nodes[number - 1].dials.insert(address(1), not(DialClass::Timeout));
+        observed.nodes[0].dials.insert(address(number), failed_dial(DialClass::Timeout));
+        observed.nodes[number - 1].dials.insert(address(1), failed_dial(DialClass::Timeout));
     }
-    observed.nodes[1].dials.insert(address(3), not(DialClass::Timeout));
+    observed.nodes[1].dials.insert(address(3), failed_dial(DialClass::Timeout));
     let report = report(&observed);
     let root = report.root_cause.clone().unwrap();
     assert_eq!(root.id, "DS-NET-009", "{report:#?}");
@@ -72,58 +72,58 @@ fn a_partition_between_the_nodes() {
 }
 
 #[test]
-fn two_leaders() {
+fn two_leaders_warn_in_different_terms_and_fail_in_the_same_term() {
     let mut observed = healthy();
     for raft in &mut observed.nodes[1].raft {
         *raft = super::raft(true);
         raft.term = 4;
     }
-    root_is(&observed, Verdict::Degraded, "DS-RAFT-007", Some("lock-1"));
+    assert_root_cause_is(&observed, Verdict::Degraded, "DS-RAFT-007", Some("lock-1"));
     for raft in &mut observed.nodes[1].raft {
         raft.term = 3;
     }
-    root_is(&observed, Verdict::Failed, "DS-RAFT-007", Some("lock-1"));
+    assert_root_cause_is(&observed, Verdict::Failed, "DS-RAFT-007", Some("lock-1"));
 }
 
 #[test]
-fn a_slow_disk_and_a_full_one() {
+fn slow_disk_is_a_warning_and_full_disk_is_a_failure() {
     let mut observed = healthy();
     for raft in &mut observed.nodes[2].raft {
         raft.fsync_p99_us = 240_000;
     }
-    root_is(&observed, Verdict::Degraded, "DS-RAFT-008", Some("lock-3"));
+    assert_root_cause_is(&observed, Verdict::Degraded, "DS-RAFT-008", Some("lock-3"));
     observed.nodes[2].disk_free = Some(10);
-    root_is(&observed, Verdict::Failed, "DS-RAFT-009", Some("lock-3"));
+    assert_root_cause_is(&observed, Verdict::Failed, "DS-RAFT-009", Some("lock-3"));
 }
 
-/// The write is what does not work, and the disk is why, though it only is slow.
+/// The slow disk is only a warning, but it is still the root cause of the failed write.
 #[test]
 fn a_slow_disk_explains_a_write_that_does_not_end() {
     let mut observed = healthy();
     let failures = vec!["lock-1: no answer within 3000 ms".to_owned()];
     observed.write =
         Some(WriteObservation { failures, timeout_ms: 5_000, ..WriteObservation::default() });
-    root_is(&observed, Verdict::Failed, "DS-WRITE-001", None);
+    assert_root_cause_is(&observed, Verdict::Failed, "DS-WRITE-001", None);
     observed.nodes[0].raft[1].fsync_p99_us = 1_200_000;
-    root_is(&observed, Verdict::Failed, "DS-RAFT-008", Some("lock-1"));
+    assert_root_cause_is(&observed, Verdict::Failed, "DS-RAFT-008", Some("lock-1"));
 }
 
 #[test]
-fn a_write_that_was_not_tried_is_not_one_that_failed() {
+fn skipped_test_write_is_not_a_failure() {
     let mut observed = healthy();
     observed.write = Some(WriteObservation { timeout_ms: 5_000, ..WriteObservation::default() });
     assert!(report(&observed).is_healthy());
-    // Whoever only looks hears of no fault that is none.
+    // A read-only caller cannot run the test write, which is not a problem of the cluster.
     observed.write = Some(WriteObservation { denied: true, ..WriteObservation::default() });
     assert!(report(&observed).is_healthy());
-    leaderless(&mut observed);
+    remove_leader(&mut observed);
     let report = report(&observed);
     let found = report.checks.iter().find(|check| check.id == "DS-WRITE-001").unwrap();
     assert_eq!(found.summary, "no write was tried: there is no leader");
 }
 
 #[test]
-fn a_member_on_an_older_copy_of_its_data_does_not_count() {
+fn member_on_an_outdated_copy_of_its_data_is_reported() {
     let mut observed = healthy();
     for (node, own) in observed.nodes.iter_mut().zip(1..) {
         for raft in &mut node.raft {
@@ -134,11 +134,11 @@ fn a_member_on_an_older_copy_of_its_data_does_not_count() {
     for raft in &mut observed.nodes[2].raft {
         (raft.id, raft.voter_ids, raft.committed) = (9, vec![1, 2, 9], 1);
     }
-    root_is(&observed, Verdict::Degraded, "DS-RAFT-010", Some("lock-3"));
+    assert_root_cause_is(&observed, Verdict::Degraded, "DS-RAFT-010", Some("lock-3"));
 }
 
 #[test]
-fn one_voter_alone() {
+fn single_voter_is_a_warning() {
     let mut observed = healthy();
     observed.nodes.truncate(1);
     observed.reach.truncate(1);
@@ -147,15 +147,15 @@ fn one_voter_alone() {
     for raft in &mut observed.nodes[0].raft {
         raft.voters.truncate(1);
     }
-    root_is(&observed, Verdict::Degraded, "DS-RAFT-003", Some("lock-1"));
+    assert_root_cause_is(&observed, Verdict::Degraded, "DS-RAFT-003", Some("lock-1"));
 }
 
 #[test]
-fn what_is_committed_is_not_applied() {
+fn committed_entries_that_are_not_applied_are_a_failure() {
     let mut observed = healthy();
     observed.nodes[1].raft[0].committed = 150;
     observed.nodes[1].raft[1].committed = 180;
-    root_is(&observed, Verdict::Failed, "DS-WRITE-004", Some("lock-2"));
+    assert_root_cause_is(&observed, Verdict::Failed, "DS-WRITE-004", Some("lock-2"));
 }
 
 #[test]
@@ -176,29 +176,29 @@ fn slow_writes_are_blamed_on_their_stage() {
         probe.committed_us = 710_000;
         probe.applied_us = 711_000;
     });
-    root_is(&disk, Verdict::Degraded, "DS-WRITE-002", Some("lock-1"));
+    assert_root_cause_is(&disk, Verdict::Degraded, "DS-WRITE-002", Some("lock-1"));
     let quorum = slow(|probe| {
         probe.acked_us = vec![(name(2), 750_000)];
         probe.committed_us = 750_000;
         probe.applied_us = 751_000;
     });
-    root_is(&quorum, Verdict::Degraded, "DS-WRITE-003", Some("lock-2"));
+    assert_root_cause_is(&quorum, Verdict::Degraded, "DS-WRITE-003", Some("lock-2"));
     let apply = slow(|probe| probe.applied_us = 790_000);
-    root_is(&apply, Verdict::Failed, "DS-WRITE-004", Some("lock-1"));
+    assert_root_cause_is(&apply, Verdict::Failed, "DS-WRITE-004", Some("lock-1"));
     let mut short = slow(|_| {});
     short.write.as_mut().unwrap().timeout_ms = 500;
-    let report = root_is(&short, Verdict::Degraded, "DS-WRITE-005", None);
+    let report = assert_root_cause_is(&short, Verdict::Degraded, "DS-WRITE-005", None);
     assert!(report.root_cause.unwrap().fix.contains("2400ms"));
 }
 
 #[test]
-fn a_node_that_hands_writes_on_late_or_never() {
+fn slow_or_failed_forwarding_of_writes_is_a_warning() {
     for trip_us in [Ok(900_000), Err("no answer".to_owned())] {
         let mut observed = healthy();
         let handed = ForwardedWrite { by: name(2), leader: name(1), trip_us };
         observed.write.as_mut().unwrap().handed = vec![handed];
-        root_is(&observed, Verdict::Degraded, "DS-WRITE-006", Some("lock-2"));
-        // Where the leader itself is as slow, it is not the way that is to blame.
+        assert_root_cause_is(&observed, Verdict::Degraded, "DS-WRITE-006", Some("lock-2"));
+        // If writes are also slow at the leader itself, slow forwarding is not reported.
         for probe in &mut observed.write.as_mut().unwrap().probes {
             probe.trip_us = 480_000;
         }
@@ -208,20 +208,20 @@ fn a_node_that_hands_writes_on_late_or_never() {
     }
 }
 
-/// A flush that does not end is told before the follower that was stopped.
+/// A hung flush takes priority over a stopped follower as the root cause.
 #[test]
-fn a_disk_that_hangs_and_one_that_gives_back_other_bytes() {
+fn corrupting_disk_is_a_warning_and_hung_disk_is_a_failure() {
     let mut observed = healthy();
     observed.nodes[0].problems = vec![Problem::warning("DS-RAFT-012", "corrupted").fix("replace")];
-    root_is(&observed, Verdict::Degraded, "DS-RAFT-012", Some("lock-1"));
+    assert_root_cause_is(&observed, Verdict::Degraded, "DS-RAFT-012", Some("lock-1"));
     observed.nodes[0].problems = vec![Problem::failure("DS-RAFT-011", "it hangs").fix("stop it")];
-    without(&mut observed, 2, DialClass::Refused);
-    root_is(&observed, Verdict::Failed, "DS-RAFT-011", Some("lock-1"));
+    take_node_down(&mut observed, 2, DialClass::Refused);
+    assert_root_cause_is(&observed, Verdict::Failed, "DS-RAFT-011", Some("lock-1"));
 }
 
-/// Two nodes came back with new disks: the third one alone cannot give them back what they had.
+/// One node with a new disk can recover from the leader. With two, no leader can be elected.
 #[test]
-fn voters_that_lost_their_data() {
+fn lost_data_is_a_warning_on_one_voter_and_a_failure_on_a_majority() {
     let mut observed = healthy();
     for (at, node) in observed.nodes.iter_mut().enumerate() {
         for raft in &mut node.raft {
@@ -238,10 +238,10 @@ fn voters_that_lost_their_data() {
         }
     };
     wipe(&mut observed.nodes[2]);
-    root_is(&observed, Verdict::Degraded, "DS-RAFT-013", Some("lock-3"));
+    assert_root_cause_is(&observed, Verdict::Degraded, "DS-RAFT-013", Some("lock-3"));
     wipe(&mut observed.nodes[1]);
-    leaderless(&mut observed);
-    let report = root_is(&observed, Verdict::Failed, "DS-RAFT-013", Some("lock-2"));
+    remove_leader(&mut observed);
+    let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-RAFT-013", Some("lock-2"));
     let root = report.root_cause.unwrap();
     assert!(root.summary.starts_with("lock-2 and lock-3 lost their data"), "{root:?}");
 }
@@ -259,28 +259,29 @@ fn a_replacement_that_has_the_data_is_reported_until_it_votes() {
                 }
             }
         }
-        root_is(&observed, Verdict::Degraded, "DS-RAFT-013", Some("lock-3"));
+        assert_root_cause_is(&observed, Verdict::Degraded, "DS-RAFT-013", Some("lock-3"));
     }
 }
 
-/// What a node said before it ended is the cause, with the fix that it named.
+/// The reason that a node reported before it exited is the root cause, and provides the fix.
 #[test]
-fn the_last_words_of_a_node_are_told() {
+fn exit_reason_of_a_node_is_the_root_cause() {
     let mut observed = healthy();
-    without(&mut observed, 2, DialClass::Refused);
+    take_node_down(&mut observed, 2, DialClass::Refused);
     let words = "the Raft log has stopped: cannot write \
                  /data/log/log-1.seg: No space left on device (os error 28) (free space on that disk, then \
                  start the node again)";
     observed.exits = vec![exit(&name(2), &address(2), released::exit_reason(words))];
-    let report = root_is(&observed, Verdict::Failed, "DS-NET-017", Some("lock-2"));
+    let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-NET-017", Some("lock-2"));
     assert_eq!(fix(&report, "DS-RAFT-002"), fix(&report, "DS-NET-017"));
     let root = report.root_cause.unwrap();
     assert!(root.summary.contains("No space left on device"), "{root:?}");
     assert_eq!(root.fix, "lock-2: free space on that disk, then start the node again");
 }
 
-/// Each pair of nodes has found a difference; the first of them tells.
-fn differing(pairs: &[(usize, usize)]) -> Observations {
+/// Returns a cluster in which the first node of each pair reports that the second one's state
+/// differs.
+fn with_differing_states(pairs: &[(usize, usize)]) -> Observations {
     let mut observed = healthy();
     for (one, other) in pairs {
         let what = Explanation::new("differs").of(Condition::StateDiffers { member: name(*other) });
@@ -293,19 +294,19 @@ fn differing(pairs: &[(usize, usize)]) -> Observations {
 
 #[test]
 fn the_node_that_differs_from_the_majority_is_named() {
-    let observed = differing(&[(1, 2), (2, 1), (2, 3), (3, 2)]);
-    let report = root_is(&observed, Verdict::Failed, "DS-RAFT-015", Some("lock-2"));
+    let observed = with_differing_states(&[(1, 2), (2, 1), (2, 3), (3, 2)]);
+    let report = assert_root_cause_is(&observed, Verdict::Failed, "DS-RAFT-015", Some("lock-2"));
     assert_eq!(findings(&report).len(), 1, "{report:#?}");
     assert!(fix(&report, "DS-RAFT-015").starts_with("stop lock-2, and save what lock-2 has"));
-    let mut observed = differing(&[(1, 2), (3, 2)]);
-    without(&mut observed, 2, DialClass::Refused);
-    root_is(&observed, Verdict::Failed, "DS-RAFT-015", Some("lock-2"));
+    let mut observed = with_differing_states(&[(1, 2), (3, 2)]);
+    take_node_down(&mut observed, 2, DialClass::Refused);
+    assert_root_cause_is(&observed, Verdict::Failed, "DS-RAFT-015", Some("lock-2"));
 }
 
 #[test]
 fn without_a_majority_that_agrees_no_node_is_blamed() {
     for pairs in [&[(1, 2), (2, 1)][..], &[(1, 2), (2, 3), (3, 1)]] {
-        let report = root_is(&differing(pairs), Verdict::Failed, "DS-RAFT-015", None);
+        let report = assert_root_cause_is(&with_differing_states(pairs), Verdict::Failed, "DS-RAFT-015", None);
         assert!(fix(&report, "DS-RAFT-015").contains("choose the state to keep"));
     }
 }
