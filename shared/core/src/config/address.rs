@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::node_config::host_port;
-use super::problem::shown;
+use super::problem::quote_value;
 
 /// Maximum number of addresses in a list.
 pub const ADDRESSES_MAX: usize = 64;
@@ -15,7 +15,7 @@ pub const ADDRESSES_MAX: usize = 64;
 pub struct Address {
     /// A host name or an IP address, IPv6 without brackets.
     pub host: String,
-    /// 1 to 65535.
+    /// The port, from 1 to 65535.
     pub port: u16,
 }
 
@@ -26,20 +26,22 @@ impl Address {
     /// # Errors
     /// A description of the problem, with the text.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let bare = strip(text)?;
-        let (host, port) = split(bare).ok_or_else(|| {
+        let bare = strip_url_syntax(text)?;
+        let (host, port) = split_host_port(bare).ok_or_else(|| {
             if bare.parse::<Ipv6Addr>().is_ok() {
-                format!("{} is an IPv6 address without brackets and port", shown(bare))
+                format!("{} is an IPv6 address without brackets and port", quote_value(bare))
             } else {
-                format!("{} has no port", shown(bare))
+                format!("{} has no port", quote_value(bare))
             }
         })?;
-        let named = |why: String| format!("{}: {why}", shown(bare));
+        let named = |why: String| format!("{}: {why}", quote_value(bare));
         Ok(Self { host: parse_host(host).map_err(named)?, port: parse_port(port).map_err(named)? })
     }
 
-    /// True if both certainly lead to the same place: they are equal, or both are a usual name of
-    /// this machine. Other loopback addresses (127.0.0.2) count as different, because other nodes
+    /// Returns whether both addresses certainly refer to the same endpoint.
+    ///
+    /// The ports must be equal, and the hosts must be equal or both be `localhost`, `127.0.0.1` or
+    /// `::1`. Other loopback addresses, such as 127.0.0.2, count as different, because other nodes
     /// may listen there on the same port.
     pub fn same_place(&self, other: &Self) -> bool {
         let is_usual = |host: &str| matches!(host, "localhost" | "127.0.0.1" | "::1");
@@ -55,28 +57,28 @@ impl fmt::Display for Address {
 }
 
 /// Removes spaces, `http://` and a trailing slash.
-fn strip(text: &str) -> Result<&str, String> {
+fn strip_url_syntax(text: &str) -> Result<&str, String> {
     let text = text.trim();
     let rest = match text.split_once("://") {
         Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => rest,
         Some((scheme, _)) => {
             return Err(format!(
                 "{} begins with {}, which dsync does not support",
-                shown(text),
-                shown(&format!("{scheme}://"))
+                quote_value(text),
+                quote_value(&format!("{scheme}://"))
             ));
         }
         None => text,
     };
     let rest = rest.strip_suffix('/').unwrap_or(rest);
     if rest.contains('/') {
-        return Err(format!("{} has a path", shown(text)));
+        return Err(format!("{} has a path", quote_value(text)));
     }
     Ok(rest)
 }
 
 /// Splits at the colon before the port; `None` if there is none.
-fn split(text: &str) -> Option<(&str, &str)> {
+fn split_host_port(text: &str) -> Option<(&str, &str)> {
     if text.starts_with('[') {
         let (host, port) = text.rsplit_once("]:")?;
         return Some((host.strip_prefix('[')?, port));
@@ -93,7 +95,7 @@ pub(super) fn parse_port(text: &str) -> Result<u16, String> {
     let digits = text.bytes().all(|b| b.is_ascii_digit());
     match text.parse::<u16>() {
         Ok(port) if port > 0 && digits => Ok(port),
-        _ => Err(format!("{} is not a port, a number from 1 to 65535", shown(text))),
+        _ => Err(format!("{} is not a port, a number from 1 to 65535", quote_value(text))),
     }
 }
 
@@ -107,23 +109,23 @@ pub(super) fn parse_host(text: &str) -> Result<String, String> {
     if text.contains('$') {
         return Err(format!(
             "{} is not a host name; variables with $ are not expanded here",
-            shown(text)
+            quote_value(text)
         ));
     }
     if let Some(bad) = text.chars().find(|c| !is_host_letter(*c)) {
-        return Err(format!("{} is not a host name: it contains {:?}", shown(text), bad));
+        return Err(format!("{} is not a host name: it contains {:?}", quote_value(text), bad));
     }
     let label_ok = |label: &str| {
         (1..=63).contains(&label.len()) && !label.starts_with('-') && !label.ends_with('-')
     };
     let name = text.strip_suffix('.').unwrap_or(text);
     if name.len() > 253 || !name.split('.').all(label_ok) {
-        return Err(format!("{} is not a host name", shown(text)));
+        return Err(format!("{} is not a host name", quote_value(text)));
     }
     // A container may have a name of twelve digits, but an incomplete IPv4 address is not a name.
     let number = name.contains('.') || name.parse::<u32>().is_ok();
     if number && name.bytes().all(|b| b.is_ascii_digit() || b == b'.') {
-        return Err(format!("{} is not an IPv4 address", shown(text)));
+        return Err(format!("{} is not an IPv4 address", quote_value(text)));
     }
     Ok(name.to_ascii_lowercase())
 }
@@ -144,21 +146,21 @@ pub(super) fn is_unspecified(host: &str) -> bool {
         .any(|ip| host.parse::<IpAddr>().is_ok_and(|host| host == *ip))
 }
 
-fn entries(list: &str) -> impl Iterator<Item = &str> {
+fn split_list(list: &str) -> impl Iterator<Item = &str> {
     let between = |c: char| matches!(c, ',' | ';') || c.is_whitespace();
     list.split(between).filter(|entry| !entry.is_empty())
 }
 
-/// The names in a list of hosts or addresses that are written with a final dot, in normalised form.
+/// Returns the normalised host names in an address list that are written with a trailing dot.
 pub(super) fn absolute_hosts(list: &str) -> impl Iterator<Item = String> {
-    entries(list).filter_map(|entry| {
-        let bare = strip(entry).ok()?;
-        let host = split(bare).map_or(bare, |(host, _)| host);
+    split_list(list).filter_map(|entry| {
+        let bare = strip_url_syntax(entry).ok()?;
+        let host = split_host_port(bare).map_or(bare, |(host, _)| host);
         parse_host(host).ok().filter(|_| host.ends_with('.'))
     })
 }
 
-/// `[host]:port`, if the text is an IPv6 address whose last group looks like a port.
+/// Returns `[host]:port` if `text` is an IPv6 address whose last group looks like a port.
 pub(super) fn with_brackets(text: &str, own_port: u16) -> Option<String> {
     let (host, last) = text.rsplit_once(':')?;
     let port = parse_port(last).ok().filter(|port| *port == own_port || *port >= 1_000)?;
@@ -170,7 +172,7 @@ pub(super) fn with_brackets(text: &str, own_port: u16) -> Option<String> {
 /// # Errors
 /// All invalid and duplicate entries, and a list that is too long.
 pub(super) fn parse_list(text: &str) -> Result<Vec<Address>, Vec<String>> {
-    let entries: Vec<&str> = entries(text).collect();
+    let entries: Vec<&str> = split_list(text).collect();
     if entries.len() > ADDRESSES_MAX {
         return Err(vec![format!(
             "lists {} addresses, the limit is {ADDRESSES_MAX}",
@@ -185,11 +187,11 @@ pub(super) fn parse_list(text: &str) -> Result<Vec<Address>, Vec<String>> {
             Ok(address) if is_unspecified(&address.host) => {
                 bad.push(format!(
                     "{} is an address to listen on, not one to connect to",
-                    shown(entry)
+                    quote_value(entry)
                 ));
             }
             Ok(address) if good.iter().any(|other| other.same_place(&address)) => {
-                bad.push(format!("{} is listed twice", shown(entry)));
+                bad.push(format!("{} is listed twice", quote_value(entry)));
             }
             Ok(address) => good.push(address),
         }

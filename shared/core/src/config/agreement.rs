@@ -6,16 +6,16 @@ use crate::node::Role;
 /// How the values of a key relate between the nodes of one role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Agreement {
-    /// All should have the same value.
+    /// All nodes of the role should have the same value.
     Equal,
-    /// They usually have the same value, but need not.
+    /// The nodes usually have the same value, but may differ.
     Free,
-    /// Each has its own.
+    /// Each node has its own value.
     Own,
 }
 
 impl Key {
-    /// How its values relate between nodes.
+    /// Returns whether the nodes of a role should agree on the value of this key.
     pub const fn agreement(self) -> Agreement {
         match self {
             Self::NodeId
@@ -84,7 +84,7 @@ impl Key {
         }
     }
 
-    /// True if it has an effect on a node of that role and store.
+    /// Returns whether this key has an effect on a node with the given role and store.
     pub fn is_used(self, role: Role, on_redis: bool) -> bool {
         match self.name().split_once('_') {
             Some(("REDIS", _)) => on_redis,

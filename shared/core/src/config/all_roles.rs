@@ -108,7 +108,7 @@ mod tests {
     use crate::node::Role;
 
     /// Resolves a configuration as if on the machine `m2`, which has the address 10.0.0.2.
-    fn read(text: &str) -> Result<NodeConfig, String> {
+    fn resolve_on_m2(text: &str) -> Result<NodeConfig, String> {
         let line = |line: &str| {
             let (key, value) = line.split_once('=').unwrap();
             EnvLine { number: 1, key: key.to_owned(), value: value.to_owned() }
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn name_and_address_are_those_of_the_machine() {
+    fn node_id_and_addresses_default_to_those_of_the_machine() {
         for (text, listen, advertise) in [
             ("", "127.0.0.1:8001", "127.0.0.1:8001"),
             ("JOIN=10.0.0.1:8001,10.0.0.2:8001", "0.0.0.0:8001", "10.0.0.2:8001"),
@@ -133,28 +133,28 @@ mod tests {
             ("JOIN=m1:8001", "0.0.0.0:8001", "m2:8001"),
             ("JOIN=m1:8001 NODE_ADVERTISE=nat", "0.0.0.0:8001", "nat:8001"),
         ] {
-            let config = read(text).unwrap();
+            let config = resolve_on_m2(text).unwrap();
             let found = (config.node_id.as_str(), config.listen(), config.advertise.as_str());
             assert_eq!(found, ("m2", listen.to_owned(), advertise), "{text}");
         }
     }
 
     #[test]
-    fn a_loopback_address_among_other_machines_is_named() {
+    fn loopback_with_remote_join_and_peer_addresses_are_rejected() {
         for (text, says) in [
             ("JOIN=localhost:8001,m1:8001", "localhost:8001 in JOIN is a loopback address"),
             ("JOIN=m1:8001 NODE_HOST=127.0.0.1", "NODE_HOST=127.0.0.1 is a loopback address"),
             ("JOIN=m1:8001 NODE_ADVERTISE=127.0.1.1", "127.0.1.1:8001 is a loopback address"),
             ("PEER_ADDRESSES=m1:8001", "PEER_ADDRESSES cannot be used with NODE_TYPE=all"),
         ] {
-            let refused = read(text).unwrap_err();
+            let refused = resolve_on_m2(text).unwrap_err();
             assert!(refused.contains(says), "{text}: {refused}");
         }
     }
 
     #[test]
-    fn locks_stay_in_raft_beside_a_redis() {
-        let roles = read("REDIS_HOST=redis DATA_DIR=/d").unwrap().roles();
+    fn lock_role_uses_raft_even_if_redis_is_configured() {
+        let roles = resolve_on_m2("REDIS_HOST=redis DATA_DIR=/d").unwrap().roles();
         let found: Vec<_> = roles.iter().map(|it| (it.role, it.store, &*it.data_dir)).collect();
         let wanted = [
             (Role::Lock, Store::Raft, "/d/lock"),

@@ -1,16 +1,16 @@
 //! Builds a valid configuration from the given values, or reports all problems.
 
 use super::all_roles;
-use super::cache::cache;
+use super::cache::read_cache_config;
 use super::identity::{
-    NODE_ID_MAX, absolute_names, advertise, data_dir, host, is_id_letter, neighbours, node_id,
-    parse_id, port, read_join_addresses, resp_public_address, role,
+    NODE_ID_MAX, absolute_names, read_advertise_address, read_data_dir, read_host, is_id_letter, read_peer_and_cluster_addresses, read_node_id,
+    parse_id, read_port, read_join_addresses, resp_public_address, read_role,
 };
-use super::limits::limits;
+use super::limits::read_limits;
 use super::problem::{Refused, Warning};
-use super::redis::redis;
-use super::security::security;
-use super::tuning::{count_from, lock_timers, log_format, log_level, metrics_addr, store, timers};
+use super::redis::read_redis_config;
+use super::security::read_security_config;
+use super::tuning::{read_count_from, read_lock_timers, read_log_format, read_log_level, read_metrics_addr, read_store, read_raft_timers};
 use super::values::{Inputs, Setting, Values};
 use super::{Address, Key, NodeConfig};
 use crate::node::Role;
@@ -80,44 +80,47 @@ pub fn resolve(inputs: Inputs) -> Result<Resolved, Refused> {
     Ok(Resolved { config, settings: values.settings(), warnings, host_name: inputs.host_name })
 }
 
-/// What is valid of a refused configuration, so that the node can tell the others why it does not start. A
-/// missing name is empty, a missing port 0. It must not be used to run a node.
+/// Returns the valid parts of a rejected configuration, so that the node can report to its peers
+/// why it cannot start.
+///
+/// A missing name is empty, and a missing port is 0. The result must not be used to run a node.
 pub fn salvage(inputs: &Inputs) -> NodeConfig {
     build(&mut Values::collect(inputs.clone()), inputs)
 }
 
-/// Reads all values. Whatever is missing or not valid is added to the problems, and replaced.
+/// Reads all settings. A missing or invalid value is recorded as a problem and replaced by a
+/// fallback.
 fn build(values: &mut Values, inputs: &Inputs) -> NodeConfig {
     let host_name = &inputs.host_name;
     let has_all_roles = all_roles::is_all_roles(values);
-    let role = role(values);
-    let node_id = node_id(values, host_name);
-    let host = host(values);
-    let port = port(values);
-    let advertise = advertise(values, &host, port, inputs);
+    let role = read_role(values);
+    let node_id = read_node_id(values, host_name);
+    let host = read_host(values);
+    let port = read_port(values);
+    let advertise = read_advertise_address(values, &host, port, inputs);
     if has_all_roles {
         all_roles::check_addresses(values, &host, advertise.as_ref());
     }
     let join = read_join_addresses(values, &host);
-    let (peers, cluster) = neighbours(values, advertise.as_ref(), &host, !join.is_empty());
-    let data_dir = data_dir(values, role, node_id.as_deref(), host_name, port);
+    let (peers, cluster) = read_peer_and_cluster_addresses(values, advertise.as_ref(), &host, !join.is_empty());
+    let data_dir = read_data_dir(values, role, node_id.as_deref(), host_name, port);
     if role == Some(Role::Lock) && !has_all_roles {
-        // It does not use Redis, and may not have its secret.
+        // A lock node does not use Redis, so it may not have been given the Redis password.
         values.forget_unreadable(Key::RedisPasswordFile, Key::RedisUsername);
     }
-    let redis = redis(values);
+    let redis = read_redis_config(values);
     // With all roles, validate the store for the cache, which supports the fewest Redis setups.
-    let store = store(values, if has_all_roles { Some(Role::Cache) } else { role }, redis.as_ref());
-    let count_from = count_from(values);
-    let timers = timers(values);
-    let cache = cache(values);
-    let security = security(values, &host);
-    values.tell_hidden();
-    let limits = limits(values, peers.len());
-    let (lock_delay_ms, lock_wound_grace_ms) = lock_timers(values);
-    let log_format = log_format(values);
-    let log_level = log_level(values);
-    let metrics_addr = metrics_addr(values, (&host, port), security.is_closed());
+    let store = read_store(values, if has_all_roles { Some(Role::Cache) } else { role }, redis.as_ref());
+    let count_from = read_count_from(values);
+    let timers = read_raft_timers(values);
+    let cache = read_cache_config(values);
+    let security = read_security_config(values, &host);
+    values.warn_about_overridden_secrets();
+    let limits = read_limits(values, peers.len());
+    let (lock_delay_ms, lock_wound_grace_ms) = read_lock_timers(values);
+    let log_format = read_log_format(values);
+    let log_level = read_log_level(values);
+    let metrics_addr = read_metrics_addr(values, (&host, port), security.is_closed());
 
     NodeConfig {
         node_id: node_id.unwrap_or_default(),

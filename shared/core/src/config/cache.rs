@@ -1,8 +1,8 @@
 //! Configuration of the cache role.
 
 use super::Key;
-use super::problem::shown;
-use super::tuning::{milliseconds, number};
+use super::problem::quote_value;
+use super::tuning::{read_milliseconds, parse_number};
 use super::values::Values;
 use crate::cache::line_events::WritePolicy;
 use crate::cache::readers::DEFAULT_LEASE_MS;
@@ -23,9 +23,10 @@ pub struct CacheConfig {
     pub memory_bytes: u64,
     /// `CACHE_LEASE_MS`: how long a disconnected node may still read its copies.
     pub lease_ms: u64,
-    /// `CACHE_LEASE_MS` too, with a shorter default: how long it may still read its replica.
+    /// How long a disconnected node may still read its replica. Also set by `CACHE_LEASE_MS`, but
+    /// has a shorter default.
     pub replica_lease_ms: u64,
-    /// `WRITE_POLICY`.
+    /// `WRITE_POLICY`: write-through or write-back.
     pub write: WritePolicy,
     /// `CACHE_MAX_DIRTY_MS`: maximum time until a change is written to the backing store.
     pub max_dirty_ms: u64,
@@ -49,21 +50,21 @@ impl Default for CacheConfig {
     }
 }
 
-pub(super) fn cache(values: &mut Values) -> CacheConfig {
+pub(super) fn read_cache_config(values: &mut Values) -> CacheConfig {
     let default = CacheConfig::default();
     let policies = [("tinylfu", Policy::TinyLfu), ("lru", Policy::Lru)];
-    let policy = choice(values, Key::CachePolicy, policies);
+    let policy = read_choice(values, Key::CachePolicy, policies);
     let write = [("through", WritePolicy::Through), ("back", WritePolicy::Back)];
-    let write = choice(values, Key::WritePolicy, write);
+    let write = read_choice(values, Key::WritePolicy, write);
     let is_lease_set = values.get(Key::CacheLeaseMs).is_some();
     let mut config = CacheConfig {
-        bytes: bytes(values, Key::CacheBytes, default.bytes),
-        entries: count(values, Key::CacheEntries),
+        bytes: read_byte_size(values, Key::CacheBytes, default.bytes),
+        entries: read_entry_limit(values, Key::CacheEntries),
         policy,
-        memory_bytes: bytes(values, Key::CacheMemoryBytes, default.memory_bytes),
-        lease_ms: milliseconds(values, Key::CacheLeaseMs, default.lease_ms, 100, 60_000),
+        memory_bytes: read_byte_size(values, Key::CacheMemoryBytes, default.memory_bytes),
+        lease_ms: read_milliseconds(values, Key::CacheLeaseMs, default.lease_ms, 100, 60_000),
         write,
-        max_dirty_ms: milliseconds(values, Key::CacheMaxDirtyMs, default.max_dirty_ms, 10, 60_000),
+        max_dirty_ms: read_milliseconds(values, Key::CacheMaxDirtyMs, default.max_dirty_ms, 10, 60_000),
         ..default
     };
     if is_lease_set {
@@ -72,21 +73,21 @@ pub(super) fn cache(values: &mut Values) -> CacheConfig {
     config
 }
 
-/// Reads one of two names; the first one is the default.
-pub(super) fn choice<T: Copy>(values: &mut Values, key: Key, names: [(&'static str, T); 2]) -> T {
+/// Reads a setting that has two possible values. The first one is the default.
+pub(super) fn read_choice<T: Copy>(values: &mut Values, key: Key, names: [(&'static str, T); 2]) -> T {
     let [first, second] = names;
     let fix = format!("{}={} or {}={}", key.name(), first.0, key.name(), second.0);
     let (name, value) = values.read(key, first, &fix, |text| {
         let lower = text.to_ascii_lowercase();
         let found = names.into_iter().find(|(name, _)| *name == lower);
-        found.ok_or_else(|| format!("{} is not a supported value", shown(text)))
+        found.ok_or_else(|| format!("{} is not a supported value", quote_value(text)))
     });
-    values.settle(key, name);
+    values.record_effective(key, name);
     value
 }
 
 /// Reads a size: `64MiB`, `64mb` or a plain number of bytes.
-pub(super) fn bytes(values: &mut Values, key: Key, default: u64) -> u64 {
+pub(super) fn read_byte_size(values: &mut Values, key: Key, default: u64) -> u64 {
     // The example for a whole node is the manual's minimum.
     let example = if key == Key::MaxMemoryBytes { "512MiB" } else { "256MiB" };
     let fix = format!("{}={example}, or a number of bytes, at least 1MiB", key.name());
@@ -100,18 +101,18 @@ pub(super) fn bytes(values: &mut Values, key: Key, default: u64) -> u64 {
             None => (lower.as_str(), 1),
         };
         let most = u64::MAX / (1024 * MIB);
-        let bytes = number(digits, 1, if factor == 1 { u64::MAX } else { most })
-            .map_err(|_| format!("{} is not a number of bytes", shown(text)))?
+        let bytes = parse_number(digits, 1, if factor == 1 { u64::MAX } else { most })
+            .map_err(|_| format!("{} is not a number of bytes", quote_value(text)))?
             .saturating_mul(factor);
-        if bytes < MIB { Err(format!("{} is less than 1MiB", shown(text))) } else { Ok(bytes) }
+        if bytes < MIB { Err(format!("{} is less than 1MiB", quote_value(text))) } else { Ok(bytes) }
     });
-    values.settle(key, value.to_string());
+    values.record_effective(key, value.to_string());
     value
 }
 
-fn count(values: &mut Values, key: Key) -> u64 {
+fn read_entry_limit(values: &mut Values, key: Key) -> u64 {
     let fix = format!("{}=100000, or 0 to limit only the bytes", key.name());
-    let value = values.read(key, 0, &fix, |text| number(text, 0, u64::from(u32::MAX)));
-    values.settle(key, value.to_string());
+    let value = values.read(key, 0, &fix, |text| parse_number(text, 0, u64::from(u32::MAX)));
+    values.record_effective(key, value.to_string());
     value
 }

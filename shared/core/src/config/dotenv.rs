@@ -6,7 +6,7 @@
 //! with the value in double quotes and with `$`, `"` and `\` escaped. `dsd`, `dsctl` and its doctor
 //! read all `.env` files this way.
 
-use super::problem::{Problem, one_line, shown};
+use super::problem::{Problem, escape_to_one_line, quote_value};
 use super::{EnvFile, EnvLine, Key};
 use crate::text::utf8;
 
@@ -39,7 +39,7 @@ pub fn read(
     let (prepared, mut problems) = prepare(name, bytes);
     let mut file = EnvFile { name: name.to_owned(), lines: Vec::new() };
     for Prepared { number, text } in prepared {
-        match parsed(name, number, parse(&text)) {
+        match convert_parser_result(name, number, parse(&text)) {
             Ok(line) => file.lines.push(line),
             Err(problem) => problems.push(problem),
         }
@@ -56,7 +56,7 @@ pub fn prepare(name: &str, bytes: &[u8]) -> (Vec<Prepared>, Vec<Problem>) {
     let mut problems = Vec::new();
     if bytes.len() > FILE_MAX {
         let message = format!("the file has more than {FILE_MAX} bytes");
-        let problem = Problem::new(one_line(name), message, "use the .env file of one node");
+        let problem = Problem::new(escape_to_one_line(name), message, "use the .env file of one node");
         return (lines, vec![problem]);
     }
     let bytes = utf8(bytes);
@@ -69,7 +69,7 @@ pub fn prepare(name: &str, bytes: &[u8]) -> (Vec<Prepared>, Vec<Problem>) {
     };
     for (index, raw) in bytes.trim_ascii_end().split(|b| *b == end).enumerate() {
         let number = index + 1;
-        let here = place(name, number);
+        let here = format_location(name, number);
         match prepare_line(raw) {
             Ok(None) => {}
             Ok(Some(_)) if lines.len() >= ASSIGNMENTS_MAX => {
@@ -89,8 +89,9 @@ pub fn prepare(name: &str, bytes: &[u8]) -> (Vec<Prepared>, Vec<Problem>) {
     (lines, problems)
 }
 
-/// Converts the parser's error for a prepared line; its own message would show the value.
-pub(super) fn parsed(
+/// Converts the parser's result for a prepared line. The parser's own error message is not used,
+/// because it would reveal the value.
+pub(super) fn convert_parser_result(
     name: &str,
     number: usize,
     result: Option<(String, String)>,
@@ -98,26 +99,26 @@ pub(super) fn parsed(
     match result {
         Some((key, value)) => Ok(EnvLine { number, key, value }),
         None => Err(Problem::new(
-            place(name, number),
+            format_location(name, number),
             "the value in double quotes has an escape that is not one of \\\\ \\\" \\' \\$ \\n",
             "put the value in single quotes, where a backslash is a backslash",
         )),
     }
 }
 
-/// The problem of a file that cannot be read.
+/// Creates the problem to report for a file that cannot be read.
 pub fn unreadable(name: &str, why: impl std::fmt::Display) -> Problem {
     let fix = "use a .env file that this user can read; there are examples in envs/";
-    Problem::new(one_line(name), format!("cannot be read: {why}"), fix)
+    Problem::new(escape_to_one_line(name), format!("cannot be read: {why}"), fix)
 }
 
-fn place(name: &str, number: usize) -> String {
-    format!("{}:{number}", one_line(name))
+fn format_location(name: &str, number: usize) -> String {
+    format!("{}:{number}", escape_to_one_line(name))
 }
 
 type LineError = (String, String);
 
-fn bad<T>(message: impl Into<String>, fix: impl Into<String>) -> Result<T, LineError> {
+fn line_error<T>(message: impl Into<String>, fix: impl Into<String>) -> Result<T, LineError> {
     Err((message.into(), fix.into()))
 }
 
@@ -125,14 +126,14 @@ fn prepare_line(raw: &[u8]) -> Result<Option<String>, LineError> {
     let raw = raw.strip_suffix(b"\r").unwrap_or(raw);
     if raw.len() > LINE_MAX {
         let message = format!("the line has {} bytes, the limit is {LINE_MAX}", raw.len());
-        return bad(message, "shorten it; is this a .env file?");
+        return line_error(message, "shorten it; is this a .env file?");
     }
-    let line = readable(raw)?.trim();
+    let line = decode_line(raw)?.trim();
     if line.is_empty() || line.starts_with('#') {
         return Ok(None);
     }
     if let Some(control) = line.chars().find(|c| c.is_control() && *c != '\t') {
-        return bad(format!("the line contains the control character {control:?}"), "remove it");
+        return line_error(format!("the line contains the control character {control:?}"), "remove it");
     }
     let assignment = match line.strip_prefix("export") {
         Some(rest) if rest.starts_with([' ', '\t']) && !rest.trim_start().starts_with('=') => {
@@ -148,15 +149,16 @@ fn prepare_line(raw: &[u8]) -> Result<Option<String>, LineError> {
         return missing_equals(key);
     }
     let value = match value.trim_start() {
-        bare if bare.starts_with('\'') => single_quoted(key, bare)?,
-        bare if bare.starts_with('"') => double_quoted(key, bare)?,
-        _ => unquoted(key, value)?,
+        bare if bare.starts_with('\'') => parse_single_quoted(key, bare)?,
+        bare if bare.starts_with('"') => parse_double_quoted(key, bare)?,
+        _ => parse_unquoted(key, value)?,
     };
     Ok(Some(format!("{key}=\"{value}\"")))
 }
 
-/// The line as text. A comment at its end may be in another encoding.
-fn readable(raw: &[u8]) -> Result<&str, LineError> {
+/// Decodes a line as UTF-8. Invalid bytes are tolerated in a comment, which may use another
+/// encoding.
+fn decode_line(raw: &[u8]) -> Result<&str, LineError> {
     let error = match std::str::from_utf8(raw) {
         Ok(line) => return Ok(line),
         Err(error) => error,
@@ -166,7 +168,7 @@ fn readable(raw: &[u8]) -> Result<&str, LineError> {
     if head.trim_start().starts_with('#') || head.contains(" #") || head.contains("\t#") {
         return Ok(head);
     }
-    bad(format!("byte {} is not UTF-8", column + 1), "save the file as UTF-8")
+    line_error(format!("byte {} is not UTF-8", column + 1), "save the file as UTF-8")
 }
 
 fn is_key(key: &str) -> bool {
@@ -181,11 +183,11 @@ fn missing_equals(line: &str) -> Result<Option<String>, LineError> {
     let end = line.find(|c: char| !(c.is_ascii_alphanumeric() || c == '_')).unwrap_or(line.len());
     let word = line.get(..end).unwrap_or_default();
     match Key::nearest(word) {
-        Some(key) => bad(
-            format!("there is no = right after {}", shown(word)),
+        Some(key) => line_error(
+            format!("there is no = right after {}", quote_value(word)),
             format!("write {}=value", key.name()),
         ),
-        None => bad(
+        None => line_error(
             "the line does not have the form KEY=value",
             "write KEY=value, or begin the line with #",
         ),
@@ -195,9 +197,9 @@ fn missing_equals(line: &str) -> Result<Option<String>, LineError> {
 const QUOTE_FIX: &str = "put the whole value in single quotes";
 
 /// Parses an unquoted value after the `=`.
-fn unquoted(key: &str, text: &str) -> Result<String, LineError> {
+fn parse_unquoted(key: &str, text: &str) -> Result<String, LineError> {
     if text.starts_with('#') {
-        return bad(format!("the value of {key} begins with #"), QUOTE_FIX);
+        return line_error(format!("the value of {key} begins with #"), QUOTE_FIX);
     }
     let mut end = text.len();
     let mut after_space = false;
@@ -207,11 +209,11 @@ fn unquoted(key: &str, text: &str) -> Result<String, LineError> {
                 end = at;
                 break;
             }
-            '\'' | '"' => return bad(format!("the value of {key} has a quote inside"), QUOTE_FIX),
-            '\\' => return bad(format!("the value of {key} has a bare backslash"), QUOTE_FIX),
+            '\'' | '"' => return line_error(format!("the value of {key} has a quote inside"), QUOTE_FIX),
+            '\\' => return line_error(format!("the value of {key} has a bare backslash"), QUOTE_FIX),
             ' ' | '\t' => {}
             c if c.is_whitespace() => {
-                return bad(format!("the value of {key} contains the space {c:?}"), QUOTE_FIX);
+                return line_error(format!("the value of {key} contains the space {c:?}"), QUOTE_FIX);
             }
             _ => {}
         }
@@ -221,23 +223,23 @@ fn unquoted(key: &str, text: &str) -> Result<String, LineError> {
 }
 
 /// Parses a value in single quotes: its content is literal.
-fn single_quoted(key: &str, text: &str) -> Result<String, LineError> {
+fn parse_single_quoted(key: &str, text: &str) -> Result<String, LineError> {
     let inside = text.strip_prefix('\'').unwrap_or(text);
     let Some((value, rest)) = inside.split_once('\'') else {
-        return bad(format!("the quote before the value of {key} is never closed"), QUOTE_FIX);
+        return line_error(format!("the quote before the value of {key} is never closed"), QUOTE_FIX);
     };
-    nothing_after(key, rest)?;
+    check_after_closing_quote(key, rest)?;
     Ok(escape(value))
 }
 
 /// Parses a value in double quotes: the parser resolves the escapes; `$` is made literal.
-fn double_quoted(key: &str, text: &str) -> Result<String, LineError> {
+fn parse_double_quoted(key: &str, text: &str) -> Result<String, LineError> {
     let mut value = String::new();
     let mut escaped = false;
     for (at, c) in text.char_indices().skip(1) {
         match c {
             '"' if !escaped => {
-                nothing_after(key, text.get(at + 1..).unwrap_or_default())?;
+                check_after_closing_quote(key, text.get(at + 1..).unwrap_or_default())?;
                 return Ok(value);
             }
             '$' if !escaped => value.push_str("\\$"),
@@ -245,16 +247,16 @@ fn double_quoted(key: &str, text: &str) -> Result<String, LineError> {
         }
         escaped = c == '\\' && !escaped;
     }
-    bad(format!("the quote before the value of {key} is never closed"), QUOTE_FIX)
+    line_error(format!("the quote before the value of {key} is never closed"), QUOTE_FIX)
 }
 
-/// Only a comment may follow a closing quote.
-fn nothing_after(key: &str, rest: &str) -> Result<(), LineError> {
+/// Checks that nothing but a comment follows a closing quote.
+fn check_after_closing_quote(key: &str, rest: &str) -> Result<(), LineError> {
     let comment = rest.starts_with([' ', '\t']) && rest.trim_start().starts_with('#');
     if rest.trim().is_empty() || comment {
         return Ok(());
     }
-    bad(format!("unexpected text after the closing quote of the value of {key}"), QUOTE_FIX)
+    line_error(format!("unexpected text after the closing quote of the value of {key}"), QUOTE_FIX)
 }
 
 fn escape(literal: &str) -> String {

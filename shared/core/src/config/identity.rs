@@ -6,7 +6,7 @@ use super::address::{
     absolute_hosts, is_loopback, is_unspecified, parse_host, parse_list, parse_port, with_brackets,
 };
 use super::all_roles::{self, is_all_roles};
-use super::problem::shown;
+use super::problem::quote_value;
 use super::values::{Inputs, Values};
 use super::{AUTO, Address, DEFAULT_PORT, Key, spelt};
 use crate::node::{ALL_ROLES, MEMBERS_MAX, Role};
@@ -14,21 +14,21 @@ use crate::node::{ALL_ROLES, MEMBERS_MAX, Role};
 /// Maximum length of a NODE_ID in bytes.
 pub(super) const NODE_ID_MAX: usize = 64;
 
-pub(super) fn role(values: &mut Values) -> Option<Role> {
+pub(super) fn read_role(values: &mut Values) -> Option<Role> {
     const FIX: &str =
         "--node-type lock (or queue, cache, or all), or NODE_TYPE=lock in the .env file";
     if is_all_roles(values) {
-        values.settle(Key::NodeType, ALL_ROLES);
+        values.record_effective(Key::NodeType, ALL_ROLES);
         return Some(Role::Lock);
     }
     let given = values.require(Key::NodeType, FIX)?;
     let role = values.read(Key::NodeType, None, FIX, |text| {
         match Role::parse(&text.to_ascii_lowercase()) {
             Some(role) => Ok(Some(role)),
-            None => Err(format!("{} is not a node type", shown(text))),
+            None => Err(format!("{} is not a node type", quote_value(text))),
         }
     });
-    values.settle(Key::NodeType, role.map_or(given.value, |role: Role| role.to_string()));
+    values.record_effective(Key::NodeType, role.map_or(given.value, |role: Role| role.to_string()));
     role
 }
 
@@ -41,69 +41,70 @@ pub(super) fn parse_id(text: &str) -> Result<String, String> {
     if text.len() > NODE_ID_MAX {
         return Err(format!(
             "{} has {} bytes, the limit is {NODE_ID_MAX}",
-            shown(text),
+            quote_value(text),
             text.len()
         ));
     }
     if starts_well && text.chars().all(is_id_letter) {
         return Ok(text.to_owned());
     }
-    Err(format!("{} is not a node id", shown(text)))
+    Err(format!("{} is not a node id", quote_value(text)))
 }
 
-pub(super) fn node_id(values: &mut Values, host_name: &str) -> Option<String> {
+pub(super) fn read_node_id(values: &mut Values, host_name: &str) -> Option<String> {
     const FIX: &str = "1 to 64 letters, digits, '.', '_' and '-', such as NODE_ID=lock-node-1; \
                        or NODE_ID=auto";
     if is_all_roles(values)
         && values.get(Key::NodeId).is_none()
         && let Some(name) = all_roles::default_node_id(host_name)
     {
-        values.settle(Key::NodeId, &name);
+        values.record_effective(Key::NodeId, &name);
         return Some(name);
     }
     let given = values.require(Key::NodeId, FIX)?;
-    values.settle(Key::NodeId, given.value);
+    values.record_effective(Key::NodeId, given.value);
     values.read(Key::NodeId, None, FIX, |text| parse_id(text).map(Some))
 }
 
-pub(super) fn host(values: &mut Values) -> String {
+pub(super) fn read_host(values: &mut Values) -> String {
     const FIX: &str = "a host name or an IP address without a port, such as NODE_HOST=127.0.0.1, \
                        or 0.0.0.0 for every address of this machine";
     let default =
         all_roles::default_host(values).filter(|_| is_all_roles(values)).unwrap_or("127.0.0.1");
     let host = values.read(Key::NodeHost, default.to_owned(), FIX, parse_host);
-    values.settle(Key::NodeHost, &host);
+    values.record_effective(Key::NodeHost, &host);
     host
 }
 
-pub(super) fn port(values: &mut Values) -> Option<u16> {
+pub(super) fn read_port(values: &mut Values) -> Option<u16> {
     const FIX: &str = "NODE_PORT=8001, a port that nothing else on this machine uses";
     if is_all_roles(values) && values.get(Key::NodePort).is_none() {
-        values.settle(Key::NodePort, DEFAULT_PORT.to_string());
+        values.record_effective(Key::NodePort, DEFAULT_PORT.to_string());
         return Some(DEFAULT_PORT);
     }
     let given = values.require(Key::NodePort, FIX)?;
-    values.settle(Key::NodePort, given.value);
+    values.record_effective(Key::NodePort, given.value);
     values.read(Key::NodePort, None, FIX, |text| parse_port(text).map(Some))
 }
 
-/// The address at which Redis clients reach this node from other networks, if it is given.
+/// Reads the address at which Redis clients from other networks reach this node, if it is set.
 pub(super) fn resp_public_address(values: &mut Values) -> Option<String> {
     const FIX: &str =
         "the published address of this node, such as RESP_PUBLIC_ADDRESS=127.0.0.1:7001";
     let address = values.read(Key::RespPublicAddress, None, FIX, |text| {
         let address = Address::parse(text)?;
         if is_unspecified(&address.host) {
-            return Err(format!("cannot advertise the wildcard address {}", shown(text)));
+            return Err(format!("cannot advertise the wildcard address {}", quote_value(text)));
         }
         Ok(Some(address.to_string()))
     });
-    values.settle(Key::RespPublicAddress, address.clone().unwrap_or_default());
+    values.record_effective(Key::RespPublicAddress, address.clone().unwrap_or_default());
     address
 }
 
-/// The address that others use to reach this node. `None` only after a problem was reported.
-pub(super) fn advertise(
+/// Reads the address that others use to reach this node. Returns `None` only if a problem was
+/// reported.
+pub(super) fn read_advertise_address(
     values: &mut Values,
     host: &str,
     port: Option<u16>,
@@ -131,7 +132,7 @@ pub(super) fn advertise(
             if is_unspecified(&parsed.host) {
                 return Err(format!(
                     "cannot advertise the wildcard address {}",
-                    shown(&given.value)
+                    quote_value(&given.value)
                 ));
             }
             Ok(Some(parsed))
@@ -159,7 +160,7 @@ pub(super) fn advertise(
         } else {
             let message = format!(
                 "others cannot connect to NODE_HOST={host}, nor to this machine's name {}",
-                shown(host_name)
+                quote_value(host_name)
             );
             values.problem(&place, message, FIX);
             None
@@ -168,21 +169,21 @@ pub(super) fn advertise(
         Some(Address { host: host.to_owned(), port })
     };
     if let Some(address) = &result {
-        values.settle(Key::NodeAdvertise, address.to_string());
+        values.record_effective(Key::NodeAdvertise, address.to_string());
     }
     result
 }
 
-/// The host names of nodes that are written with a final dot.
+/// Returns the host names of nodes that are written with a trailing dot.
 pub(super) fn absolute_names(values: &Values) -> Vec<String> {
-    absolute_in(
+    absolute_names_in(
         values,
         &[Key::NodeHost, Key::NodeAdvertise, Key::Join, Key::PeerAddresses, Key::ClusterAddresses],
     )
 }
 
-/// The host names in these settings that are written with a final dot.
-pub(super) fn absolute_in(values: &Values, keys: &[Key]) -> Vec<String> {
+/// Returns the host names in the settings `keys` that are written with a trailing dot.
+pub(super) fn absolute_names_in(values: &Values, keys: &[Key]) -> Vec<String> {
     let lists: Vec<_> = keys.iter().filter_map(|key| values.get(*key)).collect();
     lists.iter().flat_map(|given| absolute_hosts(&given.value)).collect()
 }
@@ -190,7 +191,7 @@ pub(super) fn absolute_in(values: &Values, keys: &[Key]) -> Vec<String> {
 /// Returns the sorted addresses in JOIN. This node's own address is kept, because being listed
 /// makes the node a founder.
 pub(super) fn read_join_addresses(values: &mut Values, host: &str) -> Vec<String> {
-    let listed = addresses(values, Key::Join);
+    let listed = read_addresses(values, Key::Join);
     warn_if_loopback_only(values, host, Key::Join, &listed);
     let mut join: Vec<String> = listed.iter().map(|address| spelt(&address.to_string())).collect();
     join.sort();
@@ -203,20 +204,20 @@ pub(super) fn read_join_addresses(values: &mut Values, host: &str) -> Vec<String
             "list only the founding nodes; other nodes can join without being listed",
         );
     }
-    values.settle(Key::Join, join.join(","));
+    values.record_effective(Key::Join, join.join(","));
     join
 }
 
-/// Peers and nodes of other roles, without this node.
-pub(super) fn neighbours(
+/// Reads `PEER_ADDRESSES` and `CLUSTER_ADDRESSES`, and removes this node's own address from both.
+pub(super) fn read_peer_and_cluster_addresses(
     values: &mut Values,
     advertise: Option<&Address>,
     host: &str,
     joins: bool,
 ) -> (Vec<Address>, Vec<Address>) {
     let problems_before = values.problems.len();
-    let mut peers = addresses(values, Key::PeerAddresses);
-    let mut cluster = addresses(values, Key::ClusterAddresses);
+    let mut peers = read_addresses(values, Key::PeerAddresses);
+    let mut cluster = read_addresses(values, Key::ClusterAddresses);
     if joins && !peers.is_empty() {
         let message = "JOIN and PEER_ADDRESSES are both set, but only one of them may be used";
         values.problem(
@@ -258,8 +259,8 @@ pub(super) fn neighbours(
         values.warn(&place, format!("{key} lists no other node: this node forms a cluster of one"));
     }
     let text = |list: &[Address]| list.iter().map(Address::to_string).collect::<Vec<_>>().join(",");
-    values.settle(Key::PeerAddresses, text(&peers));
-    values.settle(Key::ClusterAddresses, text(&cluster));
+    values.record_effective(Key::PeerAddresses, text(&peers));
+    values.record_effective(Key::ClusterAddresses, text(&cluster));
     (peers, cluster)
 }
 
@@ -278,11 +279,11 @@ fn warn_if_loopback_only(values: &mut Values, host: &str, key: Key, peers: &[Add
              {peer}: set NODE_HOST to an address that the others can reach, or 0.0.0.0",
             key.name()
         );
-        values.mistake(&place, message);
+        values.warn_about_mistake(&place, message);
     }
 }
 
-pub(super) fn addresses(values: &mut Values, key: Key) -> Vec<Address> {
+pub(super) fn read_addresses(values: &mut Values, key: Key) -> Vec<Address> {
     let Some(given) = values.get(key) else { return Vec::new() };
     match parse_list(&given.value) {
         Ok(list) => list,
@@ -291,15 +292,15 @@ pub(super) fn addresses(values: &mut Values, key: Key) -> Vec<Address> {
             for why in problems {
                 values.problem(&given.place, format!("{}: {why}", key.name()), fix.clone());
             }
-            // The node does not start, and tells these why.
+            // The node will not start, but it uses the valid addresses to report why.
             given.value.split(',').filter_map(|one| Address::parse(one.trim()).ok()).collect()
         }
     }
 }
 
-/// `data/<role>/<node id>` in the working directory; a node with a generated name uses the host
-/// name and its port instead.
-pub(super) fn data_dir(
+/// Reads `DATA_DIR`. The default is `data/<role>/<node id>` in the working directory. For a node
+/// with a generated name, the host name and the port replace the id.
+pub(super) fn read_data_dir(
     values: &mut Values,
     role: Option<Role>,
     node_id: Option<&str>,
@@ -317,10 +318,10 @@ pub(super) fn data_dir(
     };
     let dir = values.read(Key::DataDir, default, FIX, |text| {
         if text.starts_with('~') || text.contains('$') {
-            return Err(format!("{}: ~ and $ are not expanded here", shown(text)));
+            return Err(format!("{}: ~ and $ are not expanded here", quote_value(text)));
         }
         Ok(text.to_owned())
     });
-    values.settle(Key::DataDir, &dir);
+    values.record_effective(Key::DataDir, &dir);
     dir
 }

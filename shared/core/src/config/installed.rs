@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_secret_or_an_insecure_node_prevents_the_default() {
+    fn default_secret_file_is_added_unless_a_secret_or_insecure_is_set() {
         let is_added = |key: Key, value: &str| {
             let line = EnvLine { number: 1, key: key.name().to_owned(), value: value.to_owned() };
             add_default_secret_file(&mut EnvFile { name: NODE_FILE.to_owned(), lines: vec![line] })

@@ -24,7 +24,7 @@ pub enum Key {
     DataDir,
     /// Where the role stores its state.
     Store,
-    /// Where a new cluster begins to count.
+    /// The starting point of a new cluster's counters, such as fencing tokens.
     CountFrom,
     /// Redis: host.
     RedisHost,
@@ -98,9 +98,9 @@ pub enum Key {
     MaxClients,
     /// Maximum connections of other nodes.
     MaxNodes,
-    /// Maximum connections that have not finished the greeting.
+    /// Maximum number of connections that have not finished the handshake.
     MaxUngreeted,
-    /// The same per address.
+    /// Maximum number of connections from one address that have not finished the handshake.
     MaxUngreetedPerAddress,
     /// Maximum requests in flight per client connection.
     MaxInFlight,
@@ -108,19 +108,19 @@ pub enum Key {
     MaxArrivingBytes,
     /// The memory budget of the process.
     MaxMemoryBytes,
-    /// Timeout of the greeting.
+    /// Timeout of the handshake.
     GreetTimeoutMs,
     /// Maximum idle time of a client connection.
     IdleTimeoutMs,
-    /// Maximum time in which a client reads no answers.
+    /// Maximum time for which a client may stop reading its replies.
     WriteStallMs,
-    /// Answer HTTP.
+    /// Whether the node serves HTTP.
     Http,
-    /// Answer SQS.
+    /// Whether the node serves the SQS API.
     Sqs,
-    /// Answer the Redis protocol.
+    /// Whether the node serves the Redis protocol.
     Resp,
-    /// The address that Redis clients from other networks are told.
+    /// The address that is advertised to Redis clients from other networks.
     RespPublicAddress,
     /// Format of log lines.
     LogFormat,
@@ -197,7 +197,7 @@ impl Key {
         Self::MetricsAddr,
     ];
 
-    /// Its name in the environment and in `.env` files.
+    /// Returns the name of the key in the environment and in `.env` files.
     pub const fn name(self) -> &'static str {
         match self {
             Self::NodeId => "NODE_ID",

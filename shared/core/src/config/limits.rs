@@ -1,10 +1,10 @@
-//! Limits for callers.
+//! Settings that limit connections, requests and memory, and that enable protocols.
 
 use std::ops::RangeInclusive;
 
 use super::Key;
-use super::cache::bytes;
-use super::tuning::{milliseconds, number, parse_bool};
+use super::cache::read_byte_size;
+use super::tuning::{read_milliseconds, parse_number, parse_bool};
 use super::values::Values;
 
 const MIB: usize = 1024 * 1024;
@@ -16,9 +16,9 @@ pub struct LimitsConfig {
     pub clients: usize,
     /// `MAX_NODES`: maximum connections of other nodes.
     pub nodes: usize,
-    /// `MAX_UNGREETED`: maximum connections that have not finished the greeting.
+    /// `MAX_UNGREETED`: maximum number of connections that have not finished the handshake.
     pub ungreeted: usize,
-    /// `MAX_UNGREETED_PER_ADDRESS`: the same per address.
+    /// `MAX_UNGREETED_PER_ADDRESS`: maximum number of unfinished handshakes from one address.
     pub ungreeted_per_address: usize,
     /// `MAX_IN_FLIGHT`: maximum requests in flight per client connection.
     pub in_flight: usize,
@@ -27,7 +27,7 @@ pub struct LimitsConfig {
     /// `MAX_MEMORY_BYTES`: the node's memory budget. `None` means unset or `auto`, which the daemon
     /// replaces with a computed budget at startup.
     pub memory_bytes: Option<u64>,
-    /// `GREET_TIMEOUT_MS`: timeout of the TLS handshake and the greeting.
+    /// `GREET_TIMEOUT_MS`: timeout of the TLS and protocol handshakes.
     pub greet_ms: u64,
     /// `IDLE_TIMEOUT_MS`: maximum idle time of a client connection.
     pub idle_ms: u64,
@@ -62,11 +62,12 @@ impl Default for LimitsConfig {
     }
 }
 
-/// Reads the limit for connections of other nodes. Each peer keeps one open for greetings, and the
-/// leader another one for its log. Nodes can use half of the limit for themselves: if that is not
-/// enough, no leader can be elected.
-fn nodes(values: &mut Values, default: usize, peers: usize) -> usize {
-    let nodes = count(values, Key::MaxNodes, default, 1..=65_536);
+/// Reads `MAX_NODES`, the limit for connections from other nodes.
+///
+/// Each peer keeps one connection open for discovery, and the leader needs another one for its log.
+/// Nodes can use half of the limit for themselves. If that is not enough, no leader can be elected.
+fn read_max_nodes(values: &mut Values, default: usize, peers: usize) -> usize {
+    let nodes = read_count(values, Key::MaxNodes, default, 1..=65_536);
     if peers > 0 && nodes.div_ceil(2) <= peers {
         let place = values.place(Key::MaxNodes);
         let message = format!(
@@ -78,57 +79,57 @@ fn nodes(values: &mut Values, default: usize, peers: usize) -> usize {
     nodes
 }
 
-pub(super) fn limits(values: &mut Values, peers: usize) -> LimitsConfig {
+pub(super) fn read_limits(values: &mut Values, peers: usize) -> LimitsConfig {
     const DAY_MS: u64 = 24 * 3_600_000;
     let default = LimitsConfig::default();
     let stall = default.write_stall_ms;
     let one_address = default.ungreeted_per_address;
     LimitsConfig {
-        clients: count(values, Key::MaxClients, default.clients, 1..=1_000_000),
-        nodes: nodes(values, default.nodes, peers),
-        ungreeted: count(values, Key::MaxUngreeted, default.ungreeted, 1..=65_536),
-        ungreeted_per_address: count(values, Key::MaxUngreetedPerAddress, one_address, 1..=65_536),
-        in_flight: count(values, Key::MaxInFlight, default.in_flight, 1..=4_096),
+        clients: read_count(values, Key::MaxClients, default.clients, 1..=1_000_000),
+        nodes: read_max_nodes(values, default.nodes, peers),
+        ungreeted: read_count(values, Key::MaxUngreeted, default.ungreeted, 1..=65_536),
+        ungreeted_per_address: read_count(values, Key::MaxUngreetedPerAddress, one_address, 1..=65_536),
+        in_flight: read_count(values, Key::MaxInFlight, default.in_flight, 1..=4_096),
         // Enough for at least one message of each kind of caller.
-        arriving_bytes: count(
+        arriving_bytes: read_count(
             values,
             Key::MaxArrivingBytes,
             default.arriving_bytes,
             4 * MIB..=1024 * MIB,
         ),
         memory_bytes: read_memory_limit(values),
-        greet_ms: milliseconds(values, Key::GreetTimeoutMs, default.greet_ms, 100, 60_000),
-        idle_ms: milliseconds(values, Key::IdleTimeoutMs, default.idle_ms, 1_000, DAY_MS),
-        write_stall_ms: milliseconds(values, Key::WriteStallMs, stall, 100, DAY_MS),
-        http: switch(values, Key::Http, default.http),
-        sqs: switch(values, Key::Sqs, default.sqs),
-        resp: switch(values, Key::Resp, default.resp),
+        greet_ms: read_milliseconds(values, Key::GreetTimeoutMs, default.greet_ms, 100, 60_000),
+        idle_ms: read_milliseconds(values, Key::IdleTimeoutMs, default.idle_ms, 1_000, DAY_MS),
+        write_stall_ms: read_milliseconds(values, Key::WriteStallMs, stall, 100, DAY_MS),
+        http: read_bool(values, Key::Http, default.http),
+        sqs: read_bool(values, Key::Sqs, default.sqs),
+        resp: read_bool(values, Key::Resp, default.resp),
     }
 }
 
 fn read_memory_limit(values: &mut Values) -> Option<u64> {
     let key = Key::MaxMemoryBytes;
     if values.get(key).is_some_and(|given| !given.value.eq_ignore_ascii_case("auto")) {
-        return Some(bytes(values, key, u64::MAX));
+        return Some(read_byte_size(values, key, u64::MAX));
     }
-    values.settle(key, "auto");
+    values.record_effective(key, "auto");
     None
 }
 
-fn switch(values: &mut Values, key: Key, default: bool) -> bool {
+fn read_bool(values: &mut Values, key: Key, default: bool) -> bool {
     let name = key.name();
     let is_on = values.read(key, default, &format!("{name}=true or {name}=false"), parse_bool);
-    values.settle(key, is_on.to_string());
+    values.record_effective(key, is_on.to_string());
     is_on
 }
 
-fn count(values: &mut Values, key: Key, default: usize, range: RangeInclusive<usize>) -> usize {
+fn read_count(values: &mut Values, key: Key, default: usize, range: RangeInclusive<usize>) -> usize {
     let fix = format!("{}={default}", key.name());
     let wide = |end: &usize| u64::try_from(*end).unwrap_or(u64::MAX);
     let value = values.read(key, default, &fix, |text| {
-        let count = number(text, wide(range.start()), wide(range.end()))?;
+        let count = parse_number(text, wide(range.start()), wide(range.end()))?;
         Ok(usize::try_from(count).unwrap_or(usize::MAX))
     });
-    values.settle(key, value.to_string());
+    values.record_effective(key, value.to_string());
     value
 }

@@ -109,12 +109,12 @@ pub struct Redis {
     pub cluster: Vec<String>,
     /// `REDIS_ALLOW_UNSAFE`: only warn about settings of Redis that may lose data.
     pub allow_unsafe: bool,
-    /// The host names among these that are written with a final dot.
+    /// The host names in the Redis settings that are written with a trailing dot.
     pub absolute_names: Vec<String>,
 }
 
 impl Redis {
-    /// The location of Redis, for messages.
+    /// Describes the location of Redis, for use in messages.
     pub fn in_words(&self) -> String {
         if !self.cluster.is_empty() {
             return format!("Redis Cluster {}", self.cluster.join(","));
@@ -140,7 +140,7 @@ pub struct NodeConfig {
     pub has_all_roles: bool,
     /// NODE_HOST: the address to listen on, IPv6 without brackets.
     pub host: String,
-    /// NODE_PORT.
+    /// NODE_PORT: the port to listen on.
     pub port: u16,
     /// NODE_ADVERTISE: the address that others use to reach this node, `host:port`.
     pub advertise: String,
@@ -153,25 +153,26 @@ pub struct NodeConfig {
     pub peers: Vec<String>,
     /// CLUSTER_ADDRESSES: some nodes of other roles.
     pub cluster: Vec<String>,
-    /// The hosts above that were written with a final dot. It counts for lookups, but is not part
-    /// of the addresses, which nodes compare.
+    /// The host names in the settings above that were written with a trailing dot. The dot matters
+    /// for DNS lookups, but is removed from the addresses, because nodes compare them.
     pub absolute_names: Vec<String>,
-    /// DATA_DIR.
+    /// DATA_DIR: the directory for the node's files.
     pub data_dir: String,
     /// Where the role stores its state.
     pub store: Store,
-    /// `COUNT_FROM`: where tokens and versions begin, if this node begins a cluster.
+    /// `COUNT_FROM`: the starting point of fencing tokens and versions, if this node founds a
+    /// cluster.
     pub count_from: CountFrom,
     /// Redis, if `REDIS_HOST`, `REDIS_SENTINELS` or `REDIS_CLUSTER` is set. Lock nodes do not use
     /// it.
     pub redis: Option<Redis>,
     /// Raft's timers.
     pub timers: Timers,
-    /// LOCK_DELAY_MS.
+    /// LOCK_DELAY_MS: delay before a lock is granted again after it expired or was taken by force.
     pub lock_delay_ms: u64,
     /// `LOCK_WOUND_GRACE_MS`: time for a wounded holder to release its lock.
     pub lock_wound_grace_ms: u64,
-    /// LOG_FORMAT.
+    /// LOG_FORMAT: text or JSON.
     pub log_format: LogFormat,
     /// LOG_LEVEL: a filter as tracing-subscriber's `Targets` reads it.
     pub log_level: String,
@@ -257,7 +258,7 @@ impl NodeConfig {
     }
 }
 
-/// An address as it appears in member lists.
+/// Normalises an address for member lists, by replacing `localhost` with `127.0.0.1`.
 pub fn spelt(address: &str) -> String {
     match address.strip_prefix("localhost:") {
         Some(port) => format!("127.0.0.1:{port}"),

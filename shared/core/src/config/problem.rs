@@ -10,11 +10,11 @@ use crate::text::is_deceptive;
 /// A reason to refuse a configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// `file:line`, `flag --x`, `environment`, or `not set`.
+    /// Where the value was set: `file:line`, `flag --x`, `environment`, or `not set`.
     pub place: String,
-    /// What is wrong, with the key and the value.
+    /// A description of the problem, including the key and the value.
     pub message: String,
-    /// A correct value.
+    /// The suggested fix, usually an example of a correct value.
     pub fix: String,
     /// The required key that is not set, if that is the problem.
     pub missing: Option<Key>,
@@ -40,11 +40,12 @@ impl fmt::Display for Problem {
 /// A suspicious setting that is still valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Warning {
-    /// As in [`Problem`].
+    /// Where the value was set, in the same form as in [`Problem`].
     pub place: String,
-    /// What is suspicious, and what to do.
+    /// A description of the suspicious setting, and advice on what to do.
     pub message: String,
-    /// It is very likely a mistake, so that the doctor reports it for as long as the node runs.
+    /// Whether the setting is very likely a mistake. The doctor reports such warnings for as long
+    /// as the node runs.
     pub is_mistake: bool,
     /// The key that the warning is about, for callers that check this key themselves.
     pub key: Option<Key>,
@@ -66,15 +67,15 @@ impl fmt::Display for Warning {
 /// All problems of a configuration. Its `Display` is the report for users.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct Refused {
-    /// At least one.
+    /// The problems that were found. Never empty.
     pub problems: Vec<Problem>,
     /// Warnings, which often show the cause, such as a misspelled key.
     pub warnings: Vec<Warning>,
 }
 
 impl Refused {
-    /// The first problem with its fix in one line, for other nodes and their readers. It has no refused value,
-    /// which may be a secret in the wrong line.
+    /// Summarizes the first problem and its fix in one line, to be sent to other nodes. The
+    /// rejected value is omitted, because it may be a misplaced secret.
     pub fn without_values(&self) -> Explanation {
         let Some(Problem { place, message, fix, .. }) = self.problems.first() else {
             return Explanation::default();
@@ -111,8 +112,8 @@ impl fmt::Display for Refused {
     }
 }
 
-/// A file name on one line, with control characters and direction marks escaped.
-pub(super) fn one_line(name: &str) -> String {
+/// Escapes control characters and direction marks in a file name, so that it prints on one line.
+pub(super) fn escape_to_one_line(name: &str) -> String {
     let mut text = String::new();
     for c in name.chars() {
         if is_deceptive(c) {
@@ -124,9 +125,9 @@ pub(super) fn one_line(name: &str) -> String {
     text
 }
 
-/// A value for a message: quoted, with control characters escaped, at most 64 characters, and
-/// without anything before an `@`, which may be a password.
-pub(super) fn shown(value: &str) -> String {
+/// Quotes a value for an error message. Escapes control characters, truncates the value to 64
+/// characters, and omits everything before an `@`, which may be a password.
+pub(super) fn quote_value(value: &str) -> String {
     let (cut, value) = match value.rsplit_once('@') {
         Some((_, rest)) => ("…@", rest),
         None => ("", value),

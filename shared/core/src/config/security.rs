@@ -1,7 +1,7 @@
 //! Settings of access control.
 
 use super::address::is_loopback;
-use super::problem::shown;
+use super::problem::quote_value;
 use super::tuning::parse_bool;
 use super::values::{Setting, Values};
 use super::{Key, Secret};
@@ -26,7 +26,7 @@ pub struct Security {
     pub tokens_file: Option<String>,
 }
 
-/// PEM files.
+/// Paths of the PEM files for a node that uses certificates from the operator's own CA.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
     /// `TLS_CA`: the CA certificates.
@@ -52,7 +52,7 @@ pub fn secret_files(settings: &[Setting]) -> Vec<(&'static str, &str)> {
 fn secret_file(setting: &Setting) -> Option<(&'static str, &str)> {
     let key = Key::find(setting.key)?;
     if key.is_secret() {
-        // `file:line`; flags and the environment have no file.
+        // The source has the form `file:line`, unless it is a flag or the environment.
         return Some((setting.key, setting.source.rsplit_once(':')?.0));
     }
     key.names_secret().then_some((setting.key, &*setting.value))
@@ -68,7 +68,7 @@ pub const fn is_writable(mode: u32) -> bool {
     mode & 0o022 != 0
 }
 
-pub(super) fn security(values: &mut Values, host: &str) -> Security {
+pub(super) fn read_security_config(values: &mut Values, host: &str) -> Security {
     let secret = values.secret(Key::ClusterSecret, Key::ClusterSecretFile);
     let previous = values.secret(Key::ClusterSecretPrevious, Key::ClusterSecretPreviousFile);
     if let (None, Some(_)) = (&secret, &previous) {
@@ -84,10 +84,10 @@ pub(super) fn security(values: &mut Values, host: &str) -> Security {
             "CLUSTER_SECRET_PREVIOUS and CLUSTER_SECRET are the same: no second secret is accepted";
         values.warn(&place, message);
     }
-    let tls = tls_files(values, secret.is_some());
-    let names = names(values);
+    let tls = read_tls_files(values, secret.is_some());
+    let names = read_tls_names(values);
     let tokens_file = values.get(Key::TokensFile).map(|given| given.value);
-    values.settle(Key::TokensFile, tokens_file.clone().unwrap_or_default());
+    values.record_effective(Key::TokensFile, tokens_file.clone().unwrap_or_default());
     if let (Some(_), None) = (&tokens_file, &secret) {
         let place = values.place(Key::TokensFile);
         let message = "TOKENS_FILE is set, but without CLUSTER_SECRET no token is required";
@@ -99,13 +99,13 @@ pub(super) fn security(values: &mut Values, host: &str) -> Security {
     }
     let fix = "DSYNC_INSECURE=true or DSYNC_INSECURE=false";
     let insecure = values.read(Key::DsyncInsecure, false, fix, parse_bool);
-    values.settle(Key::DsyncInsecure, insecure.to_string());
-    open_to_all(values, Key::NodeHost, host, secret.is_some());
+    values.record_effective(Key::DsyncInsecure, insecure.to_string());
+    check_insecure_listener(values, Key::NodeHost, host, secret.is_some());
     Security { secret, previous, tls, names, tokens_file }
 }
 
-/// Host names and addresses, separated by commas or spaces.
-fn names(values: &mut Values) -> Vec<String> {
+/// Reads `TLS_NAMES`: host names and addresses, separated by commas, semicolons or spaces.
+fn read_tls_names(values: &mut Values) -> Vec<String> {
     let text = values.get(Key::TlsNames).map(|given| given.value).unwrap_or_default();
     let separates = |c: char| matches!(c, ',' | ';') || c.is_whitespace();
     let names: Vec<String> =
@@ -116,19 +116,19 @@ fn names(values: &mut Values) -> Vec<String> {
     };
     if let Some(bad) = names.iter().find(is_host) {
         let place = values.place(Key::TlsNames);
-        let shown = shown(bad);
+        let shown = quote_value(bad);
         let message = format!("TLS_NAMES: {shown} is neither a host name nor an address");
         values.problem(&place, message, "TLS_NAMES=dsync.example.org,10.0.0.7");
     }
-    values.settle(Key::TlsNames, names.join(","));
+    values.record_effective(Key::TlsNames, names.join(","));
     names
 }
 
-fn tls_files(values: &mut Values, closed: bool) -> Option<TlsFiles> {
+fn read_tls_files(values: &mut Values, closed: bool) -> Option<TlsFiles> {
     let keys = [Key::TlsCa, Key::TlsCert, Key::TlsKey];
     let given = keys.map(|key| {
         let value = values.get(key).map(|given| given.value);
-        values.settle(key, value.clone().unwrap_or_default());
+        values.record_effective(key, value.clone().unwrap_or_default());
         value
     });
     let set = given.iter().flatten().count();
@@ -150,9 +150,9 @@ fn tls_files(values: &mut Values, closed: bool) -> Option<TlsFiles> {
     Some(TlsFiles { ca, cert, key })
 }
 
-/// Without a secret, a node serves anyone who can reach it. So it may only listen on this machine,
-/// unless the operator allows more.
-pub(super) fn open_to_all(values: &mut Values, key: Key, host: &str, closed: bool) {
+/// Rejects a non-loopback listen address on a node without a secret, because anyone who can reach
+/// it would be served. With `DSYNC_INSECURE`, this is only a warning.
+pub(super) fn check_insecure_listener(values: &mut Values, key: Key, host: &str, closed: bool) {
     if closed || is_loopback(host) {
         return;
     }

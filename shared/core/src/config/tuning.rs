@@ -1,10 +1,10 @@
 //! Store, timers, logs and metrics.
 
 use super::address::is_unspecified;
-use super::cache::choice;
+use super::cache::read_choice;
 use super::node_config::host_port;
-use super::problem::shown;
-use super::security::open_to_all;
+use super::problem::quote_value;
+use super::security::check_insecure_listener;
 use super::values::Values;
 use super::{Address, Key, LogFormat, Redis, Store, Timers};
 use crate::lock::{DEFAULT_LOCK_DELAY_MS, Settings};
@@ -16,7 +16,7 @@ const TIMER_MAX_MS: u64 = 60_000;
 /// Maximum LOCK_DELAY_MS and `LOCK_WOUND_GRACE_MS`.
 const DELAY_MAX_MS: u64 = 60_000;
 
-pub(super) fn store(values: &mut Values, role: Option<Role>, redis: Option<&Redis>) -> Store {
+pub(super) fn read_store(values: &mut Values, role: Option<Role>, redis: Option<&Redis>) -> Store {
     const FIX: &str = "STORE=raft or STORE=redis";
     let default = match role {
         Some(Role::Queue | Role::Cache) if redis.is_some() => Store::Redis,
@@ -26,7 +26,7 @@ pub(super) fn store(values: &mut Values, role: Option<Role>, redis: Option<&Redi
         [Store::Raft, Store::Redis]
             .into_iter()
             .find(|store| store.as_str() == text.to_ascii_lowercase())
-            .ok_or_else(|| format!("{} is not a store", shown(text)))
+            .ok_or_else(|| format!("{} is not a store", quote_value(text)))
     });
     let place = values.place(Key::Store);
     if store == Store::Redis && role == Some(Role::Lock) {
@@ -47,20 +47,20 @@ pub(super) fn store(values: &mut Values, role: Option<Role>, redis: Option<&Redi
         let fix = "REDIS_HOST=…, or REDIS_SENTINELS=… for failover; or STORE=raft";
         values.problem(&place, message, fix);
     }
-    values.settle(Key::Store, store.as_str());
+    values.record_effective(Key::Store, store.as_str());
     store
 }
 
-pub(super) fn count_from(values: &mut Values) -> CountFrom {
-    choice(values, Key::CountFrom, [("clock", CountFrom::Clock), ("1", CountFrom::One)])
+pub(super) fn read_count_from(values: &mut Values) -> CountFrom {
+    read_choice(values, Key::CountFrom, [("clock", CountFrom::Clock), ("1", CountFrom::One)])
 }
 
 /// Parses a whole number from `least` to `most`.
-pub(super) fn number(text: &str, least: u64, most: u64) -> Result<u64, String> {
+pub(super) fn parse_number(text: &str, least: u64, most: u64) -> Result<u64, String> {
     let digits = text.bytes().all(|b| b.is_ascii_digit());
     match text.parse::<u64>() {
         Ok(number) if digits && (least..=most).contains(&number) => Ok(number),
-        _ => Err(format!("{} is not a whole number from {least} to {most}", shown(text))),
+        _ => Err(format!("{} is not a whole number from {least} to {most}", quote_value(text))),
     }
 }
 
@@ -68,11 +68,11 @@ pub(super) fn parse_bool(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "1" => Ok(true),
         "false" | "no" | "off" | "0" => Ok(false),
-        _ => Err(format!("{} is neither true nor false", shown(text))),
+        _ => Err(format!("{} is neither true nor false", quote_value(text))),
     }
 }
 
-pub(super) fn milliseconds(
+pub(super) fn read_milliseconds(
     values: &mut Values,
     key: Key,
     default: u64,
@@ -80,30 +80,30 @@ pub(super) fn milliseconds(
     most: u64,
 ) -> u64 {
     let fix = format!("{}={default}", key.name());
-    let value = values.read(key, default, &fix, |text| number(text, least, most));
-    values.settle(key, value.to_string());
+    let value = values.read(key, default, &fix, |text| parse_number(text, least, most));
+    values.record_effective(key, value.to_string());
     value
 }
 
-pub(super) fn timers(values: &mut Values) -> Timers {
+pub(super) fn read_raft_timers(values: &mut Values) -> Timers {
     let default = Timers::default();
     let before = values.problems.len();
     let timers = Timers {
-        heartbeat_ms: milliseconds(
+        heartbeat_ms: read_milliseconds(
             values,
             Key::RaftHeartbeatMs,
             default.heartbeat_ms,
             10,
             TIMER_MAX_MS,
         ),
-        election_min_ms: milliseconds(
+        election_min_ms: read_milliseconds(
             values,
             Key::RaftElectionMinMs,
             default.election_min_ms,
             20,
             TIMER_MAX_MS,
         ),
-        election_max_ms: milliseconds(
+        election_max_ms: read_milliseconds(
             values,
             Key::RaftElectionMaxMs,
             default.election_max_ms,
@@ -116,7 +116,7 @@ pub(super) fn timers(values: &mut Values) -> Timers {
     }
     let Timers { heartbeat_ms, election_min_ms, election_max_ms } = timers;
     if election_min_ms < 2 * heartbeat_ms {
-        let place = first_set(values, Key::RaftElectionMinMs, Key::RaftHeartbeatMs);
+        let place = place_of_first_set_key(values, Key::RaftElectionMinMs, Key::RaftHeartbeatMs);
         let message = format!(
             "RAFT_ELECTION_MIN_MS={election_min_ms} is less than twice \
              RAFT_HEARTBEAT_MS={heartbeat_ms}: one late heartbeat would start an election"
@@ -124,7 +124,7 @@ pub(super) fn timers(values: &mut Values) -> Timers {
         values.problem(&place, message, format!("RAFT_ELECTION_MIN_MS={}", 3 * heartbeat_ms));
     }
     if election_max_ms <= election_min_ms {
-        let place = first_set(values, Key::RaftElectionMaxMs, Key::RaftElectionMinMs);
+        let place = place_of_first_set_key(values, Key::RaftElectionMaxMs, Key::RaftElectionMinMs);
         let message = format!(
             "RAFT_ELECTION_MAX_MS={election_max_ms} is not larger than \
              RAFT_ELECTION_MIN_MS={election_min_ms}: all nodes would start elections at the same \
@@ -135,33 +135,33 @@ pub(super) fn timers(values: &mut Values) -> Timers {
     timers
 }
 
-/// Where `key` was set, or where `other` was set if `key` has its default.
-fn first_set(values: &Values, key: Key, other: Key) -> String {
+/// Returns where `key` was set, or where `other` was set if `key` has its default.
+fn place_of_first_set_key(values: &Values, key: Key, other: Key) -> String {
     values.place(if values.get(key).is_some() { key } else { other })
 }
 
-pub(super) fn lock_timers(values: &mut Values) -> (u64, u64) {
+pub(super) fn read_lock_timers(values: &mut Values) -> (u64, u64) {
     let grace = Settings::default().wound_grace_ms;
     (
-        milliseconds(values, Key::LockDelayMs, DEFAULT_LOCK_DELAY_MS, 0, DELAY_MAX_MS),
-        milliseconds(values, Key::LockWoundGraceMs, grace, 0, DELAY_MAX_MS),
+        read_milliseconds(values, Key::LockDelayMs, DEFAULT_LOCK_DELAY_MS, 0, DELAY_MAX_MS),
+        read_milliseconds(values, Key::LockWoundGraceMs, grace, 0, DELAY_MAX_MS),
     )
 }
 
-pub(super) fn log_format(values: &mut Values) -> LogFormat {
+pub(super) fn read_log_format(values: &mut Values) -> LogFormat {
     const FIX: &str = "LOG_FORMAT=text or LOG_FORMAT=json";
     let format = values.read(Key::LogFormat, LogFormat::Text, FIX, |text| {
         [LogFormat::Text, LogFormat::Json]
             .into_iter()
             .find(|format| format.as_str() == text.to_ascii_lowercase())
-            .ok_or_else(|| format!("{} is not a log format", shown(text)))
+            .ok_or_else(|| format!("{} is not a log format", quote_value(text)))
     });
-    values.settle(Key::LogFormat, format.as_str());
+    values.record_effective(Key::LogFormat, format.as_str());
     format
 }
 
 /// Log levels, alone or per target: `info`, `warn,dsd::raft=debug`.
-pub(super) fn log_level(values: &mut Values) -> String {
+pub(super) fn read_log_level(values: &mut Values) -> String {
     const FIX: &str = "LOG_LEVEL=info (or off, error, warn, debug, trace), or by target: \
                        LOG_LEVEL=info,dsd=debug";
     let is_level = |text: &str| {
@@ -181,16 +181,16 @@ pub(super) fn log_level(values: &mut Values) -> String {
                 None => is_level(part),
             };
             if !good {
-                return Err(format!("{} is not a log level", shown(part)));
+                return Err(format!("{} is not a log level", quote_value(part)));
             }
         }
         Ok(parts.join(","))
     });
-    values.settle(Key::LogLevel, &level);
+    values.record_effective(Key::LogLevel, &level);
     level
 }
 
-pub(super) fn metrics_addr(
+pub(super) fn read_metrics_addr(
     values: &mut Values,
     (host, port): (&str, Option<u16>),
     closed: bool,
@@ -208,10 +208,10 @@ pub(super) fn metrics_addr(
             );
             values.problem(&place, message, "another port");
         } else {
-            open_to_all(values, Key::MetricsAddr, &address.host, closed);
+            check_insecure_listener(values, Key::MetricsAddr, &address.host, closed);
         }
     }
     let text = address.map(|address| address.to_string());
-    values.settle(Key::MetricsAddr, text.clone().unwrap_or_default());
+    values.record_effective(Key::MetricsAddr, text.clone().unwrap_or_default());
     text
 }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::problem::{Problem, Warning, one_line, shown};
+use super::problem::{Problem, Warning, escape_to_one_line, quote_value};
 use super::{Key, Secret};
 use crate::collections::vec_map::{VecMap, VecSet};
 
@@ -11,9 +11,9 @@ use crate::collections::vec_map::{VecMap, VecSet};
 pub struct Flag {
     /// The flag as typed, `--node-type`.
     pub name: &'static str,
-    /// The key that it sets.
+    /// The key that the flag sets.
     pub key: Key,
-    /// Its value.
+    /// The value of the flag.
     pub value: String,
 }
 
@@ -31,9 +31,9 @@ pub struct EnvLine {
 /// A parsed `.env` file.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EnvFile {
-    /// Its name as typed.
+    /// The file name, as the user typed it.
     pub name: String,
-    /// Its assignments.
+    /// The assignments in the file.
     pub lines: Vec<EnvLine>,
 }
 
@@ -71,7 +71,7 @@ pub fn files_to_read(inputs: &Inputs) -> Vec<String> {
 pub struct Setting {
     /// The key.
     pub key: &'static str,
-    /// Its value, secrets masked.
+    /// The effective value. Secrets are masked.
     pub value: String,
     /// `flag --x`, `environment`, `file:line` or `default`.
     pub source: String,
@@ -99,7 +99,7 @@ pub(super) struct Values {
 
 /// If there is a service `redis`, Kubernetes sets `REDIS_PORT=tcp://10.0.0.1:6379` in each
 /// container.
-fn is_of_a_service(key: Key, value: &str) -> bool {
+fn is_kubernetes_service_variable(key: Key, value: &str) -> bool {
     matches!(key, Key::RedisPort | Key::NodePort)
         && ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.starts_with(scheme))
 }
@@ -113,31 +113,31 @@ impl Values {
         let texts = inputs.texts.into_iter().collect();
         let mut values = Self { problems: inputs.problems, texts, ..Self::default() };
         for file in &inputs.files {
-            values.take_file(file);
+            values.add_file(file);
         }
         for (name, value) in inputs.environment {
             let Some(key) = Key::find(&name).filter(|_| !value.is_empty()) else { continue };
-            if is_of_a_service(key, &value) {
+            if is_kubernetes_service_variable(key, &value) {
                 let text = "was set by Kubernetes for a service of that name; it is ignored";
-                values.warn("environment", format!("{name}={} {text}", one_line(&value)));
+                values.warn("environment", format!("{name}={} {text}", escape_to_one_line(&value)));
                 continue;
             }
-            values.hide(key, &value);
-            values.take(key, value, "environment".to_owned());
+            values.remember_overridden_secret(key, &value);
+            values.set_value(key, value, "environment".to_owned());
         }
         for flag in inputs.flags {
-            values.take(flag.key, flag.value, format!("flag {}", flag.name));
+            values.set_value(flag.key, flag.value, format!("flag {}", flag.name));
         }
         values
     }
 
-    fn take_file(&mut self, file: &EnvFile) {
-        let name = one_line(&file.name);
+    fn add_file(&mut self, file: &EnvFile) {
+        let name = escape_to_one_line(&file.name);
         let mut seen: VecMap<Key, &EnvLine> = VecMap::new();
         for line in &file.lines {
             let place = format!("{name}:{}", line.number);
             let Some(key) = Key::find(&line.key) else {
-                self.unknown(&place, &line.key);
+                self.warn_about_unknown_key(&place, &line.key);
                 continue;
             };
             match seen.insert(key, line) {
@@ -155,12 +155,12 @@ impl Values {
                     self.problem(&place, message, "keep one of the two lines");
                 }
             }
-            self.take(key, line.value.clone(), place);
+            self.set_value(key, line.value.clone(), place);
         }
     }
 
-    fn unknown(&mut self, place: &str, name: &str) {
-        let name_shown = shown(name);
+    fn warn_about_unknown_key(&mut self, place: &str, name: &str) {
+        let name_shown = quote_value(name);
         // The unit is wrong or left out: `LOCK_DELAY`, `RAFT_HEARTBEAT_SECONDS`.
         let has_stem = |key: &Key| {
             let stem = key.name().strip_suffix("_MS").or_else(|| key.name().strip_suffix("_BYTES"));
@@ -168,7 +168,7 @@ impl Values {
         };
         match Key::nearest(name).or_else(|| Key::ALL.into_iter().find(has_stem)) {
             Some(key) => self
-                .mistake(place, format!("{name_shown} is not a key; did you mean {}?", key.name())),
+                .warn_about_mistake(place, format!("{name_shown} is not a key; did you mean {}?", key.name())),
             None => {
                 self.warn(place, format!("{name_shown} is not a key of dsync and has no effect"));
             }
@@ -176,7 +176,7 @@ impl Values {
     }
 
     /// Remembers a secret in a file that the environment overrides.
-    fn hide(&mut self, key: Key, by: &str) {
+    fn remember_overridden_secret(&mut self, key: Key, by: &str) {
         let given = self.get(key).filter(|given| given.value.trim() != by.trim());
         if let (true, Some(given)) = (key.is_secret() || key.names_secret(), given) {
             self.hidden.push((key, given));
@@ -185,7 +185,7 @@ impl Values {
 
     /// Warns if an overridden secret is different: somebody may have changed it in the file,
     /// without effect.
-    pub(super) fn tell_hidden(&mut self) {
+    pub(super) fn warn_about_overridden_secrets(&mut self) {
         for (key, given) in std::mem::take(&mut self.hidden) {
             let text = |file: &str| self.texts.get(file)?.as_ref().ok().map(|text| text.trim());
             let counts = self.get(key).and_then(|counts| text(&counts.value));
@@ -202,7 +202,7 @@ impl Values {
         }
     }
 
-    fn take(&mut self, key: Key, value: String, place: String) {
+    fn set_value(&mut self, key: Key, value: String, place: String) {
         let value = if key.is_secret() { value } else { value.trim().to_owned() };
         if let Some(control) = value.chars().find(|c| c.is_control()) {
             let message = format!("{} contains the control character {control:?}", key.name());
@@ -218,7 +218,7 @@ impl Values {
         self.given.get(&key).filter(|given| !given.value.is_empty()).cloned()
     }
 
-    /// Ignores a file of a secret that cannot be read, and the name that belongs to it.
+    /// Unsets the keys `in_file` and `name` if the secret file in `in_file` is unreadable or blank.
     pub(super) fn forget_unreadable(&mut self, in_file: Key, name: Key) {
         let text = self.get(in_file).and_then(|file| self.texts.get(&file.value));
         if text.is_some_and(|text| text.as_ref().map_or(true, |text| text.trim().is_empty())) {
@@ -231,9 +231,10 @@ impl Values {
     pub(super) fn secret(&mut self, key: Key, in_file: Key) -> Option<Secret> {
         let given = self.get(key);
         let file = self.get(in_file);
-        self.settle(in_file, file.as_ref().map_or("", |file| &file.value));
+        self.record_effective(in_file, file.as_ref().map_or("", |file| &file.value));
         let text = file.as_ref().and_then(|file| self.texts.get(&file.value)).cloned();
-        // The second file may always exist, and have content only while the secret is changed.
+        // The file for the previous secret may exist permanently, and be empty except during a
+        // rotation.
         let is_blank = matches!(&text, Some(Ok(text)) if text.trim().is_empty());
         let file = file.filter(|_| key != Key::ClusterSecretPrevious || !is_blank);
         let from_file = file.is_some();
@@ -266,7 +267,7 @@ impl Values {
                 }
             },
         };
-        self.settle(key, secret.as_deref().unwrap_or_default());
+        self.record_effective(key, secret.as_deref().unwrap_or_default());
         if let (true, Some(setting)) = (from_file && secret.is_some(), self.settings.get_mut(&key))
         {
             in_file.name().clone_into(&mut setting.source);
@@ -285,13 +286,13 @@ impl Values {
         given
     }
 
-    /// Where the key was set, even to an empty value, or `not set`.
+    /// Returns where the key was set, even if to an empty value, or `not set`.
     pub(super) fn place(&self, key: Key) -> String {
         self.given.get(&key).map_or_else(|| "not set".to_owned(), |given| given.place.clone())
     }
 
     /// Records the effective value of a key for the list of settings.
-    pub(super) fn settle(&mut self, key: Key, value: impl Into<String>) {
+    pub(super) fn record_effective(&mut self, key: Key, value: impl Into<String>) {
         let value = value.into();
         let masked = if key.is_secret() && !value.is_empty() { "****".to_owned() } else { value };
         let source = self.get(key).map_or_else(|| "default".to_owned(), |given| given.place);
@@ -319,7 +320,7 @@ impl Values {
     }
 
     /// Adds a warning about what is very likely a mistake.
-    pub(super) fn mistake(&mut self, place: &str, message: String) {
+    pub(super) fn warn_about_mistake(&mut self, place: &str, message: String) {
         self.add_warning(Warning { is_mistake: true, ..Warning::new(place, message) });
     }
 

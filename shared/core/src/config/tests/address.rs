@@ -2,7 +2,7 @@ use crate::config::address::parse_list;
 use crate::config::{ADDRESSES_MAX, Address};
 
 #[test]
-fn what_people_write_for_an_address() {
+fn common_address_spellings_are_normalised() {
     for (text, meant) in [
         ("localhost:8001", "localhost:8001"),
         ("  a:1\t", "a:1"),
@@ -23,7 +23,7 @@ fn what_people_write_for_an_address() {
 }
 
 #[test]
-fn what_is_no_address_is_named() {
+fn invalid_addresses_are_rejected_with_the_reason() {
     for (text, why) in [
         ("a", "\"a\" has no port"),
         ("", "\"\" has no port"),
@@ -67,24 +67,24 @@ fn what_is_no_address_is_named() {
     assert!(Address::parse(&long).unwrap_err().len() < 400);
 }
 
-fn list(text: &str) -> Result<Vec<String>, Vec<String>> {
+fn parse_to_strings(text: &str) -> Result<Vec<String>, Vec<String>> {
     parse_list(text).map(|list| list.iter().map(Address::to_string).collect())
 }
 
 #[test]
-fn what_people_write_for_a_list() {
+fn address_lists_ignore_spaces_and_empty_entries() {
     for text in ["a:1,b:2", "a:1, b:2", " a:1 ,b:2 , ", "http://a:1/,http://b:2/", ",a:1,,b:2,"] {
-        assert_eq!(list(text), Ok(vec!["a:1".to_owned(), "b:2".to_owned()]), "{text}");
+        assert_eq!(parse_to_strings(text), Ok(vec!["a:1".to_owned(), "b:2".to_owned()]), "{text}");
     }
-    assert_eq!(list(""), Ok(Vec::new()));
-    assert_eq!(list(" , "), Ok(Vec::new()));
+    assert_eq!(parse_to_strings(""), Ok(Vec::new()));
+    assert_eq!(parse_to_strings(" , "), Ok(Vec::new()));
 }
 
 #[test]
-fn every_bad_entry_of_a_list_is_named_at_once() {
-    let found = list("a, b:0, c:65536, d:1, D:1, http://d:1, localhost:2, [::1]:2, 0.0.0.0:3");
+fn all_invalid_list_entries_are_reported_together() {
+    let found = parse_to_strings("a, b:0, c:65536, d:1, D:1, http://d:1, localhost:2, [::1]:2, 0.0.0.0:3");
     let loopback = "127.0.0.1:8001,127.0.0.2:8001,127.0.0.3:8001";
-    assert_eq!(list(loopback).map(|all| all.join(",")), Ok(loopback.to_owned()), "each is its own");
+    assert_eq!(parse_to_strings(loopback).map(|all| all.join(",")), Ok(loopback.to_owned()), "each is its own");
     assert_eq!(
         found.unwrap_err(),
         [
@@ -100,10 +100,10 @@ fn every_bad_entry_of_a_list_is_named_at_once() {
 }
 
 #[test]
-fn a_list_has_a_limit() {
+fn address_lists_are_limited_to_64_entries() {
     let entries =
         |count: usize| (1..=count).map(|port| format!("a:{port}")).collect::<Vec<_>>().join(",");
-    assert_eq!(list(&entries(ADDRESSES_MAX)).map(|l| l.len()), Ok(64));
-    let found = list(&entries(200)).unwrap_err();
+    assert_eq!(parse_to_strings(&entries(ADDRESSES_MAX)).map(|l| l.len()), Ok(64));
+    let found = parse_to_strings(&entries(200)).unwrap_err();
     assert_eq!(found, ["lists 200 addresses, the limit is 64"]);
 }

@@ -9,7 +9,7 @@ fn key() -> impl Strategy<Value = Key> {
     prop::sample::select(Key::ALL.to_vec())
 }
 
-/// Values that come near to being good, and values that do not.
+/// Generates both arbitrary strings and values that are valid or nearly valid.
 fn value() -> impl Strategy<Value = String> {
     prop_oneof![
         any::<String>(),
@@ -22,7 +22,7 @@ fn value() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn any_bytes_are_a_file(bytes in prop::collection::vec(any::<u8>(), 0..2_000)) {
+    fn arbitrary_bytes_yield_clean_lines_and_bounded_problems(bytes in prop::collection::vec(any::<u8>(), 0..2_000)) {
         let (lines, problems) = dotenv::prepare("x", &bytes);
         prop_assert!(problems.len() <= 21);
         for line in lines {
@@ -32,27 +32,27 @@ proptest! {
     }
 
     #[test]
-    fn any_text_is_a_line(text in "(export )?[A-Z_]{0,5} ?=? ?[\"'\\\\$# a-z\u{a0}\t]{0,12}") {
+    fn one_line_yields_at_most_one_assignment_or_problem(text in "(export )?[A-Z_]{0,5} ?=? ?[\"'\\\\$# a-z\u{a0}\t]{0,12}") {
         let (lines, problems) = dotenv::prepare("x", text.as_bytes());
         prop_assert!(lines.len() + problems.len() <= 1);
     }
 
     #[test]
-    fn any_text_is_a_list(text in any::<String>()) {
+    fn arbitrary_text_parses_to_at_most_64_addresses(text in any::<String>()) {
         if let Ok(list) = parse_list(&text) {
             prop_assert!(list.len() <= 64);
         }
     }
 
     #[test]
-    fn an_address_reads_what_it_prints(text in value()) {
+    fn address_round_trips_through_display(text in value()) {
         if let Ok(address) = Address::parse(&text) {
             prop_assert_eq!(Address::parse(&address.to_string()), Ok(address));
         }
     }
 
     #[test]
-    fn any_values_resolve(
+    fn arbitrary_values_yield_a_valid_config_or_printable_problems(
         lines in prop::collection::vec((key(), value()), 0..30),
         environment in prop::collection::vec((key(), value()), 0..5),
         flags in prop::collection::vec((key(), value()), 0..3),

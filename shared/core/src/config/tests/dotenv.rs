@@ -1,6 +1,6 @@
-use crate::config::dotenv::{FILE_MAX, LINE_MAX, parsed, prepare};
+use crate::config::dotenv::{FILE_MAX, LINE_MAX, convert_parser_result, prepare};
 
-/// The lines handed to the parser, and the problems.
+/// Prepares a file, and returns the lines for the parser and the problems.
 fn lines(bytes: &[u8]) -> (Vec<(usize, String)>, Vec<String>) {
     let (lines, problems) = prepare("x.env", bytes);
     (
@@ -42,7 +42,7 @@ fn a_value_reaches_the_parser_escaped_and_in_double_quotes() {
 }
 
 #[test]
-fn what_could_be_read_in_two_ways_is_refused() {
+fn ambiguous_lines_are_rejected() {
     for (text, why) in [
         ("NODE_ID", "there is no = right after \"NODE_ID\""),
         ("NODE_ID: a", "there is no = right after \"NODE_ID\""),
@@ -71,12 +71,12 @@ fn what_could_be_read_in_two_ways_is_refused() {
 }
 
 #[test]
-fn a_line_that_cannot_be_read_is_not_shown() {
+fn errors_do_not_quote_an_invalid_line() {
     for text in ["hunter2-is-the-password", "REDIS_PASSWORD hunter2", "REDIS_PASSWORD: hunter2"] {
         let (_, bad) = lines(text.as_bytes());
         assert!(!bad[0].contains("hunter2"), "{bad:?}");
     }
-    assert!(parsed("x.env", 3, None).unwrap_err().to_string().starts_with("x.env:3: "));
+    assert!(convert_parser_result("x.env", 3, None).unwrap_err().to_string().starts_with("x.env:3: "));
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn lines_may_end_with_cr_alone() {
 }
 
 #[test]
-fn every_line_is_looked_at() {
+fn lines_after_an_invalid_line_are_still_read() {
     let text = b"\xef\xbb\xbfA=1\r\n\r\n  # no\r\nB\xff=2\r\nC=3\nD='\nE=5";
     let (good, bad) = lines(text);
     let numbers: Vec<usize> = good.iter().map(|(number, _)| *number).collect();
@@ -113,7 +113,7 @@ fn a_huge_line_is_refused_with_its_number() {
 }
 
 #[test]
-fn what_is_no_env_file_has_few_problems() {
+fn problems_and_sizes_are_capped_and_other_encodings_are_handled() {
     let (good, bad) = lines(&b"\x7fELF\n".repeat(100_000));
     assert_eq!((good.len(), bad.len()), (0, 21));
     let (good, bad) = lines(&b"A=1\n".repeat(100_000));

@@ -12,7 +12,7 @@ fn inputs() -> Inputs {
 }
 
 #[test]
-fn flag_environment_file_default() {
+fn flags_override_environment_which_overrides_files_and_defaults() {
     let mut given = inputs();
     let level = |given: &Inputs| {
         let resolved = resolve(given.clone()).unwrap();
@@ -32,7 +32,7 @@ fn flag_environment_file_default() {
 }
 
 #[test]
-fn a_later_file_outdoes_an_earlier_one() {
+fn later_file_overrides_an_earlier_one() {
     let mut given = inputs();
     given.files.push(file("b.env", "NODE_PORT=8009\nPEER_ADDRESSES=\n"));
     let resolved = resolve(given).unwrap();
@@ -59,7 +59,7 @@ fn the_source_of_a_bad_value_is_named() {
 }
 
 #[test]
-fn one_key_twice_in_a_file() {
+fn duplicate_key_is_an_error_if_values_differ_and_otherwise_a_warning() {
     let mut given = inputs();
     given.files.push(file("b.env", "NODE_PORT=1\nLOG_LEVEL=warn\nNODE_PORT=2\nLOG_LEVEL=warn\n"));
     let refused = resolve(given).unwrap_err();
@@ -85,7 +85,7 @@ fn unknown_keys_are_warnings_and_have_a_limit() {
 }
 
 #[test]
-fn a_hostile_file_name_stays_on_its_line() {
+fn control_characters_in_file_names_are_escaped() {
     let mut given = inputs();
     given.files.push(file("b\n\u{1b}[31m.env", "NODE_PORT=x\n"));
     let report = resolve(given).unwrap_err().to_string();
@@ -94,7 +94,7 @@ fn a_hostile_file_name_stays_on_its_line() {
 }
 
 #[test]
-fn a_machine_without_a_usable_name_must_be_told_one() {
+fn wildcard_host_with_invalid_host_name_requires_node_advertise() {
     let mut given = inputs();
     given.host_name = "my box".to_owned();
     given.files.push(file("b.env", "NODE_HOST=0.0.0.0\nCLUSTER_SECRET=x\n"));

@@ -9,7 +9,7 @@ fn every_key_is_found_by_its_name() {
 }
 
 #[test]
-fn a_misspelt_key_has_a_nearest_one() {
+fn misspelled_keys_resolve_to_the_nearest_key() {
     for (name, nearest) in [
         ("NODE_PROT", Some(Key::NodePort)),
         ("NODEID", Some(Key::NodeId)),

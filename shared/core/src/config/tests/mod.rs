@@ -24,8 +24,8 @@ fn file(name: &str, text: &str) -> EnvFile {
     EnvFile { name: name.to_owned(), lines }
 }
 
-/// The configuration that one such file makes.
-fn read(text: &str) -> Result<Resolved, Refused> {
+/// Resolves a configuration from a single file with the contents `text`.
+fn resolve_file(text: &str) -> Result<Resolved, Refused> {
     resolve(Inputs {
         files: vec![file("node.env", text)],
         host_name: "box".to_owned(),
@@ -33,9 +33,9 @@ fn read(text: &str) -> Result<Resolved, Refused> {
     })
 }
 
-/// The same, with a good node before it.
-fn node(text: &str) -> Result<Resolved, Refused> {
-    read(&format!("{GOOD}{text}"))
+/// Resolves the configuration of a valid node, with the lines in `text` appended to its file.
+fn resolve_with_valid_node(text: &str) -> Result<Resolved, Refused> {
+    resolve_file(&format!("{GOOD}{text}"))
 }
 
 const GOOD: &str = "NODE_ID=lock-node-1\nNODE_TYPE=lock\nNODE_PORT=8001\n\

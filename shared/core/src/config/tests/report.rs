@@ -1,9 +1,9 @@
-use super::read;
+use super::resolve_file;
 
-/// What a user reads who got much wrong, to the letter.
+/// Checks the exact report that a user sees for a file with many mistakes.
 #[test]
-fn all_problems_at_once() {
-    let refused = read(
+fn report_lists_all_problems_with_their_fixes() {
+    let refused = resolve_file(
         "NODE_ID=lock node\n\
          NODE_TYPE=lokc\n\
          NODE_HOST=http://localhost\n\

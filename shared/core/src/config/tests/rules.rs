@@ -1,10 +1,10 @@
-use super::{file, node, problems, read, setting, warnings};
+use super::{file, resolve_with_valid_node, problems, resolve_file, setting, warnings};
 use crate::config::{Inputs, Key, LogFormat, Redis, Secret, Store, Timers, resolve};
 use crate::node::Role;
 
 #[test]
-fn six_keys_make_a_node() {
-    let resolved = read(
+fn basic_node_file_resolves_with_defaults() {
+    let resolved = resolve_file(
         "NODE_ID=lock-node-1\nNODE_TYPE=lock\nNODE_HOST=10.0.0.1\nNODE_PORT=8001\n\
          PEER_ADDRESSES=http://10.0.0.2:8001, http://10.0.0.3:8001/\n\
          REDIS_HOST=localhost\nREDIS_PORT=6380\nCLUSTER_SECRET=x\n",
@@ -26,7 +26,7 @@ fn six_keys_make_a_node() {
     assert_eq!(warnings(&resolved), Vec::<String>::new());
 }
 
-/// One value of one key, in a node that is good otherwise.
+/// Each case adds one invalid setting to an otherwise valid node.
 #[test]
 fn bad_values_are_named_with_key_line_and_value() {
     for (line, why) in [
@@ -65,7 +65,7 @@ fn bad_values_are_named_with_key_line_and_value() {
         ("METRICS_ADDR=0.0.0.0:8001", "has the same port as the node itself"),
         ("REDIS_PASSWORD=a\u{7}b", "REDIS_PASSWORD contains the control character '\\u{7}'"),
     ] {
-        let refused = node(line).unwrap_err();
+        let refused = resolve_with_valid_node(line).unwrap_err();
         let found = problems(&refused);
         assert_eq!(found.len(), 1, "{line}: {found:?}");
         assert!(found[0].starts_with("node.env:5: ") && found[0].contains(why), "{found:?}");
@@ -75,20 +75,20 @@ fn bad_values_are_named_with_key_line_and_value() {
 }
 
 #[test]
-fn bad_identities_are_named() {
+fn invalid_node_ids_ports_and_types_are_rejected() {
     let rest = "NODE_TYPE=lock\nNODE_PORT=8001\n";
     let long = "x".repeat(65);
     for bad in ["..", ".a", "a/b", "a b", "a\tb", "é", "a:1", long.as_str(), "-x", "${HOSTNAME}"] {
-        let found = problems(&read(&format!("NODE_ID={bad}\n{rest}")).unwrap_err());
+        let found = problems(&resolve_file(&format!("NODE_ID={bad}\n{rest}")).unwrap_err());
         assert_eq!(found.len(), 1, "{bad}: {found:?}");
         assert!(found[0].starts_with("node.env:1: "), "{found:?}");
     }
     for good in ["1", "node-lock-1", "node_lock_1", "4f2a.local", &"x".repeat(64)] {
-        assert_eq!(read(&format!("NODE_ID={good}\n{rest}")).unwrap().config.node_id, good);
+        assert_eq!(resolve_file(&format!("NODE_ID={good}\n{rest}")).unwrap().config.node_id, good);
     }
     for port in ["0", "65536", "http", "80 01", "8001.0"] {
         let text = format!("NODE_ID=a\nNODE_TYPE=lock\nNODE_PORT={port}");
-        let found = problems(&read(&text).unwrap_err());
+        let found = problems(&resolve_file(&text).unwrap_err());
         assert_eq!(
             found,
             [format!("node.env:3: NODE_PORT: \"{port}\" is not a port, a number from 1 to 65535")]
@@ -96,14 +96,14 @@ fn bad_identities_are_named() {
     }
     for role in ["locks", "raft", "1"] {
         let text = format!("NODE_ID=a\nNODE_PORT=1\nNODE_TYPE={role}");
-        let found = problems(&read(&text).unwrap_err());
+        let found = problems(&resolve_file(&text).unwrap_err());
         assert_eq!(found, [format!("node.env:3: NODE_TYPE: \"{role}\" is not a node type")]);
     }
 }
 
 #[test]
-fn what_has_no_default_must_be_set() {
-    let found = problems(&read("NODE_ID=\n").unwrap_err());
+fn missing_required_keys_are_reported() {
+    let found = problems(&resolve_file("NODE_ID=\n").unwrap_err());
     assert_eq!(
         found,
         [
@@ -115,7 +115,7 @@ fn what_has_no_default_must_be_set() {
 }
 
 #[test]
-fn a_node_among_its_own_peers_is_left_out() {
+fn own_address_is_removed_from_peers_with_a_warning() {
     for (host, own) in [
         ("127.0.0.1", "127.0.0.1:8001"),
         ("127.0.0.1", "http://localhost:8001/"),
@@ -125,7 +125,7 @@ fn a_node_among_its_own_peers_is_left_out() {
         ("::", "127.0.0.1:8001"),
         ("10.0.0.7", "10.0.0.7:8001"),
     ] {
-        let resolved = read(&format!(
+        let resolved = resolve_file(&format!(
             "NODE_ID=a\nNODE_TYPE=lock\nNODE_HOST={host}\nNODE_PORT=8001\n\
              PEER_ADDRESSES={own},other:8001\nCLUSTER_SECRET=x\n"
         ))
@@ -139,12 +139,12 @@ fn a_node_among_its_own_peers_is_left_out() {
 }
 
 #[test]
-fn where_a_node_is_reached() {
+fn advertised_address_is_derived_from_host_unless_set() {
     let at = |lines: &str| {
         let text = format!(
             "NODE_ID=a\nNODE_TYPE=lock\nNODE_PORT=8001\nPEER_ADDRESSES=p:1\nCLUSTER_SECRET=x\n{lines}"
         );
-        read(&text).unwrap()
+        resolve_file(&text).unwrap()
     };
     assert_eq!(at("").config.advertise, "127.0.0.1:8001");
     assert_eq!(at("NODE_HOST=::1").config.advertise, "[::1]:8001");
@@ -159,10 +159,10 @@ fn where_a_node_is_reached() {
     assert_eq!(warnings(&at("NODE_HOST=0.0.0.0\nNODE_ADVERTISE=n:1")), Vec::<String>::new());
 }
 
-/// A whole cluster on one machine, each node at an address of its own.
+/// A whole cluster can run on one machine, with a different loopback address for each node.
 #[test]
-fn one_port_at_several_loopback_addresses() {
-    let resolved = read(
+fn peers_may_share_a_port_on_different_loopback_addresses() {
+    let resolved = resolve_file(
         "NODE_ID=a\nNODE_TYPE=lock\nNODE_HOST=127.0.0.2\nNODE_PORT=8001\n\
          PEER_ADDRESSES=127.0.0.1:8001,127.0.0.3:8001\n",
     )
@@ -173,20 +173,21 @@ fn one_port_at_several_loopback_addresses() {
 }
 
 #[test]
-fn a_node_that_its_peers_cannot_reach_is_told_so() {
+fn loopback_listener_with_remote_peers_gets_a_warning() {
     let found = |lines: &str| {
         let text = format!("NODE_ID=a\nNODE_TYPE=lock\nNODE_PORT=8001\n{lines}");
-        warnings(&read(&text).unwrap()).join("\n")
+        warnings(&resolve_file(&text).unwrap()).join("\n")
     };
     let why = found("PEER_ADDRESSES=10.0.0.2:8001,10.0.0.3:8001");
     assert!(why.contains("NODE_HOST=127.0.0.1 can only be reached from this machine"), "{why}");
-    // Others reach it through something else; names may be those of this machine.
+    // No warning if another address is advertised, or if the peer is a host name, which may refer
+    // to this machine.
     assert_eq!(found("PEER_ADDRESSES=10.0.0.2:8001\nNODE_ADVERTISE=10.0.0.1:8001"), "");
     assert_eq!(found("PEER_ADDRESSES=db2:8002"), "");
 }
 
 #[test]
-fn what_kubernetes_says_of_services_is_no_setting() {
+fn kubernetes_service_variables_are_ignored_with_a_warning() {
     for (role, port) in [("lock", 6379), ("queue", 6380)] {
         let lines = format!(
             "NODE_ID=a\nNODE_TYPE={role}\nNODE_PORT=9001\nPEER_ADDRESSES=b:1\nREDIS_HOST=redis\n\
@@ -211,7 +212,7 @@ fn what_kubernetes_says_of_services_is_no_setting() {
 fn members_are_equal_however_they_are_spelt() {
     let members = |port: u16, peers: &str| {
         let text = format!("NODE_ID=a\nNODE_TYPE=lock\nNODE_PORT={port}\nPEER_ADDRESSES={peers}");
-        read(&text).unwrap().config.members()
+        resolve_file(&text).unwrap().config.members()
     };
     let first = members(8001, "localhost:8002,127.0.0.1:8003");
     assert_eq!(first, ["127.0.0.1:8001", "127.0.0.1:8002", "127.0.0.1:8003"]);
@@ -219,10 +220,10 @@ fn members_are_equal_however_they_are_spelt() {
 }
 
 #[test]
-fn a_node_without_peers_is_told_so() {
+fn node_without_peers_gets_a_warning() {
     let text = "NODE_ID=a\nNODE_TYPE=lock\nNODE_PORT=1\nPEER_ADDRESES=b:1\n";
     assert_eq!(
-        warnings(&read(text).unwrap()),
+        warnings(&resolve_file(text).unwrap()),
         [
             "node.env:4: \"PEER_ADDRESES\" is not a key; did you mean PEER_ADDRESSES?",
             "not set: PEER_ADDRESSES lists no other node: this node forms a cluster of one",
@@ -231,9 +232,9 @@ fn a_node_without_peers_is_told_so() {
 }
 
 #[test]
-fn the_store_follows_redis() {
+fn store_is_derived_from_role_and_redis_settings() {
     let store = |lines: &str| {
-        read(&format!("NODE_ID=a\nNODE_PORT=1\n{lines}")).map(|resolved| resolved.config.store)
+        resolve_file(&format!("NODE_ID=a\nNODE_PORT=1\n{lines}")).map(|resolved| resolved.config.store)
     };
     assert_eq!(store("NODE_TYPE=queue"), Ok(Store::Raft));
     assert_eq!(store("NODE_TYPE=queue\nREDIS_HOST=r"), Ok(Store::Redis));
@@ -264,7 +265,7 @@ fn the_store_follows_redis() {
 #[test]
 fn secrets_are_masked_everywhere() {
     let resolved =
-        node("REDIS_HOST=r\nREDIS_USERNAME=u\nREDIS_PASSWORD= a$b#c \nREDIS_DB=3\nREDIS_TLS=Yes\n")
+        resolve_with_valid_node("REDIS_HOST=r\nREDIS_USERNAME=u\nREDIS_PASSWORD= a$b#c \nREDIS_DB=3\nREDIS_TLS=Yes\n")
             .unwrap();
     assert_eq!(
         resolved.config.redis,
@@ -288,8 +289,8 @@ fn secrets_are_masked_everywhere() {
 }
 
 #[test]
-fn a_node_can_name_itself() {
-    let mut resolved = read("NODE_ID=auto\nNODE_TYPE=queue\nNODE_PORT=9001\n").unwrap();
+fn node_id_auto_generates_a_name_from_the_host_name() {
+    let mut resolved = resolve_file("NODE_ID=auto\nNODE_TYPE=queue\nNODE_PORT=9001\n").unwrap();
     assert!(resolved.needs_name());
     assert_eq!(resolved.config.data_dir, "data/queue/auto-box-9001");
     let name = resolved.new_name(0x1f);
@@ -305,8 +306,8 @@ fn a_node_can_name_itself() {
 }
 
 #[test]
-fn timers_are_held_against_each_other() {
-    let timers = |lines: &str| node(lines).map(|resolved| resolved.config.timers);
+fn raft_timers_are_validated_against_each_other() {
+    let timers = |lines: &str| resolve_with_valid_node(lines).map(|resolved| resolved.config.timers);
     let good = "RAFT_HEARTBEAT_MS=50\nRAFT_ELECTION_MIN_MS=150\nRAFT_ELECTION_MAX_MS=300\n";
     let meant = Timers { heartbeat_ms: 50, election_min_ms: 150, election_max_ms: 300 };
     assert_eq!(timers(good), Ok(meant));
@@ -318,8 +319,8 @@ fn timers_are_held_against_each_other() {
 }
 
 #[test]
-fn log_levels_by_target() {
-    let level = |text: &str| node(&format!("LOG_LEVEL={text}\n")).unwrap().config.log_level;
+fn log_level_accepts_per_target_filters() {
+    let level = |text: &str| resolve_with_valid_node(&format!("LOG_LEVEL={text}\n")).unwrap().config.log_level;
     assert_eq!(level("WARN"), "WARN");
     assert_eq!(level("info, dsd::raft=debug ,"), "info,dsd::raft=debug");
     assert_eq!(level("off"), "off");

@@ -1,17 +1,17 @@
 //! Access control: invalid values, and missing settings.
 
-use super::{GOOD, file, node, problems, warnings};
+use super::{GOOD, file, resolve_with_valid_node, problems, warnings};
 use crate::config::{Inputs, LimitsConfig, files_to_read, is_exposed, resolve, secret_files};
 
-/// What one such line, in a node that is good otherwise, is told.
+/// Returns the problems that `lines` cause in an otherwise valid node file.
 fn told(lines: &str) -> Vec<String> {
-    let refused = node(lines).unwrap_err();
+    let refused = resolve_with_valid_node(lines).unwrap_err();
     assert!(refused.problems.iter().all(|problem| !problem.fix.is_empty()), "{refused}");
     problems(&refused)
 }
 
 #[test]
-fn limits_have_ends() {
+fn limits_are_validated_against_their_ranges() {
     for (key, value, least, most) in [
         ("MAX_CLIENTS", "0", 1, 1_000_000),
         ("MAX_CLIENTS", "many", 1, 1_000_000),
@@ -47,8 +47,8 @@ fn limits_have_ends() {
         sqs: true,
         resp: true,
     };
-    assert_eq!(node(lines).unwrap().config.limits, meant);
-    // Two peers that greet leave no room for a leader's log.
+    assert_eq!(resolve_with_valid_node(lines).unwrap().config.limits, meant);
+    // The discovery connections of two peers would leave none for the leader's log.
     for few in [1, 4] {
         let why = format!("MAX_NODES={few} is too small for the nodes in PEER_ADDRESSES");
         let found = told(&format!("MAX_NODES={few}"));
@@ -60,7 +60,7 @@ fn limits_have_ends() {
 }
 
 #[test]
-fn files_with_secrets_are_known() {
+fn secret_files_lists_every_file_that_holds_a_secret() {
     let lines = "CLUSTER_SECRET=x\nREDIS_PASSWORD_FILE=p\nTOKENS_FILE=t\n";
     let mut inputs =
         Inputs { files: vec![file("node.env", &format!("{GOOD}{lines}"))], ..Inputs::default() };
@@ -72,7 +72,7 @@ fn files_with_secrets_are_known() {
 }
 
 #[test]
-fn what_belongs_together_is_missed() {
+fn incomplete_or_conflicting_security_settings_are_rejected() {
     for (lines, why) in [
         (
             "CLUSTER_SECRET_PREVIOUS=x",
@@ -107,12 +107,12 @@ fn what_belongs_together_is_missed() {
     for lines in ["NODE_HOST=0.0.0.0\nNODE_ADVERTISE=a:1", "METRICS_ADDR=0.0.0.0:9"] {
         let [open] = &told(lines)[..] else { panic!("{lines}: one problem") };
         assert!(open.contains("=0.0.0.0 without CLUSTER_SECRET would give access"), "{open}");
-        assert!(node(&format!("{lines}\nDSYNC_INSECURE=1")).is_ok());
+        assert!(resolve_with_valid_node(&format!("{lines}\nDSYNC_INSECURE=1")).is_ok());
     }
 }
 
 #[test]
-fn files_of_secrets_are_read_or_named() {
+fn secret_files_are_read_and_empty_or_unreadable_ones_are_rejected() {
     for name in ["CLUSTER_SECRET_FILE", "REDIS_PASSWORD_FILE"] {
         let good = GOOD.replace("NODE_TYPE=lock", "NODE_TYPE=queue");
         let with = |text: Result<&str, &str>| {
@@ -132,23 +132,24 @@ fn files_of_secrets_are_read_or_named() {
             [(Ok(" \n"), "is empty"), (Err("cannot be read: gone"), "cannot be read: gone")]
         {
             let refused = with(text).unwrap_err();
-            // Its name is left out: it may be the secret itself.
+            // The file name is omitted, because it may be the secret itself.
             let told = format!("node.env:6: the file in {name} {why}");
             assert_eq!(problems(&refused), [told]);
         }
     }
 }
 
-/// The environment may be that of all nodes, and its secret only that of some.
+/// All nodes may share one environment, while only some can read the Redis password file.
 #[test]
 fn a_lock_node_needs_no_secret_of_redis() {
-    let inputs = closed("REDIS_HOST=r\nREDIS_USERNAME=u\nREDIS_PASSWORD_FILE=shut", &[]);
+    let inputs = inputs_with_secret_files("REDIS_HOST=r\nREDIS_USERNAME=u\nREDIS_PASSWORD_FILE=shut", &[]);
     let config = resolve(inputs).unwrap().config;
     assert!(config.redis.is_some_and(|redis| redis.password.is_none()));
 }
 
-/// A closed node with these lines and variables, where each file `a` has the secret a, and so on.
-fn closed(lines: &str, environment: &[(&str, &str)]) -> Inputs {
+/// Returns the inputs of a valid node with extra lines and variables. The secret files `a` and
+/// `also-a` contain "a", and so on. The file `none` is blank, and `shut` is unreadable.
+fn inputs_with_secret_files(lines: &str, environment: &[(&str, &str)]) -> Inputs {
     let pair = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
     let mut inputs = Inputs {
         files: vec![file("node.env", &format!("{GOOD}{lines}\n"))],
@@ -169,9 +170,9 @@ fn closed(lines: &str, environment: &[(&str, &str)]) -> Inputs {
 }
 
 #[test]
-fn a_secret_that_the_environment_hides_is_told() {
+fn secret_overridden_by_the_environment_gets_a_warning() {
     let environment = [("CLUSTER_SECRET_FILE", "a"), ("CLUSTER_SECRET_PREVIOUS_FILE", "none")];
-    let told = |lines: &str| warnings(&resolve(closed(lines, &environment)).unwrap());
+    let told = |lines: &str| warnings(&resolve(inputs_with_secret_files(lines, &environment)).unwrap());
     assert_eq!(told(""), [""; 0]);
     for same in ["CLUSTER_SECRET_FILE=a", "CLUSTER_SECRET_FILE=also-a"] {
         assert_eq!(told(same), [""; 0], "{same}");
@@ -186,15 +187,15 @@ fn a_secret_that_the_environment_hides_is_told() {
             "{warning}"
         );
     }
-    let by_value = resolve(closed("CLUSTER_SECRET=hunter2", &[("CLUSTER_SECRET", "hunter3")]));
+    let by_value = resolve(inputs_with_secret_files("CLUSTER_SECRET=hunter2", &[("CLUSTER_SECRET", "hunter3")]));
     let [warning] = &warnings(&by_value.unwrap())[..] else { panic!("one warning") };
     assert!(warning.contains("CLUSTER_SECRET has no effect") && !warning.contains("hunter"));
 }
 
 #[test]
-fn the_file_of_the_other_secret_may_be_empty() {
+fn previous_secret_file_may_be_empty() {
     let other = |lines: &str| {
-        let resolved = resolve(closed(lines, &[("CLUSTER_SECRET_FILE", "a")])).unwrap();
+        let resolved = resolve(inputs_with_secret_files(lines, &[("CLUSTER_SECRET_FILE", "a")])).unwrap();
         let previous = resolved.config.security.previous.clone();
         (previous.map(|secret| secret.expose().to_owned()), warnings(&resolved).len())
     };
@@ -204,9 +205,9 @@ fn the_file_of_the_other_secret_may_be_empty() {
         other("CLUSTER_SECRET_PREVIOUS_FILE=none\nCLUSTER_SECRET_PREVIOUS=b"),
         (Some("b".to_owned()), 0)
     );
-    // One that is the same lets nobody else in.
+    // A previous secret that equals the current one has no effect, so it causes a warning.
     assert_eq!(other("CLUSTER_SECRET_PREVIOUS_FILE=also-a"), (Some("a".to_owned()), 1));
     let shut =
-        resolve(closed("CLUSTER_SECRET_PREVIOUS_FILE=shut", &[("CLUSTER_SECRET_FILE", "a")]));
+        resolve(inputs_with_secret_files("CLUSTER_SECRET_PREVIOUS_FILE=shut", &[("CLUSTER_SECRET_FILE", "a")]));
     assert_eq!(problems(&shut.unwrap_err()).len(), 1);
 }
