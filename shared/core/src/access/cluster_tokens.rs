@@ -233,7 +233,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nodes_agree_in_any_order(a in any_list(), b in any_list(), c in any_list()) {
+        fn merging_is_order_independent_and_round_trips_through_text(a in any_list(), b in any_list(), c in any_list()) {
             let all = a.merged(&b).merged(&c);
             prop_assert_eq!(&c.merged(&a).merged(&b.merged(&a)), &all);
             prop_assert_eq!(&ClusterTokens::parse(&all.print()).unwrap(), &all);
@@ -242,21 +242,21 @@ mod tests {
     }
 
     #[test]
-    fn an_old_file_brings_no_token_back() {
+    fn stale_token_file_does_not_restore_a_revoked_token() {
         let old = TokenList { entries: vec![entry(1, Right::Admin)], revoked: Vec::new() };
         assert_eq!(ClusterTokens::default().merged_with_file(&old), old);
         assert_eq!(ClusterTokens::of([], revocations([1])).merged_with_file(&old).entries, []);
     }
 
     #[test]
-    fn the_revocations_of_a_list_end_tokens_and_bring_none() {
+    fn only_revocations_revokes_tokens_and_grants_none() {
         let saved = ClusterTokens::of([entry(2, Right::Admin)], revocations([1]));
         let file = TokenList { entries: vec![entry(1, Right::Admin)], revoked: Vec::new() };
         assert_eq!(saved.only_revocations().merged_with_file(&file).entries, []);
     }
 
     #[test]
-    fn a_full_list_takes_no_token_but_the_revocation_of_each() {
+    fn full_list_rejects_new_tokens_but_accepts_revocations() {
         let tokens = |numbers: std::ops::Range<u16>| numbers.map(|n| entry(n, Right::Reader));
         for full in [
             ClusterTokens::of(tokens(0..1_000), []),

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_uri_names_a_node_whole_or_not_at_all() {
+    fn parse_accepts_only_complete_member_uris() {
         let uri = "dsync://c1/lock/node-lock-1";
         let member = Member::parse(uri).unwrap();
         assert_eq!((member.role, member.node.as_str()), (Role::Lock, "node-lock-1"));

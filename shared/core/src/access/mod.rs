@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_right_includes_those_before() {
+    fn rights_are_ordered_and_parse_from_their_names() {
         assert!(Right::Reader < Right::Writer && Right::Writer < Right::Admin);
         for right in Right::ALL {
             assert_eq!(Right::parse(right.as_str()), Some(right));

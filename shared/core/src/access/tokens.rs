@@ -5,8 +5,8 @@
 //! writer   ci         9f86d081884c7d65…                   1830297600
 //! reader   prometheus 60303ae22b998861…                   never
 //! ```
-//! A token that is only for some names stands in a second file beside it ([`scoped_tokens_file`]), because nodes of the
-//! first release cannot read such a line. Its last word has what the names begin with:
+//! Tokens that are limited to name prefixes are stored in a second file ([`scoped_tokens_file`]),
+//! because nodes of the first release cannot parse their lines. The last field lists the prefixes:
 //! ```text
 //! writer   web        ef2d127de37b942b…                   never      web/,mails
 //! ```
@@ -29,25 +29,25 @@ pub const TOKENS_NAMED: &str = "TOKENS_FILE names";
 /// the old list.
 pub const TOKENS_FAILURE: &str = "TOKENS_FILE failure";
 
-/// One token. The token itself cannot be derived from it.
+/// A named token. Only its hash is stored, so the token cannot be recovered from the entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// What its holder may do.
+    /// The permission level that the token grants.
     pub right: Right,
     /// Name of the token, for humans.
     pub name: String,
-    /// SHA-256 of its text.
+    /// The SHA-256 hash of the token.
     pub hash: [u8; 32],
-    /// When it expires, in seconds since 1970; `None`: never.
+    /// The expiry time in seconds since the Unix epoch, or `None` if the token never expires.
     pub ends_s: Option<u64>,
-    /// It is only for names that begin with one of these texts; empty: for all.
+    /// The name prefixes that the token is limited to. If empty, the token applies to all names.
     pub prefixes: Vec<String>,
 }
 
 /// The tokens of a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TokenList {
-    /// In the order of the file.
+    /// The tokens, in the order in which the file lists them.
     pub entries: Vec<Entry>,
     /// The tokens that were revoked, oldest first.
     pub revoked: Vec<Revocation>,
@@ -63,7 +63,7 @@ const REVOKED: &str = "# revoked ";
 const REVOKED_IN_FILE: usize = 1_000;
 /// Maximum number of tokens in a list: each is compared with the token of a caller.
 pub(super) const TOKENS_MAX: usize = 1_000;
-/// Maximum length of a name.
+/// Maximum length of a token name, in bytes.
 const NAME_MAX: usize = 64;
 /// Length of the prefix of a hash that identifies a token in reports.
 const MARK_BYTES: usize = 4;
@@ -79,7 +79,7 @@ impl TokenList {
     /// Parses the text of a file.
     ///
     /// # Errors
-    /// The first invalid line, with its number.
+    /// Returns the number of the first invalid line and the reason, or reports too many tokens.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut list = Self::default();
         list.add(text)?;
@@ -145,12 +145,12 @@ impl TokenList {
         (marks.join(" "), names.join(" "))
     }
 
-    /// The token with that hash, unless it has expired. Compares all entries completely, so that
-    /// the time it takes reveals nothing.
+    /// Returns the token with the given hash, unless it has expired. Every entry is compared in
+    /// full, so that the timing does not reveal which one matched.
     pub fn find(&self, hash: &[u8; 32], now_s: u64) -> Option<&Entry> {
         let mut found = None;
         for entry in &self.entries {
-            if same(&entry.hash, hash) {
+            if constant_time_eq(&entry.hash, hash) {
                 found = Some(entry);
             }
         }
@@ -188,14 +188,14 @@ impl Entry {
             [limits] => limits.split(',').map(str::to_owned).collect(),
             [..] => return Err(FORM.to_owned()),
         };
-        // Every name begins with an empty text.
+        // An empty prefix would match every name.
         if prefixes.iter().any(String::is_empty) {
             return Err("one of the prefixes is empty".to_owned());
         }
         // The wrong word may be a token, so no message may contain it.
         let right = Right::parse(right).ok_or("the first word is not reader, writer or admin")?;
         check_name(name)?;
-        let hash = unhex(hash).ok_or("the hash is not 64 hexadecimal digits")?;
+        let hash = parse_hex_hash(hash).ok_or("the hash is not 64 hexadecimal digits")?;
         let ends_s =
             match *ends {
                 "never" => None,
@@ -215,7 +215,7 @@ pub(super) fn parse_revocation(line: &str) -> Option<Revocation> {
 /// Checks the name of a token.
 ///
 /// # Errors
-/// The rule that is broken.
+/// Returns a message that states the naming rule.
 pub fn check_name(name: &str) -> Result<(), String> {
     let letter = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-' | b'@');
     let good = !name.is_empty() && name.len() <= NAME_MAX && name.bytes().all(letter);
@@ -223,11 +223,11 @@ pub fn check_name(name: &str) -> Result<(), String> {
     if good { Ok(()) } else { Err(format!("the name is not valid: {rule}")) }
 }
 
-fn same(a: &[u8; 32], b: &[u8; 32]) -> bool {
+fn constant_time_eq(a: &[u8; 32], b: &[u8; 32]) -> bool {
     a.iter().zip(b).fold(0, |differs, (x, y)| differs | (x ^ y)) == 0
 }
 
-/// Hexadecimal digits.
+/// Encodes bytes as lowercase hexadecimal digits.
 pub fn hex(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len() * 2);
     for byte in bytes {
@@ -236,7 +236,7 @@ pub fn hex(bytes: &[u8]) -> String {
     text
 }
 
-fn unhex(text: &str) -> Option<[u8; 32]> {
+fn parse_hex_hash(text: &str) -> Option<[u8; 32]> {
     let digits: Vec<u8> = text
         .chars()
         .map(|c| c.to_digit(16).and_then(|d| u8::try_from(d).ok()))
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_printed_is_read_again() {
+    fn token_list_round_trips_through_text() {
         let prefixes = vec!["web/".to_owned(), "mails".to_owned()];
         let limited = Entry { prefixes, ..entry("web", 1, None) };
         let entries = vec![entry("ci", 7, None), entry("bot@x", 255, Some(9)), limited];
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_counts_until_its_end() {
+    fn token_is_found_by_exact_hash_until_it_expires() {
         let entries = vec![entry("a", 1, None), entry("b", 2, Some(100))];
         let list = TokenList { entries, revoked: Vec::new() };
         assert_eq!(list.find(&[1; 32], u64::MAX).map(|e| e.name.as_str()), Some("a"));
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_line_is_named() {
+    fn invalid_lines_are_rejected_with_the_reason() {
         let hash = "0".repeat(64);
         for (text, words) in [
             ("writer ci".to_owned(), "line 1: a line must be"),
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn no_word_of_a_line_is_repeated() {
+    fn parse_errors_never_quote_a_possible_token() {
         let token = "dsync-writer-aHVudGVyMg/";
         let hash = "0".repeat(64);
         for line in [
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_known_by_their_marks_in_any_order() {
+    fn fingerprints_depend_on_rights_but_not_on_order() {
         let a = entry("a", 1, None);
         let b = entry("b", 2, Some(9));
         let list = |entries: Vec<Entry>| TokenList { entries, revoked: Vec::new() }.marks().0;
