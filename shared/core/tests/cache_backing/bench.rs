@@ -1,4 +1,4 @@
-//! A machine with a clock.
+//! A test harness that drives the backing store's machine with a manual clock.
 
 use dsync_core::cache::command::{
     Command, CommandResult, Query, QueryResult, WritePayload, Writer,
@@ -21,7 +21,7 @@ pub(crate) fn set(value: Value, condition: Condition, ttl_ms: Option<u64>) -> Ac
     Action::Set { value, condition, ttl_ms }
 }
 
-pub(crate) fn by(key: &str, by: Writer, id: u128, action: Action) -> Command {
+pub(crate) fn write_command(key: &str, by: Writer, id: u128, action: Action) -> Command {
     let write = WritePayload::Apply(Op { request: id, action });
     Command::Write { key: name(key), by, id, write }
 }
@@ -35,7 +35,7 @@ pub(crate) struct Bench {
 }
 
 impl Bench {
-    /// That epoch is served.
+    /// Creates a machine that accepts writes in `epoch`.
     pub(crate) fn serving(epoch: u64) -> Self {
         let mut bench = Self::default();
         let view = View { epoch, ..View::default() };
@@ -58,7 +58,8 @@ impl Bench {
         self.machine.look(self.now, query)
     }
 
-    /// The machine of its own snapshot, which must be the same.
+    /// Returns the machine restored from its own snapshot, and checks that both encode to the same
+    /// bytes.
     pub(crate) fn restored(&self) -> BackingMachine {
         let bytes = postcard::to_stdvec(&self.machine.frozen()).unwrap();
         let mut machine = BackingMachine::restore(postcard::from_bytes(&bytes).unwrap()).unwrap();

@@ -1,4 +1,4 @@
-//! Tests of the backing store's machine through its public face.
+//! Tests of the backing store's machine through its public API.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::panic, reason = "a test fails by panicking")]
 #![expect(clippy::wildcard_enum_match_arm, reason = "a test is about the variants it names")]

@@ -1,4 +1,5 @@
-//! Fences, loads and locks as time passes, and through snapshots. Random histories compare the rest with Redis.
+//! Tests of fences, loads and locks over time and across snapshots. Other tests compare their
+//! remaining rules with Redis, using random histories.
 
 use dsync_core::cache::command::{Command, CommandResult, Query, QueryResult, Selector, Writer};
 use dsync_core::cache::edit::{Edit, EditKind};
@@ -9,9 +10,9 @@ use dsync_core::cache::marks::{FENCE_MS, INVALIDATIONS_MAX};
 use dsync_core::cache::op::{Condition, Outcome};
 use dsync_core::compat::format::Format;
 
-use crate::bench::{Bench, by, name, value};
+use crate::bench::{Bench, name, value, write_command};
 
-fn evicting() -> Bench {
+fn evicting_bench() -> Bench {
     let mut bench = Bench::serving(1);
     bench.run(Command::SetPolicy { policy: Policy::Evict, if_none: false });
     bench
@@ -19,7 +20,7 @@ fn evicting() -> Bench {
 
 fn edit(bench: &mut Bench, key: &str, edit: Edit) -> Outcome {
     let id = u128::from(bench.machine.index());
-    let done = bench.run(by(key, Writer::Home(1), id, edit.into()));
+    let done = bench.run(write_command(key, Writer::Home(1), id, edit.into()));
     assert_eq!(bench.restored(), bench.machine);
     let CommandResult::Written { outcome, .. } = done else { panic!("{done:?}") };
     outcome.unwrap()
@@ -29,7 +30,7 @@ fn set(expiry: Expiry, fence: Option<u64>) -> Edit {
     Edit { expiry, fence, ..Edit::new(EditKind::Set(value("1", &[]))) }
 }
 
-/// Evicts all that can be, and returns their number.
+/// Evicts all evictable keys. The result contains their number.
 fn evict_all(bench: &mut Bench) -> CommandResult {
     let QueryResult::Sample(all) = bench.look(&Query::Sample(vec![(0, 100)])) else { panic!() };
     let keys = all.into_iter().map(|one| (one.key, one.version)).collect();
@@ -47,9 +48,9 @@ fn fill(ticket: u64) -> Edit {
 }
 
 #[test]
-fn a_fence_outlives_its_key_by_an_hour_however_that_ends() {
+fn fence_lasts_an_hour_after_its_key_is_deleted_expired_or_evicted() {
     for end in ["delete", "expiry", "eviction"] {
-        let mut bench = evicting();
+        let mut bench = evicting_bench();
         edit(&mut bench, "k", set(Expiry::Never, Some(7)));
         bench.now += 5 * FENCE_MS;
         assert_eq!(edit(&mut bench, "k", set(Expiry::Never, Some(6))), Outcome::StaleFence(7));
@@ -72,8 +73,8 @@ fn a_fence_outlives_its_key_by_an_hour_however_that_ends() {
 }
 
 #[test]
-fn a_lock_stays_one_through_renewals() {
-    let mut bench = evicting();
+fn renewed_lock_stays_pinned() {
+    let mut bench = evicting_bench();
     let hour = Expiry::After(3_600_000);
     edit(&mut bench, "lock", Edit { condition: Condition::Absent, ..set(hour, None) });
     let touch = |expiry| Edit { expiry, ..Edit::new(EditKind::Touch) };
@@ -89,11 +90,11 @@ fn a_lock_stays_one_through_renewals() {
 }
 
 #[test]
-fn what_may_be_a_lock_of_an_earlier_format_is_one_from_the_log_and_from_a_snapshot() {
+fn possible_lock_from_format_2_is_pinned_in_both_log_and_snapshot() {
     let mut bench = Bench::serving(1);
     bench.machine.set_format(Format(2));
-    bench.run(by("lock", Writer::Home(1), 1, set(Expiry::After(9_000), None).into()));
-    bench.run(by("plain", Writer::Home(1), 2, set(Expiry::Never, None).into()));
+    bench.run(write_command("lock", Writer::Home(1), 1, set(Expiry::After(9_000), None).into()));
+    bench.run(write_command("plain", Writer::Home(1), 2, set(Expiry::Never, None).into()));
     assert_eq!(bench.restored(), bench.machine);
     bench.machine.set_format(Format(3));
     assert_eq!(evict_all(&mut bench), CommandResult::Evicted(0), "nobody has asked for it");
@@ -102,32 +103,32 @@ fn what_may_be_a_lock_of_an_earlier_format_is_one_from_the_log_and_from_a_snapsh
 }
 
 #[test]
-fn a_backup_brings_its_policy() {
+fn restore_uses_the_eviction_policy_of_the_backup() {
     let mut old = BackingMachine::new();
     old.set_format(Format(2));
     let mut refusing = Bench::serving(1);
     refusing.run(Command::SetPolicy { policy: Policy::Refuse, if_none: false });
     for (saved, policy) in [(old, Policy::Legacy), (refusing.machine, Policy::Refuse)] {
-        let restored = evicting().machine.restore_backup(saved.frozen(), 0).unwrap();
+        let restored = evicting_bench().machine.restore_backup(saved.frozen(), 0).unwrap();
         assert_eq!(restored.usage(0).policy, policy);
     }
 }
 
 #[test]
 fn a_restore_ends_the_loads_of_its_backup() {
-    let mut bench = evicting();
+    let mut bench = evicting_bench();
     let ticket = claim(&mut bench, 1).unwrap();
     bench.machine = bench.machine.restore_backup(bench.machine.frozen(), 0).unwrap();
     bench.run(Command::TakeOver { epoch: 2, skip: 0 });
-    let done = bench.run(by("k", Writer::Home(2), 9, fill(ticket).into()));
+    let done = bench.run(write_command("k", Writer::Home(2), 9, fill(ticket).into()));
     let is_refused =
         matches!(done, CommandResult::Written { outcome: Some(Outcome::Superseded), .. });
     assert!(is_refused, "{done:?}");
 }
 
 #[test]
-fn a_loader_that_is_late_is_replaced() {
-    let mut bench = evicting();
+fn expired_load_is_superseded_by_a_new_claim() {
+    let mut bench = evicting_bench();
     let first = claim(&mut bench, 1).unwrap();
     assert_eq!((claim(&mut bench, 1), claim(&mut bench, 2)), (Some(first), None));
     bench.now += 1_000;
@@ -137,9 +138,9 @@ fn a_loader_that_is_late_is_replaced() {
 }
 
 #[test]
-fn an_expired_value_is_kept_only_for_those_who_wait_and_until_it_is_deleted() {
+fn stale_value_is_visible_only_to_load_waiters_until_deleted_or_too_old() {
     for (waited, deletes, age) in [(150, false, Some(50)), (600, false, None), (150, true, None)] {
-        let mut bench = evicting();
+        let mut bench = evicting_bench();
         let ticket = claim(&mut bench, 1).unwrap();
         edit(&mut bench, "k", fill(ticket));
         bench.now += waited;
@@ -160,7 +161,7 @@ fn a_load_that_outlasts_the_remembered_invalidations_is_not_stored() {
     for (count, outcome) in
         [(INVALIDATIONS_MAX, Outcome::Set), (INVALIDATIONS_MAX + 1, Outcome::Superseded)]
     {
-        let mut bench = evicting();
+        let mut bench = evicting_bench();
         let ticket = claim(&mut bench, 1).unwrap();
         for number in 0..count {
             bench.run(Command::Invalidating(Selector::Prefix(format!("other{number}"))));

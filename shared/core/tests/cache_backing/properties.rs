@@ -1,4 +1,4 @@
-//! Random histories against the reference.
+//! Compares the machine with the reference implementation on random histories.
 
 use dsync_core::cache::command::{
     Command, CommandResult, Query, QueryResult, Selector, WritePayload, Writer,
@@ -15,18 +15,18 @@ use crate::reference::Reference;
 #[derive(Debug, Clone)]
 enum Act {
     Do(Command),
-    /// The command so many before this one is told again.
+    /// Resends an earlier command. The number says how many commands to go back.
     Again(usize),
     Wait(u64),
     Look(Query),
 }
 
-fn one(of: &'static [&'static str]) -> impl Strategy<Value = &'static str> {
+fn one_of(of: &'static [&'static str]) -> impl Strategy<Value = &'static str> {
     prop::sample::select(of)
 }
 
 fn key() -> impl Strategy<Value = &'static str> {
-    one(&["a", "a:1", "a:2", "b", "ü"])
+    one_of(&["a", "a:1", "a:2", "b", "ü"])
 }
 
 fn action() -> impl Strategy<Value = Action> {
@@ -36,8 +36,8 @@ fn action() -> impl Strategy<Value = Action> {
         1 => Just(Condition::Present),
         2 => (0_u64..40).prop_map(Condition::Version),
     ];
-    let text = one(&["", "x", "5", "-7", "9223372036854775807", "01"]);
-    let tags = prop::collection::vec(one(&["red", "blue"]), 0..3);
+    let text = one_of(&["", "x", "5", "-7", "9223372036854775807", "01"]);
+    let tags = prop::collection::vec(one_of(&["red", "blue"]), 0..3);
     let ttl = prop::option::weighted(0.4, 1_u64..3_000);
     let by = prop::sample::select(&[0, 1, -1, i64::MAX, i64::MIN][..]);
     prop_oneof![
@@ -55,14 +55,14 @@ fn session() -> impl Strategy<Value = Session> {
 }
 
 fn command() -> impl Strategy<Value = Command> {
-    let node = || one(&["n1", "n2"]);
+    let node = || one_of(&["n1", "n2"]);
     let by = prop_oneof![
         (node(), session()).prop_map(|(node, session)| Writer::Holder(name(node), session)),
         session().prop_map(|session| Writer::Home(session.epoch)),
     ];
     let write = prop_oneof![
         9 => action().prop_map(|action| WritePayload::Apply(Op { request: 0, action })),
-        1 => (one(&["p", "7"]), 0_u64..50).prop_map(|(text, version)| {
+        1 => (one_of(&["p", "7"]), 0_u64..50).prop_map(|(text, version)| {
             WritePayload::Put { value: value(text, &["red"]), version }
         }),
     ];
@@ -90,8 +90,8 @@ fn skip() -> impl Strategy<Value = u64> {
 
 fn query() -> impl Strategy<Value = Query> {
     let of = prop_oneof![
-        one(&["", "a", "a:", "z"]).prop_map(|prefix| Selector::Prefix(prefix.to_owned())),
-        one(&["red", "blue"]).prop_map(|tag| Selector::Tag(name(tag))),
+        one_of(&["", "a", "a:", "z"]).prop_map(|prefix| Selector::Prefix(prefix.to_owned())),
+        one_of(&["red", "blue"]).prop_map(|tag| Selector::Tag(name(tag))),
     ];
     let after = prop::option::of(key().prop_map(name));
     prop_oneof![
@@ -112,8 +112,8 @@ fn history() -> impl Strategy<Value = Vec<Act>> {
     prop::collection::vec(act, 1..120)
 }
 
-/// The reference counts no bytes.
-fn comparable(mut found: QueryResult) -> QueryResult {
+/// Clears the byte counts in a result, because the reference does not track them.
+fn without_byte_counts(mut found: QueryResult) -> QueryResult {
     if let QueryResult::Size(size) = &mut found {
         (size.bytes, size.limit) = (0, 0);
     }
@@ -137,7 +137,7 @@ fn run(acts: &[Act]) -> Result<(), String> {
                 continue;
             }
             Act::Look(query) => {
-                let result = comparable(bench.look(query));
+                let result = without_byte_counts(bench.look(query));
                 let expected = reference.look(bench.now, query);
                 if result != expected {
                     return Err(format!("{query:?}: {result:?}, the reference says {expected:?}"));
@@ -170,16 +170,16 @@ fn run(acts: &[Act]) -> Result<(), String> {
 }
 
 #[test]
-fn histories_follow_the_reference() {
+fn random_histories_match_the_reference_implementation() {
     let given = Config::default();
     let cases = given.cases.max(1_500);
     let mut runner = TestRunner::new(Config { cases, failure_persistence: None, ..given });
     runner.run(&history(), |acts| run(&acts).map_err(TestCaseError::fail)).unwrap();
 }
 
-/// One entry with many commands is many entries with one.
+/// One log entry with many commands gives the same results as one entry per command.
 #[test]
-fn batches_change_nothing() {
+fn batched_commands_give_the_same_results_as_single_commands() {
     let mut runner = TestRunner::new(Config { failure_persistence: None, ..Config::default() });
     let commands = prop::collection::vec(command(), 1..60);
     let outcome = runner.run(&commands, |mut commands| {

@@ -1,5 +1,5 @@
-//! The backing store's rules as they are read, without a thought for speed: every write that ever was is
-//! kept in a list, and what there is follows from it.
+//! A simple reference implementation of the backing store's rules, with no regard for speed. It
+//! keeps the last write of every key in a list, and derives all results from that list.
 
 use dsync_core::cache::command::{
     Command, CommandResult, KeyView, Query, QueryResult, Selector, Size, WriteId, WritePayload,
@@ -10,7 +10,7 @@ use dsync_core::cache::op::{Key, Outcome, Value};
 use dsync_core::cache::view::{View, partition_of};
 use dsync_core::protocol::name::Name;
 
-/// A key that was ever written.
+/// The last write of a key, which is kept even if the key was deleted or has expired.
 #[derive(Debug, Clone)]
 struct Entry {
     key: Key,
@@ -48,7 +48,7 @@ impl Reference {
         }
     }
 
-    fn may(&self, key: &Key, by: &Writer) -> bool {
+    fn may_write(&self, key: &Key, by: &Writer) -> bool {
         match by {
             Writer::Home(epoch) => *epoch == self.serving && self.serving > 0,
             Writer::Holder(node, session) => {
@@ -62,8 +62,8 @@ impl Reference {
         }
     }
 
-    /// The key as that write left it, if it was the last one and is known yet.
-    fn repeated(&self, now: u64, key: &Key, id: WriteId) -> Option<&Entry> {
+    /// Returns the key's entry if `id` is its last write and that write is still remembered.
+    fn find_repeated_write(&self, now: u64, key: &Key, id: WriteId) -> Option<&Entry> {
         let one = self.entries.iter().find(|one| one.key == *key)?;
         let known = match &one.value {
             Some(_) => one.until.is_none_or(|until| until > now),
@@ -75,9 +75,9 @@ impl Reference {
     pub(crate) fn run(&mut self, now: u64, command: &Command) -> CommandResult {
         match command {
             Command::Write { key, by, id, write } => {
-                let outcome = match self.repeated(now, key, *id) {
+                let outcome = match self.find_repeated_write(now, key, *id) {
                     Some(one) => one.last.1,
-                    None if !self.may(key, by) => return CommandResult::Fenced,
+                    None if !self.may_write(key, by) => return CommandResult::Fenced,
                     None => self.write(now, key, *id, write),
                 };
                 let (item, ttl_ms) = self.item(now, key);
@@ -134,7 +134,7 @@ impl Reference {
                 };
                 let next = self.versions + 1;
                 match changed {
-                    // Done again it has no second effect, so the write before it stays known.
+                    // This write is safe to execute again, so the previous write stays remembered.
                     Changed::Not => return Some(outcome),
                     Changed::To(value) => (Some(value), next, until, Some(outcome)),
                     Changed::Gone => (None, next, None, Some(outcome)),

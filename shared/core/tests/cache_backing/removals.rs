@@ -1,4 +1,5 @@
-//! What format 4 adds: bounded deletes, removals, moments, and pins that end.
+//! Tests of what format 4 adds: version-bounded deletes, bulk removals, absolute expiry times and
+//! unpinning.
 
 use dsync_core::cache::abandoned::{WriteStep, next_write_step, removal};
 use dsync_core::cache::command::{Command, CommandResult, Selector, Writer};
@@ -9,52 +10,52 @@ use dsync_core::cache::op::{Action, Condition, Op, Outcome};
 use dsync_core::cache::removal::Scope;
 use dsync_core::compat::format::Format;
 
-use crate::bench::{Bench, by, name, set, value};
+use crate::bench::{Bench, name, set, value, write_command};
 
-/// Changes the key, and checks that a snapshot has all of it.
+/// Changes the key, and checks that the resulting state survives a snapshot.
 fn change(bench: &mut Bench, action: impl Into<Action>) -> Outcome {
-    let done = bench.run(by("k", Writer::Home(1), bench.machine.index().into(), action.into()));
+    let done = bench.run(write_command("k", Writer::Home(1), bench.machine.index().into(), action.into()));
     assert_eq!(bench.restored(), bench.machine);
     let CommandResult::Written { outcome: Some(outcome), .. } = done else { panic!("{done:?}") };
     outcome
 }
 
-fn plain() -> Action {
+fn unconditional_set() -> Action {
     set(value("1", &[]), Condition::Always, Some(9_000))
 }
 
 #[test]
-fn a_late_delete_takes_what_builds_on_its_value_and_nothing_else() {
+fn late_delete_removes_edits_of_its_value_but_not_an_overwrite() {
     let mut bench = Bench::serving(1);
     let late = || Edit::new(EditKind::Remove { up_to: 1, if_evictable: false });
-    change(&mut bench, plain());
+    change(&mut bench, unconditional_set());
     change(&mut bench, Edit::new(EditKind::Touch));
     change(&mut bench, Action::Increment { by: 1 });
     assert_eq!(change(&mut bench, late()), Outcome::Deleted(true));
-    change(&mut bench, plain());
+    change(&mut bench, unconditional_set());
     assert_eq!(change(&mut bench, late()), Outcome::Unmet(Some(5)));
 }
 
 #[test]
-fn nothing_builds_on_a_value_that_is_being_removed() {
+fn increment_of_a_value_under_removal_is_refused() {
     let mut bench = Bench::serving(1);
     let add = || Action::Increment { by: 1 };
     let scope = Scope::new(vec![Selector::Prefix("k".to_owned())], None);
     let begin = Command::BeginRemoval { id: 1, by: name("n"), scope };
-    change(&mut bench, plain());
+    change(&mut bench, unconditional_set());
     assert_eq!(bench.run(begin.clone()), CommandResult::Claimed(1));
     assert_eq!(change(&mut bench, add()), Outcome::BeingRemoved);
-    assert_eq!(change(&mut bench, plain()), Outcome::Set);
+    assert_eq!(change(&mut bench, unconditional_set()), Outcome::Set);
     assert_eq!(bench.run(begin), CommandResult::Claimed(1), "a repetition");
     assert_eq!(change(&mut bench, add()), Outcome::Number(2));
 }
 
 #[test]
-fn a_moment_follows_the_time_of_day_also_through_a_backup() {
+fn absolute_expiry_follows_the_wall_clock_after_a_restore() {
     let mut bench = Bench::serving(1);
     assert_eq!(bench.machine.clock_correction(0, 50_000, false), None);
     bench.run(bench.machine.clock_correction(0, 50_000, true).unwrap());
-    change(&mut bench, Edit { expiry: Expiry::At(53_000), ..plain().edit() });
+    change(&mut bench, Edit { expiry: Expiry::At(53_000), ..unconditional_set().edit() });
     bench.machine = bench.machine.restore_backup(bench.machine.backup(1_000), 0).unwrap();
     for (wall_ms, keys) in [(52_900, 1), (53_000, 0)] {
         bench.run(bench.machine.clock_correction(0, wall_ms, false).unwrap());
@@ -63,7 +64,7 @@ fn a_moment_follows_the_time_of_day_also_through_a_backup() {
 }
 
 #[test]
-fn a_plain_write_ends_a_pin_once_the_upgrade_is_finished() {
+fn unconditional_write_unpins_a_key_from_format_4_on() {
     for (format, condition, stays) in
         [(3, Condition::Always, true), (4, Condition::Always, false), (4, Condition::Present, true)]
     {
@@ -77,7 +78,7 @@ fn a_plain_write_ends_a_pin_once_the_upgrade_is_finished() {
 }
 
 #[test]
-fn a_lock_is_pinned_for_any_time_and_a_session_of_django_is_not() {
+fn locks_are_pinned_for_any_ttl_but_django_sessions_are_not() {
     let session = ":1:django.contrib.sessions.cacheabc";
     let day = 86_400_000;
     for (format, key, ttl_ms, is_pinned) in [
@@ -89,7 +90,7 @@ fn a_lock_is_pinned_for_any_time_and_a_session_of_django_is_not() {
         let mut bench = Bench::serving(1);
         bench.machine.set_format(Format(format));
         let take = set(value("1", &[]), Condition::Absent, Some(ttl_ms));
-        bench.run(by(key, Writer::Home(1), 1, take));
+        bench.run(write_command(key, Writer::Home(1), 1, take));
         assert_eq!(bench.machine.usage(0).pinned_bytes > 0, is_pinned, "{format}, {key}, {ttl_ms}");
     }
 }
@@ -97,7 +98,7 @@ fn a_lock_is_pinned_for_any_time_and_a_session_of_django_is_not() {
 #[test]
 fn an_abandoned_delete_removes_any_old_value_and_an_abandoned_write_only_evicts() {
     let delete = Action::Delete { condition: Condition::Always };
-    let write = plain();
+    let write = unconditional_set();
     for (action, format, policy, fence, bound, keys_left) in [
         (&delete, 5, Policy::Refuse, Some(7), 1, 0),
         (&delete, 5, Policy::Evict, None, 0, 1),
@@ -110,7 +111,7 @@ fn an_abandoned_delete_removes_any_old_value_and_an_abandoned_write_only_evicts(
         let mut bench = Bench::serving(1);
         bench.machine.set_format(Format(format));
         bench.run(Command::SetPolicy { policy, if_none: false });
-        change(&mut bench, Edit { fence, condition: Condition::Absent, ..plain().edit() });
+        change(&mut bench, Edit { fence, condition: Condition::Absent, ..unconditional_set().edit() });
         change(&mut bench, removal(&Op { request: 1, action: action.clone() }, bound).action);
         assert_eq!(
             bench.machine.keys(),
@@ -122,7 +123,7 @@ fn an_abandoned_delete_removes_any_old_value_and_an_abandoned_write_only_evicts(
 
 #[test]
 fn an_abandoned_write_replaces_only_a_value_that_is_certainly_older() {
-    let write = Op { request: 1, action: plain() };
+    let write = Op { request: 1, action: unconditional_set() };
     let step = |version, text: Option<&str>| {
         next_write_step(
             &write,

@@ -1,18 +1,18 @@
-//! Rules one by one.
+//! Tests of individual rules of the backing store.
 
 use dsync_core::cache::command::{Command, CommandResult, Query, QueryResult, Selector, Writer};
 use dsync_core::cache::machine::BackingMachine;
 use dsync_core::cache::op::{Action, Condition, Outcome};
 use dsync_core::cache::view::{Member, View};
 
-use crate::bench::{Bench, by, name, set, value};
+use crate::bench::{Bench, name, set, value, write_command};
 
 fn put(bench: &mut Bench, key: &str, id: u128, text: &str, ttl: Option<u64>) -> CommandResult {
-    bench.run(by(key, Writer::Home(1), id, set(value(text, &["t"]), Condition::Always, ttl)))
+    bench.run(write_command(key, Writer::Home(1), id, set(value(text, &["t"]), Condition::Always, ttl)))
 }
 
 fn delete(key: &str, id: u128) -> Command {
-    by(key, Writer::Home(1), id, Action::Delete { condition: Condition::Always })
+    write_command(key, Writer::Home(1), id, Action::Delete { condition: Condition::Always })
 }
 
 fn size(bench: &Bench) -> (u64, u64) {
@@ -23,7 +23,7 @@ fn size(bench: &Bench) -> (u64, u64) {
 }
 
 #[test]
-fn what_would_not_fit_is_refused_and_not_remembered() {
+fn write_beyond_the_limit_is_refused_and_can_be_retried() {
     let mut bench = Bench::serving(1);
     bench.limit = 1_000;
     put(&mut bench, "a", 1, &"x".repeat(300), None);
@@ -57,9 +57,10 @@ fn what_would_not_fit_is_refused_and_not_remembered() {
     assert_eq!(size(&bench), (0, 0));
 }
 
-/// One entry drops only some of many keys that are over: the others are no reason to refuse a value.
+/// One log entry removes only some of many expired keys. The remaining ones must not cause a write
+/// to be refused.
 #[test]
-fn what_is_over_makes_room() {
+fn expired_keys_are_removed_to_make_room_for_a_write() {
     let mut bench = Bench::serving(1);
     for id in 0..2_000 {
         put(&mut bench, &format!("k{id}"), id + 1, "x", Some(1_000));
@@ -74,26 +75,26 @@ fn what_is_over_makes_room() {
 }
 
 #[test]
-fn a_change_is_known_until_the_next_one_that_changes_something() {
+fn retry_is_deduplicated_until_another_write_changes_the_key() {
     let mut bench = Bench::serving(1);
-    let add = || by("n", Writer::Home(1), 1, Action::Increment { by: 5 });
+    let add = || write_command("n", Writer::Home(1), 1, Action::Increment { by: 5 });
     let sum = |done| match done {
         CommandResult::Written { outcome: Some(Outcome::Number(sum)), .. } => sum,
         other => panic!("{other:?}"),
     };
     assert_eq!(sum(bench.run(add())), 5);
-    let unmet = by("n", Writer::Home(1), 2, set(value("x", &[]), Condition::Absent, None));
+    let unmet = write_command("n", Writer::Home(1), 2, set(value("x", &[]), Condition::Absent, None));
     assert!(matches!(
         bench.run(unmet),
         CommandResult::Written { outcome: Some(Outcome::Unmet(Some(_))), .. }
     ));
     assert_eq!(sum(bench.run(add())), 5, "its answer was lost, and it is asked again");
-    bench.run(by("n", Writer::Home(1), 3, Action::Increment { by: 1 }));
+    bench.run(write_command("n", Writer::Home(1), 3, Action::Increment { by: 1 }));
     assert_eq!(sum(bench.run(add())), 11, "another change came between");
 }
 
 #[test]
-fn what_is_over_goes_bit_by_bit() {
+fn expired_keys_are_swept_256_per_log_entry() {
     let mut bench = Bench::serving(1);
     for n in 0..600_u128 {
         put(&mut bench, &format!("k{n:03}"), n + 1, "x", Some(1_000));
@@ -112,9 +113,9 @@ fn what_is_over_goes_bit_by_bit() {
     assert_eq!((keys.len(), more), (1, false));
 }
 
-/// Nobody else is served while one look lasts.
+/// A query must be short, because no other request is served while it runs.
 #[test]
-fn a_look_passes_over_few_keys_whose_time_is_over() {
+fn listing_skips_a_bounded_number_of_expired_keys_per_call() {
     let mut bench = Bench::serving(1);
     for n in 0..10_000_u128 {
         put(&mut bench, &format!("k{n:05}"), n + 1, "x", Some(1_000));
@@ -139,13 +140,13 @@ fn a_look_passes_over_few_keys_whose_time_is_over() {
 }
 
 #[test]
-fn a_page_has_no_more_bytes_than_it_may() {
+fn listing_pages_respect_the_byte_limit() {
     let mut bench = Bench::serving(1);
     let long: Vec<String> = (0..16).map(|n| format!("{n:02}{}", "t".repeat(250))).collect();
     let tags: Vec<&str> = long.iter().map(String::as_str).collect();
     for n in 0..1_000_u128 {
         let action = set(value("x", &tags), Condition::Always, None);
-        bench.run(by(&format!("k{n:03}"), Writer::Home(1), n + 1, action));
+        bench.run(write_command(&format!("k{n:03}"), Writer::Home(1), n + 1, action));
     }
     let mut after = None;
     let mut result = 0;
@@ -165,7 +166,7 @@ fn a_page_has_no_more_bytes_than_it_may() {
 }
 
 #[test]
-fn a_deleted_keys_last_write_is_known_for_a_minute() {
+fn retried_delete_is_deduplicated_for_a_minute() {
     let mut bench = Bench::serving(1);
     put(&mut bench, "a", 1, "x", None);
     let done = |done: CommandResult| match done {
@@ -186,7 +187,7 @@ fn member(node: &str, incarnation: u64) -> Member {
 }
 
 #[test]
-fn a_restored_backup_takes_no_write_of_before() {
+fn restored_store_refuses_writes_from_earlier_epochs() {
     let mut bench = Bench::serving(1);
     put(&mut bench, "a", 1, "old", None);
     let bytes = postcard::to_stdvec(&bench.machine.frozen()).unwrap();
@@ -197,7 +198,7 @@ fn a_restored_backup_takes_no_write_of_before() {
     bench.run(Command::Replace { epoch: 1, view });
     bench.run(Command::TakeOver { epoch: 5, skip: 0 });
     let action = || set(value("new", &[]), Condition::Always, None);
-    bench.run(by("a", Writer::Home(5), 2, action()));
+    bench.run(write_command("a", Writer::Home(5), 2, action()));
     let backup = postcard::from_bytes(&bytes).unwrap();
     bench.machine = bench.machine.restore_backup(backup, 0).unwrap();
     let view = bench.machine.view().clone();
@@ -205,17 +206,18 @@ fn a_restored_backup_takes_no_write_of_before() {
     assert_eq!(view.silent, [member("n1", 1), member("n2", 1), member("n3", 1)]);
     assert!(view.back, "as before");
     assert_eq!(bench.machine.serving(), 0);
-    assert_eq!(bench.run(by("a", Writer::Home(5), 3, action())), CommandResult::Fenced);
+    assert_eq!(bench.run(write_command("a", Writer::Home(5), 3, action())), CommandResult::Fenced);
     assert_eq!(bench.run(Command::TakeOver { epoch: 5, skip: 0 }), CommandResult::Is(false));
     assert_eq!(bench.run(Command::TakeOver { epoch: 6, skip: 0 }), CommandResult::Is(true));
-    let CommandResult::Written { item, .. } = bench.run(by("a", Writer::Home(6), 4, action()))
+    let CommandResult::Written { item, .. } = bench.run(write_command("a", Writer::Home(6), 4, action()))
     else {
         panic!()
     };
     assert_eq!(item.version, 1_000_000_003);
 }
 
-/// The first cluster that was made of it is lost, and what it gave out is with its clients.
+/// The first cluster restored from the backup is lost, but its clients still have the versions that
+/// it assigned.
 #[test]
 fn a_backup_that_is_restored_in_two_clusters_gives_no_version_twice() {
     let mut bench = Bench::serving(1);
@@ -228,7 +230,7 @@ fn a_backup_that_is_restored_in_two_clusters_gives_no_version_twice() {
         let epoch = cluster.machine.view().epoch;
         cluster.run(Command::TakeOver { epoch, skip: 0 });
         let action = set(value("new", &[]), Condition::Always, None);
-        let done = cluster.run(by("a", Writer::Home(epoch), 2, action));
+        let done = cluster.run(write_command("a", Writer::Home(epoch), 2, action));
         let CommandResult::Written { item, .. } = done else { panic!("{done:?}") };
         item.version
     };
@@ -238,7 +240,7 @@ fn a_backup_that_is_restored_in_two_clusters_gives_no_version_twice() {
 }
 
 #[test]
-fn another_version_of_the_form_is_refused() {
+fn snapshot_with_an_unknown_version_is_refused() {
     let mut bytes = postcard::to_stdvec(&BackingMachine::new().frozen()).unwrap();
     if let Some(version) = bytes.first_mut() {
         *version = 9;

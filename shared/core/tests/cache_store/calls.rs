@@ -1,4 +1,4 @@
-//! What single calls promise.
+//! Tests of the individual methods of a shard.
 
 use crate::api::{Config, Counters, Limits, Page, Policy, Refused, Segment, Shard};
 use crate::support::{Small, drain};
@@ -8,7 +8,7 @@ fn unlimited<K, V>(policy: Policy) -> Shard<K, V> {
 }
 
 #[test]
-fn keys_are_found_as_borrowed_ones() {
+fn owned_keys_can_be_looked_up_by_borrowed_keys() {
     let mut shard: Shard<Box<str>, Vec<u8>> = unlimited(Policy::TinyLfu);
     assert_eq!(shard.insert("key".into(), vec![1], 4), Ok(None));
     assert_eq!(shard.insert("key".into(), vec![2], 5), Ok(Some(vec![1])));
@@ -24,7 +24,7 @@ fn keys_are_found_as_borrowed_ones() {
 }
 
 #[test]
-fn what_is_larger_than_the_shard_is_refused_and_changes_nothing() {
+fn entry_larger_than_the_shard_is_refused_and_changes_nothing() {
     let limits = Limits { bytes: Some(1_000), entries: None };
     let mut shard = Small::new(Config { policy: Policy::TinyLfu, limits, seed: 1 });
     assert_eq!(shard.insert(1, 10, 0), Ok(None));
@@ -54,7 +54,8 @@ fn lookups_are_counted() {
     shard.peek(&1);
     let counters = Counters { hits: 2, misses: 3, insertions: 1, ..Counters::default() };
     assert_eq!(shard.counters(), counters);
-    // One replacement and three lookups, the one of no use too.
+    // The frequency counts one replacement and three lookups, including the lookup that found the
+    // value unusable.
     let entry = shard.entries_from(0).next().unwrap();
     assert_eq!((entry.frequency, entry.segment), (4, Segment::Window));
     shard.clear();
@@ -63,7 +64,7 @@ fn lookups_are_counted() {
 }
 
 #[test]
-fn without_limits_nothing_is_proposed() {
+fn shard_without_limits_proposes_no_eviction() {
     for policy in [Policy::Lru, Policy::TinyLfu] {
         let mut shard: Small = unlimited(policy);
         for key in 0..10_000 {
@@ -76,7 +77,7 @@ fn without_limits_nothing_is_proposed() {
 }
 
 #[test]
-fn pages_show_each_entry_that_stays_once() {
+fn paging_lists_each_surviving_entry_exactly_once() {
     let mut shard: Small = unlimited(Policy::Lru);
     for key in 0..100 {
         shard.insert(key, key, 0).unwrap();
@@ -88,7 +89,7 @@ fn pages_show_each_entry_that_stays_once() {
         assert!(entries.len() <= 7 && (entries.len() == 7 || after.is_none()));
         seen.extend(entries.iter().map(|entry| *entry.key));
         next = after;
-        // Odd keys come and go meanwhile, and take each other's slots.
+        // Between pages, remove and reinsert the odd keys, so that they take each other's slots.
         for key in (1..100).step_by(2) {
             shard.remove(&key);
         }

@@ -1,4 +1,4 @@
-//! What happens to entries that their owner cannot let go.
+//! Tests of entries that the shard's owner declines to evict.
 
 use crate::api::{Cause, Config, Limits, Policy, Proposed, Segment, Verdict};
 use crate::support::{Small, drain, drain_but};
@@ -8,8 +8,8 @@ fn shard(policy: Policy, entries: u64) -> Small {
     Small::new(Config { policy, limits, seed: 1 })
 }
 
-/// As many entries as may be there, keys from 0 on.
-fn full(policy: Policy, entries: u64) -> Small {
+/// Returns a shard that is filled to its limit with the keys from 0 on.
+fn full_shard(policy: Policy, entries: u64) -> Small {
     let mut shard = shard(policy, entries);
     for key in 0..entries {
         shard.insert(key, 0, 0).unwrap();
@@ -22,7 +22,7 @@ fn segment(shard: &Small, key: u64) -> Segment {
     shard.entries_from(0).find(|entry| *entry.key == key).unwrap().segment
 }
 
-fn proposals(shard: &mut Small) -> Vec<u64> {
+fn decline_all_proposals(shard: &mut Small) -> Vec<u64> {
     let mut seen = Vec::new();
     let most = shard.len();
     let mut note = |key: u64| {
@@ -35,8 +35,8 @@ fn proposals(shard: &mut Small) -> Vec<u64> {
 }
 
 #[test]
-fn another_is_proposed_and_the_declined_one_counts_on() {
-    let mut shard = full(Policy::Lru, 4);
+fn declined_entry_stays_and_the_next_one_is_proposed() {
+    let mut shard = full_shard(Policy::Lru, 4);
     shard.insert(4, 0, 0).unwrap();
     assert_eq!(drain_but(&mut shard, |key| key < 2), [2]);
     assert_eq!((shard.len(), shard.is_over()), (4, false));
@@ -48,10 +48,10 @@ fn another_is_proposed_and_the_declined_one_counts_on() {
 }
 
 #[test]
-fn when_all_are_declined_each_was_asked_once() {
+fn each_entry_is_proposed_once_per_round_if_all_are_declined() {
     for policy in [Policy::Lru, Policy::TinyLfu] {
-        let mut shard = full(policy, 50);
-        // Some in each segment.
+        let mut shard = full_shard(policy, 50);
+        // Put some entries into each segment.
         for key in 0..10 {
             shard.get(&key);
         }
@@ -59,7 +59,7 @@ fn when_all_are_declined_each_was_asked_once() {
             shard.insert(key, 0, 0).unwrap();
         }
         for _ in 0..3 {
-            let mut seen = proposals(&mut shard);
+            let mut seen = decline_all_proposals(&mut shard);
             seen.sort_unstable();
             assert_eq!(seen, (0..53).collect::<Vec<_>>(), "{policy:?}");
             assert!(shard.is_over());
@@ -72,14 +72,14 @@ fn when_all_are_declined_each_was_asked_once() {
 }
 
 #[test]
-fn declined_ones_stay_in_their_segments() {
-    let mut shard = full(Policy::TinyLfu, 100);
+fn declined_entries_stay_in_their_segments() {
+    let mut shard = full_shard(Policy::TinyLfu, 100);
     for key in 0..20 {
         shard.get(&key);
     }
     shard.insert(100, 0, 0).unwrap();
     let before: Vec<Segment> = (0..101).map(|key| segment(&shard, key)).collect();
-    assert_eq!(proposals(&mut shard).len(), 101);
+    assert_eq!(decline_all_proposals(&mut shard).len(), 101);
     let after: Vec<Segment> = (0..101).map(|key| segment(&shard, key)).collect();
     assert_eq!(before, after);
     assert_eq!(
@@ -89,9 +89,9 @@ fn declined_ones_stay_in_their_segments() {
 }
 
 #[test]
-fn a_candidate_that_cannot_go_lets_the_next_one_be_judged() {
-    // One place in the window; 99 is there, and nothing was asked for.
-    let mut shard = full(Policy::TinyLfu, 100);
+fn next_candidate_is_proposed_if_the_first_is_pinned() {
+    // The window has one slot, which holds key 99. No key has been looked up yet.
+    let mut shard = full_shard(Policy::TinyLfu, 100);
     shard.insert(100, 0, 0).unwrap();
     // 99 is the candidate and loses the tie. It is pinned, so 100 is next, and loses too.
     let mut seen = Vec::new();
@@ -109,15 +109,15 @@ fn a_candidate_that_cannot_go_lets_the_next_one_be_judged() {
 }
 
 #[test]
-fn a_victim_that_cannot_go_lets_the_next_one_be_compared() {
-    let mut shard = full(Policy::TinyLfu, 100);
+fn candidate_is_compared_with_the_next_victim_if_the_first_is_pinned() {
+    let mut shard = full_shard(Policy::TinyLfu, 100);
     shard.get(&1);
     shard.get(&1);
     shard.note_access(&100);
     shard.insert(100, 0, 0).unwrap();
-    // 99 is judged first and was never asked for.
+    // Key 99 is the first candidate, and was never looked up.
     assert_eq!(drain(&mut shard), [99]);
-    // 100 was: it beats 0, which is pinned, and then 2; 1 is protected.
+    // Key 100 was used, so it beats key 0, which is pinned, and then key 2. Key 1 is protected.
     shard.insert(101, 0, 0).unwrap();
     assert_eq!(drain_but(&mut shard, |key| key == 0), [2]);
     assert_eq!(segment(&shard, 100), Segment::Probation);
@@ -125,10 +125,10 @@ fn a_victim_that_cannot_go_lets_the_next_one_be_compared() {
 }
 
 #[test]
-fn with_all_but_one_pinned_that_one_goes() {
+fn the_only_unpinned_entry_is_evicted() {
     for policy in [Policy::Lru, Policy::TinyLfu] {
         for free in [0, 7, 99, 100] {
-            let mut shard = full(policy, 100);
+            let mut shard = full_shard(policy, 100);
             shard.get(&7);
             shard.insert(100, 0, 0).unwrap();
             assert_eq!(drain_but(&mut shard, |key| key != free), [free], "{policy:?}");
@@ -137,8 +137,8 @@ fn with_all_but_one_pinned_that_one_goes() {
 }
 
 #[test]
-fn the_judge_may_change_the_value() {
-    let mut shard = full(Policy::Lru, 2);
+fn eviction_callback_can_modify_the_value() {
+    let mut shard = full_shard(Policy::Lru, 2);
     shard.insert(2, 0, 0).unwrap();
     let mark = |_: &u64, value: &mut u64| {
         *value = 9;

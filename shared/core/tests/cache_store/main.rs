@@ -1,4 +1,4 @@
-//! Tests of the store's shard through its public face.
+//! Tests of the store's shard through its public API.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::as_conversions, reason = "the numbers of a test are small")]
 

@@ -1,4 +1,4 @@
-//! Random calls: against a plain LRU, and against what must hold whatever the policy is.
+//! Checks random calls against a simple LRU, and against the invariants of all policies.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::support::{Small, drain_but};
 #[derive(Debug, Clone)]
 enum Call {
     Get(u64),
-    /// Found, but of no use.
+    /// A lookup that rejects the value as unusable.
     Useless(u64),
     Peek(u64),
     Change(u64),
@@ -42,7 +42,7 @@ fn call() -> impl Strategy<Value = Call> {
     ]
 }
 
-/// Bytes and entries; the highest stand for none.
+/// Generates limits on bytes and entries. `u64::MAX` stands for no limit.
 fn limits() -> impl Strategy<Value = (u64, u64)> {
     let bytes = prop_oneof![3 => 0_u64..4_000, 1 => Just(u64::MAX)];
     let entries = prop_oneof![3 => 0_u64..20, 1 => Just(u64::MAX)];
@@ -54,7 +54,7 @@ fn as_limits((bytes, entries): (u64, u64)) -> Limits {
     Limits { bytes: some(bytes), entries: some(entries) }
 }
 
-/// A shard and what must be in it.
+/// A shard, and a model of the entries that it must contain.
 struct Pair {
     shard: Small,
     model: SlowLru,
@@ -74,7 +74,7 @@ impl Pair {
         move |key| pins >> key & 1 == 1
     }
 
-    /// Makes a call on both; they must answer alike.
+    /// Makes a call on both the shard and the model, and asserts that their results are equal.
     fn call(&mut self, call: &Call) {
         let Self { shard, model, .. } = self;
         match *call {
@@ -124,7 +124,7 @@ impl Pair {
         }
     }
 
-    /// Same keys, values, weights and sums.
+    /// Asserts that the shard and the model have the same keys, values, weights and totals.
     fn compare(&self) {
         self.shard.audit().unwrap();
         let listed = self.shard.entries_from(0);
@@ -142,9 +142,9 @@ impl Pair {
     }
 }
 
-/// A round on a shard of any policy, with entries taken out of the model as they go: with no pins
-/// left it is within its limits.
-fn round(pair: &mut Pair) {
+/// Runs one eviction round, and removes the evicted entries from the model. The shard may exceed
+/// its limits afterwards only if all remaining entries are pinned.
+fn run_eviction_round(pair: &mut Pair) {
     let pinned = pair.is_pinned();
     let gone = drain_but(&mut pair.shard, &pinned);
     for key in gone {
@@ -161,7 +161,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn lru_gives_the_victims_of_a_plain_list(
+    fn lru_evicts_the_same_entries_as_a_reference_list(
         limits in limits(),
         calls in prop::collection::vec(call(), 0..300),
     ) {
@@ -176,7 +176,7 @@ proptest! {
     }
 
     #[test]
-    fn every_policy_keeps_its_books(
+    fn every_policy_keeps_entries_and_totals_consistent(
         limits in limits(),
         lru in any::<bool>(),
         calls in prop::collection::vec((call(), 0_u8..4), 0..300),
@@ -186,23 +186,23 @@ proptest! {
         for (call, rest) in &calls {
             pair.call(call);
             pair.compare();
-            // Now and then the owner lets it be above its limits for a while.
+            // Sometimes skip the round, so that the shard stays above its limits for a while.
             if *rest > 0 {
-                round(&mut pair);
+                run_eviction_round(&mut pair);
                 pair.compare();
             }
         }
         pair.pins = 0;
         while pair.model.is_over() {
-            round(&mut pair);
+            run_eviction_round(&mut pair);
         }
         pair.compare();
         prop_assert!(!pair.shard.is_over());
     }
 
-    /// The owner breaks off rounds, and makes other calls between two proposals.
+    /// The owner interrupts eviction rounds, and makes other calls between two proposals.
     #[test]
-    fn rounds_that_are_broken_off_harm_nothing(
+    fn interrupted_eviction_rounds_keep_the_shard_consistent(
         limits in limits(),
         calls in prop::collection::vec((call(), any::<bool>()), 0..300),
     ) {
@@ -219,13 +219,13 @@ proptest! {
             }
             pair.compare();
         }
-        // What was declined last is asked again after any other call.
+        // A use starts a new round, so that declined entries are proposed again.
         if let Some(key) = pair.model.entries.first().map(|entry| entry.0) {
             pair.call(&Call::Get(key));
         }
-        round(&mut pair);
+        run_eviction_round(&mut pair);
         pair.pins = 0;
-        round(&mut pair);
+        run_eviction_round(&mut pair);
         pair.compare();
         prop_assert!(!pair.shard.is_over());
     }
@@ -240,7 +240,7 @@ proptest! {
             let gone: Vec<u64> = calls
                 .iter()
                 .flat_map(|call| {
-                    // What goes is asked of the shard alone here.
+                    // Here the shard alone decides what is evicted, and the model only follows it.
                     pair.call(call);
                     let pinned = pair.is_pinned();
                     let gone = drain_but(&mut pair.shard, pinned);

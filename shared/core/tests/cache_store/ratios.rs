@@ -1,4 +1,5 @@
-//! Hit ratios against slow references, and against each other.
+//! Compares the hit ratios of the policies with slow reference implementations, and with each
+//! other.
 #![expect(clippy::print_stderr, reason = "the table is the point")]
 #![expect(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
 
@@ -10,9 +11,9 @@ use crate::support::{Small, drain};
 const KEYS: u64 = 100_000;
 const LENGTH: usize = 300_000;
 /// How far a ratio may be from the reference's, in percentage points.
-const NEAR: f64 = 1.0;
+const TOLERANCE: f64 = 1.0;
 
-/// Percent of hits when every key that is not there is put there.
+/// Returns the percentage of hits in a trace, when every miss inserts its key.
 fn ratio(trace: &[u64], mut ask: impl FnMut(u64) -> bool) -> f64 {
     let hits = trace.iter().filter(|key| ask(**key)).count();
     hits as f64 * 100.0 / trace.len() as f64
@@ -37,13 +38,14 @@ fn shard_ratio(trace: &[u64], policy: Policy, limits: Limits) -> f64 {
     ratio
 }
 
-/// Ratios of LRU and W-TinyLFU, near to their references'.
+/// Returns the hit ratios of LRU and W-TinyLFU, and asserts that they are close to those of the
+/// references.
 fn compare(what: &str, trace: &[u64], capacity: usize) -> (f64, f64) {
     let entries = Limits { entries: Some(capacity as u64), bytes: None };
     let bytes = Limits { entries: None, bytes: Some(capacity as u64 * Small::OVERHEAD) };
     let mut lru = LongLru::new(capacity);
     let mut lfu = SlowLfu::new(capacity);
-    let wanted = [ratio(trace, |key| lru.ask(key)), ratio(trace, |key| lfu.ask(key))];
+    let wanted = [ratio(trace, |key| lru.access(key)), ratio(trace, |key| lfu.access(key))];
     let ours = [Policy::Lru, Policy::TinyLfu].map(|policy| shard_ratio(trace, policy, entries));
     let by_bytes = [Policy::Lru, Policy::TinyLfu].map(|policy| shard_ratio(trace, policy, bytes));
     eprintln!(
@@ -51,17 +53,18 @@ fn compare(what: &str, trace: &[u64], capacity: usize) -> (f64, f64) {
         ours[0], by_bytes[0], wanted[0], ours[1], by_bytes[1], wanted[1]
     );
     for (has, wanted) in ours.iter().chain(&by_bytes).zip(wanted.iter().cycle()) {
-        // In a loop all keys are asked for equally often, and where the sketch takes some for more
-        // it keeps to these: that may be better than the reference, and must not be worse.
-        let above = if what.starts_with("loop") { 3.0 * NEAR } else { NEAR };
-        let near = -NEAR..=above;
+        // In a loop, all keys are requested equally often, and the shard keeps those that the
+        // sketch overestimates. Its ratio may therefore be better than the reference's, but must
+        // not be worse.
+        let above = if what.starts_with("loop") { 3.0 * TOLERANCE } else { TOLERANCE };
+        let near = -TOLERANCE..=above;
         assert!(near.contains(&(has - wanted)), "{what}: {has} %, the reference has {wanted} %");
     }
     (ours[0], ours[1])
 }
 
 #[test]
-fn hit_ratios_are_those_of_the_references() {
+fn hit_ratios_match_the_reference_implementations() {
     eprintln!("hits in percent                   LRU                     W-TinyLFU");
     eprintln!("trace                entries  entries bytes  slow   entries  bytes  slow");
     for capacity in [500, 5_000] {

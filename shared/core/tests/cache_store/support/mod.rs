@@ -1,4 +1,4 @@
-//! What the tests share.
+//! Helpers that the shard tests share.
 
 pub(crate) mod slow_lfu;
 pub(crate) mod slow_lru;
@@ -9,12 +9,13 @@ use crate::api::{Proposed, Shard, Verdict};
 /// A shard of small values.
 pub(crate) type Small = Shard<u64, u64>;
 
-/// Lets every proposal go; the keys in their order.
+/// Accepts every eviction proposal, and returns the evicted keys in order.
 pub(crate) fn drain(shard: &mut Small) -> Vec<u64> {
     drain_but(shard, |_| false)
 }
 
-/// Lets every proposal go that is not pinned; the keys that went, in their order.
+/// Accepts every eviction proposal for a key that is not pinned, and returns the evicted keys in
+/// order.
 pub(crate) fn drain_but(shard: &mut Small, pinned: impl Fn(u64) -> bool) -> Vec<u64> {
     let (mut gone, mut seen) = (Vec::new(), Vec::new());
     let most = shard.len();

@@ -1,9 +1,9 @@
-//! W-TinyLFU and LRU as the papers tell them, for entries of one size: ordered maps, exact counts
-//! in place of a sketch, and no code or idea of layout in common with the shard.
+//! Reference implementations of W-TinyLFU and LRU that follow the papers, for entries of equal
+//! size. They use ordered maps and exact counts, and share no code or layout with the shard.
 
 use std::collections::BTreeMap;
 
-/// Counts stop there, as those of four bits do.
+/// The value at which use counts saturate, like the sketch's 4-bit counters.
 const COUNT_MAX: u32 = 15;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -13,7 +13,7 @@ enum Region {
     Protected,
 }
 
-/// Keys with the time of their last use or move, and where each is.
+/// A reference W-TinyLFU. It stores each key's segment, and the time of its last use or move.
 #[derive(Debug)]
 pub(crate) struct SlowLfu {
     places: BTreeMap<u64, (Region, u64)>,
@@ -46,8 +46,8 @@ impl SlowLfu {
         }
     }
 
-    /// Asks for a key, and puts it there if it is not; true: it was.
-    pub(crate) fn ask(&mut self, key: u64) -> bool {
+    /// Looks up a key, and inserts it on a miss. Returns true on a hit.
+    pub(crate) fn access(&mut self, key: u64) -> bool {
         self.count(key);
         match self.places.get(&key).map(|(place, _)| *place) {
             Some(Region::Window) => self.put(key, Region::Window),
@@ -79,7 +79,7 @@ impl SlowLfu {
         }
         let victim = self.probation.first_key_value().or(self.protected.first_key_value());
         let victim = *victim.unwrap().1;
-        if self.counted(candidate) > self.counted(victim) {
+        if self.use_count(candidate) > self.use_count(victim) {
             self.drop(victim);
             self.put(candidate, Region::Probation);
         } else {
@@ -109,7 +109,7 @@ impl SlowLfu {
         }
     }
 
-    fn counted(&self, key: u64) -> u32 {
+    fn use_count(&self, key: u64) -> u32 {
         self.counts.get(&key).copied().unwrap_or(0)
     }
 
@@ -127,7 +127,8 @@ impl SlowLfu {
     }
 }
 
-/// LRU by times of use, fast enough for long traces.
+/// A reference LRU that orders keys by the time of their last use. It is fast enough for long
+/// traces.
 #[derive(Debug)]
 pub(crate) struct LongLru {
     times: BTreeMap<u64, u64>,
@@ -141,8 +142,8 @@ impl LongLru {
         Self { times: BTreeMap::new(), keys: BTreeMap::new(), clock: 0, capacity }
     }
 
-    /// Asks for a key, and puts it there if it is not; true: it was.
-    pub(crate) fn ask(&mut self, key: u64) -> bool {
+    /// Looks up a key, and inserts it on a miss. Returns true on a hit.
+    pub(crate) fn access(&mut self, key: u64) -> bool {
         self.clock += 1;
         let before = self.times.insert(key, self.clock);
         self.keys.insert(self.clock, key);

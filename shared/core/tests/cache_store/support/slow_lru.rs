@@ -1,6 +1,6 @@
-//! LRU as one would explain it: a list, searched from one end to the other.
+//! A reference LRU, implemented as a list with linear search.
 
-/// Key, value and weight, the least recently used first.
+/// A list of the key, value and weight of each entry, least recently used first.
 #[derive(Debug, Default)]
 pub(crate) struct SlowLru {
     pub(crate) entries: Vec<(u64, u64, u64)>,
@@ -42,7 +42,8 @@ impl SlowLru {
         self.bytes() > self.max_bytes || self.entries.len() as u64 > self.max_entries
     }
 
-    /// What has to go, in its order; those that are pinned become the most recently used.
+    /// Evicts entries until the list is within its limits, and returns their keys in order. Pinned
+    /// entries become the most recently used instead.
     pub(crate) fn drain_but(&mut self, pinned: impl Fn(u64) -> bool) -> Vec<u64> {
         let order: Vec<u64> = self.entries.iter().map(|entry| entry.0).collect();
         let mut gone = Vec::new();

@@ -1,7 +1,7 @@
 //! Seeded sequences of keys.
 #![expect(clippy::cast_precision_loss, reason = "ranks and draws are far below 2^52")]
 
-/// Splitmix64.
+/// A Splitmix64 pseudorandom number generator.
 #[derive(Debug, Clone)]
 pub(crate) struct Draw(pub(crate) u64);
 
@@ -19,7 +19,7 @@ impl Draw {
     }
 }
 
-/// Ranks from 0, the n-th with a probability of 1/n^s.
+/// A Zipf distribution over ranks from 0. The n-th rank has a probability proportional to 1/n^s.
 #[derive(Debug)]
 pub(crate) struct Zipf {
     sums: Vec<f64>,
@@ -41,14 +41,15 @@ impl Zipf {
     }
 }
 
-/// Of one Zipf distribution.
+/// Returns a trace of keys that are drawn from one Zipf distribution.
 pub(crate) fn zipf(keys: u64, exponent: f64, length: usize) -> Vec<u64> {
     let zipf = Zipf::new(keys, exponent);
     let mut draw = Draw(1);
     (0..length).map(|_| zipf.draw(&mut draw)).collect()
 }
 
-/// Zipf, and after every `pause` of these a scan of `scan` keys that are never asked for again.
+/// Returns a Zipf trace in which every `pause` requests are followed by a scan of `scan` keys that
+/// are never requested again.
 pub(crate) fn scans(keys: u64, pause: usize, scan: u64, length: usize) -> Vec<u64> {
     let zipf = Zipf::new(keys, 1.0);
     let mut draw = Draw(2);
@@ -63,12 +64,12 @@ pub(crate) fn scans(keys: u64, pause: usize, scan: u64, length: usize) -> Vec<u6
     trace
 }
 
-/// The same keys again and again.
+/// Returns a trace that loops over the same keys.
 pub(crate) fn rounds(keys: u64, length: usize) -> Vec<u64> {
     (0..keys).cycle().take(length).collect()
 }
 
-/// Zipf whose ranks belong to other keys after every `every` requests.
+/// Returns a Zipf trace that switches to a new set of keys after every `every` requests.
 pub(crate) fn shifting(keys: u64, every: usize, length: usize) -> Vec<u64> {
     let zipf = Zipf::new(keys, 1.0);
     let mut draw = Draw(3);
