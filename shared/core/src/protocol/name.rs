@@ -25,7 +25,8 @@ impl Name {
         checked(what, text, "name", NAME_MAX).map(Self)
     }
 
-    /// The same text, if it is short enough; it was checked otherwise.
+    /// Creates a name from text that has passed all checks except the length. Returns `None` if it
+    /// is too long.
     pub(crate) fn of_checked(text: &Arc<str>) -> Option<Self> {
         (text.len() <= NAME_MAX).then(|| Self(Arc::clone(text)))
     }
@@ -35,7 +36,8 @@ impl Name {
     }
 }
 
-/// Checks a text against the rule of its kind, which has at most so many bytes.
+/// Checks that `text` has 1 to `most` bytes and no control characters. `what` and `kind` describe
+/// the value in the error.
 pub(crate) fn checked(what: &str, text: &str, kind: &str, most: usize) -> Result<Arc<str>, Fault> {
     let bad = |why: &str| {
         Fault::new(Code::InvalidArgument, format!("{what} {:?} {why}", Shortened(text)))
@@ -54,7 +56,8 @@ pub(crate) fn checked(what: &str, text: &str, kind: &str, most: usize) -> Result
     Ok(text.into())
 }
 
-/// Reads a checked text from a borrowed string: through a `String`, it would be copied twice.
+/// A serde visitor that validates a borrowed string. Going through a `String` would copy the text
+/// twice.
 pub(crate) struct Parsed<F>(pub(crate) F);
 
 impl<T, F: FnOnce(&str) -> Result<T, Fault>> serde::de::Visitor<'_> for Parsed<F> {
@@ -146,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rule_holds_at_its_borders() {
+    fn names_must_have_1_to_255_bytes_and_no_control_characters() {
         assert!(Name::parse("lock", "deploy/prod é").is_ok());
         assert!(Name::parse("lock", &"x".repeat(255)).is_ok());
         for bad in ["", "a\0b", "a\nb", "\u{1b}[31m", &"x".repeat(256), &"x".repeat(1 << 20)] {
@@ -157,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_name_is_refused_on_the_wire_too() {
+    fn deserialization_rejects_invalid_names() {
         let bytes = postcard::to_stdvec("a\nb").unwrap();
         assert!(postcard::from_bytes::<Name>(&bytes).is_err());
     }

@@ -1,5 +1,5 @@
-//! The one description of a request, which clients and nodes consult instead of matching on it: for
-//! access control, retries, the audit log, metrics and upgrades.
+//! The properties of each request that govern access control, retries, the audit log, metrics and
+//! upgrades. Clients and nodes consult them instead of matching on the request.
 //!
 //! Each type of command or request has a method `spec` that names all of its variants, so a new
 //! variant does not compile without its description.
@@ -13,31 +13,31 @@ use crate::compat::format::Format;
 /// The description of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Spec {
-    /// Its name in the audit log and in error messages.
+    /// The name of the request in the audit log and in error messages.
     pub name: &'static str,
-    /// The least right that its caller needs.
+    /// The minimum right that the caller needs.
     pub right: Right,
-    /// Its label in the metrics.
+    /// The label of the request in the metrics.
     pub kind: RequestKind,
-    /// Whether a client may send it again after a lost answer.
+    /// Whether a client may retry the request after a lost reply.
     pub idempotency: Idempotency,
     /// The oldest format that supports this request. For a new request, use the format of a new
     /// [`Rule`](crate::compat::format::Rule) in the unreleased format (`docs/contribute/formats.md`).
     pub since: Format,
-    /// It leaves a line in the audit log.
+    /// Whether the request is recorded in the audit log.
     pub is_audited: bool,
-    /// It may take as long as its caller has time. For other requests, a client tries the next node
-    /// when one stays silent.
+    /// Whether the request may take the caller's whole timeout. For other requests, a client tries
+    /// the next node when one does not answer.
     pub is_slow: bool,
-    /// It is refused while the disks of the cluster are nearly full.
+    /// Whether the request is refused while the disks of the cluster are nearly full.
     pub needs_disk_space: bool,
     /// The priority of this request relative to other waiting requests.
     pub priority: Priority,
 }
 
 impl Spec {
-    /// A request is audited if it needs the right of an admin. It is slow if it is not idempotent,
-    /// because no other node can be tried then.
+    /// Creates a description. The request is audited if it needs the admin right. It counts as slow
+    /// if it is not idempotent, because the client then cannot try another node.
     #[inline]
     pub const fn new(
         name: &'static str,
@@ -114,19 +114,20 @@ impl Spec {
 /// What happens if a request is sent again under its id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Idempotency {
-    /// It changes nothing.
+    /// The request changes nothing.
     ReadOnly,
-    /// It has no second effect, however late it comes: it renews a lease, or names something that
-    /// is never reused.
+    /// A retry has no additional effect, however late it arrives. The request renews a lease, or
+    /// names something that is never reused.
     Idempotent,
-    /// It has no second effect for this long after it was executed. Then the cluster forgets its id.
+    /// A retry has no additional effect for this long after the request was executed. After that,
+    /// the cluster forgets the request id.
     Deduplicated(Duration),
-    /// It may take effect twice, so clients do not retry it.
+    /// The request may take effect twice, so clients do not retry it.
     NotIdempotent,
 }
 
 impl Idempotency {
-    /// Deduplicated for so many milliseconds.
+    /// Creates a `Deduplicated` value with a window of `ms` milliseconds.
     #[inline]
     pub const fn for_ms(ms: u64) -> Self {
         Self::Deduplicated(Duration::from_millis(ms))

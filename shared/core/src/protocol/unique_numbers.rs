@@ -1,26 +1,29 @@
 //! Numbers that a deployment never uses twice, even if it loses a cluster: fencing tokens, session
 //! ids, ids of events, receipts of jobs and versions of cached values.
 //!
-//! The clock counts 2^20 numbers a second, which is more than a cluster can use. So a counter that
-//! begins at the clock stays behind it, and whatever begins at the clock later is above all of its
-//! numbers. This holds unless the clock goes back, or a counter is set ahead of it.
+//! The wall clock is scaled to 2^20 numbers per second, which is more than a cluster can use. A
+//! counter that starts at the clock therefore stays behind it, and any counter that starts at the
+//! clock later is above all its numbers. This holds unless the clock goes back, or a counter is set
+//! ahead of it.
 
 use serde::{Deserialize, Serialize};
 
 use crate::compat::format::{Format, Rule};
 use crate::node::ClusterId;
 
-/// The clock has a second in these lowest bits of its number.
+/// The number of low bits of a clock value that hold the fraction of a second.
 pub const SECOND_BITS: u32 = 20;
-/// The clock stops here, in the year 2106: half of the numbers that a double holds exactly are left.
+/// The maximum clock value, reached in the year 2106. It leaves half of the integers that a double
+/// represents exactly for counting.
 const CLOCK_MAX: u64 = (1 << 52) - (1 << SECOND_BITS);
 /// A restore sets the clock ahead in steps of 12 days: much longer than a recovery takes, and yet
 /// the numbers below [`EXACT_MAX`] are enough for thousands of them.
 const STEP: u64 = 1 << 40;
-/// A double holds all numbers up to this one exactly.
+/// The largest integer up to which a double represents every integer exactly.
 const EXACT_MAX: u64 = (1 << 53) - 1;
 
-/// The number of the clock, `wall_ms` after 1970.
+/// Converts `wall_ms`, in milliseconds since the Unix epoch, to a clock value with 2^20 numbers per
+/// second.
 pub fn of_clock(wall_ms: u64) -> u64 {
     (wall_ms.saturating_mul(1 << SECOND_BITS) / 1_000).min(CLOCK_MAX)
 }
@@ -31,19 +34,21 @@ pub fn of_clock(wall_ms: u64) -> u64 {
 pub struct Restore {
     /// The format of the running cluster.
     pub format: Format,
-    /// The [number of the clock](of_clock); 0: unknown.
+    /// The current [clock value](of_clock), or 0 if it is unknown.
     pub clock: u64,
-    /// More numbers than the cluster of the backup can have used since.
+    /// An upper bound on the numbers that the source cluster can have used since the backup.
     pub gap: u64,
 }
 
 impl Restore {
-    /// The counter, for a backup whose last number is `last`; `None`: there are no numbers left.
+    /// Returns the counter value after restoring a backup whose last number is `last`, or `None` if
+    /// the numbers are exhausted.
     ///
-    /// The clock is above all numbers in use, unless the backup is ahead of it. Then the gap alone
-    /// would give every restore the same numbers. So the clock is set ahead by as many whole steps
-    /// as it takes to pass the gap. A later restore begins as much higher as the clock has gone on,
-    /// or, when it needs a step less, far below: numbers can only meet again whole steps later.
+    /// The clock is above all numbers in use, unless the backup is ahead of it. In that case,
+    /// adding only the gap would give every restore the same numbers. So the result is the clock
+    /// plus as many whole steps as are needed to pass the gap. A later restore starts higher by the
+    /// time that has elapsed or, if it needs one step less, far lower. The two ranges can only meet
+    /// again whole steps later.
     pub fn after(self, last: u64) -> Option<u64> {
         if self.follows_clock() && last < self.clock {
             return Some(self.clock);
@@ -52,13 +57,13 @@ impl Restore {
         if !self.follows_clock() {
             return Some(least);
         }
-        // Half of the exact numbers that are left stay for counting.
+        // Limit the step, so that half of the remaining exact numbers stay available for counting.
         let step = (EXACT_MAX.saturating_sub(least) / 2).clamp(1, STEP);
         let lead = (least - self.clock).checked_next_multiple_of(step)?;
         self.clock.checked_add(lead)
     }
 
-    /// The same for a state that replaces one whose last number is `running`.
+    /// Like `after`, for a restore that replaces a running state whose last number is `running`.
     pub fn after_both(self, last: u64, running: u64) -> u64 {
         // With a gap after the running counter, each restore into a cluster would add a step.
         let last = if self.follows_clock() { last } else { last.max(running) };
@@ -70,27 +75,29 @@ impl Restore {
     }
 }
 
-/// Where a new cluster begins to count.
+/// The starting point of a new cluster's counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum CountFrom {
-    /// Above all numbers of earlier clusters.
+    /// Start at the clock, which is above all numbers of earlier clusters.
     #[default]
     Clock,
-    /// At 1, for examples and tests.
+    /// Start at 1, for examples and tests.
     One,
 }
 
-/// The beginning of a cluster. Its leader puts it into the log, and the first one counts.
+/// The starting point of a cluster's counters. The leader appends it to the log, and the first such
+/// entry counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     /// The cluster.
     pub cluster: ClusterId,
-    /// All its numbers are above this one.
+    /// All numbers that the cluster issues are above this value.
     pub base: u64,
 }
 
 impl Origin {
-    /// The origin of a cluster at this time. One formed at an earlier format keeps its counters.
+    /// Creates the origin of a cluster at the time `wall_ms`. A cluster formed with an earlier
+    /// format keeps its counters.
     pub fn new(cluster: ClusterId, from: CountFrom, wall_ms: u64) -> Self {
         let is_new = cluster.format().has(Rule::Origin) && from == CountFrom::Clock;
         Self { cluster, base: if is_new { of_clock(wall_ms) } else { 0 } }
@@ -116,7 +123,7 @@ mod tests {
     const NOW_MS: u64 = 1_800_000_000_000;
 
     #[test]
-    fn the_clock_counts_a_million_a_second_and_stays_exact_in_a_double() {
+    fn clock_value_has_20_bits_per_second_and_is_exact_in_a_double() {
         assert_eq!(of_clock(NOW_MS), (NOW_MS / 1_000) << 20, "as `raise-token` of any release");
         assert!(of_clock(NOW_MS + 1) > of_clock(NOW_MS) + 1_000);
         assert!(of_clock(u64::MAX) < 1 << 52);
@@ -130,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn restores_of_a_backup_that_is_ahead_are_as_far_apart_as_their_times() {
+    fn restores_of_a_backup_ahead_of_the_clock_differ_by_the_elapsed_time() {
         let now = of_clock(NOW_MS);
         for last in [now + 100 * SECOND, now + GAP, 1 << 52, EXACT_MAX - 2 * GAP] {
             let [first, second] = [0, 60]
@@ -152,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_that_is_restored_again_in_one_cluster_adds_no_step() {
+    fn repeated_restore_into_one_cluster_adds_no_step() {
         let last = of_clock(NOW_MS) + GAP;
         let first = at(Rule::RestoreFollowsClock.since(), 0).after_both(last, 0);
         assert_eq!(
@@ -163,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn earlier_formats_skip_the_gap_and_no_more() {
+    fn earlier_formats_add_only_the_gap_on_restore() {
         let now = of_clock(NOW_MS);
         for restore in [1, 2].map(|format| at(Format(format), 0)) {
             assert_eq!(restore.after(7), Some(now));

@@ -9,7 +9,8 @@ use crate::protocol::fault::Effect;
 /// briefly after its sender has given up.
 const MARGIN: Duration = Duration::from_secs(2);
 
-/// What is unknown about a command. Times are relative to its first attempt.
+/// Tracks whether a command may have been executed, and how long it can be retried safely. Times
+/// are relative to the first attempt.
 #[derive(Debug)]
 pub struct UnknownOutcome {
     known_for: Duration,
@@ -18,7 +19,8 @@ pub struct UnknownOutcome {
 }
 
 impl UnknownOutcome {
-    /// For a command whose answer is kept for at least this long after it was executed.
+    /// Creates a tracker for a command whose reply is kept for at least `known_for` after its
+    /// execution.
     pub const fn new(known_for: Duration) -> Self {
         Self { known_for: known_for.saturating_sub(MARGIN), first: None }
     }
@@ -42,7 +44,7 @@ impl UnknownOutcome {
         forgotten.map_or(wanted, |forgotten| forgotten.min(wanted))
     }
 
-    /// True while a repetition takes effect at most once.
+    /// Returns whether the command can still be retried at `now` without taking effect twice.
     pub fn may_repeat(&self, now: Duration) -> bool {
         now < self.deadline(Duration::MAX)
     }
@@ -62,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_have_been_done_is_repeated_while_its_answer_is_known() {
+    fn uncertain_command_is_retried_only_while_its_reply_is_stored() {
         let unknown = CausedFault::unknown("no answer");
         let away = CausedFault::unavailable("it is away");
         let at = Duration::from_secs;
