@@ -85,7 +85,7 @@ mod tests {
     proptest! {
         /// Each connection reserves its parts one by one, and releases them all after the last one.
         #[test]
-        fn all_finish_within_the_limits(
+        fn all_connections_finish_without_deadlock_within_the_limits(
             mut wants in prop::collection::vec(prop::collection::vec(1..=2 * MESSAGE, 1..=6), 1..12),
         ) {
             let mut ledger = Ledger::new(SIZES);
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn one_large_reply_leaves_the_shared_part_to_the_others() {
+    fn overdrawing_connection_leaves_the_shared_budget_to_others() {
         let (mut ledger, by) = (Ledger::new(SIZES), |id, holds| Holder { id, holds });
         assert!(
             ledger.try_reserve(by(1, 0), SIZES.shared)
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_hold_everything_leave_others_one_message() {
+    fn exhausted_budget_still_admits_one_ordinary_message() {
         let (mut ledger, by) = (Ledger::new(SIZES), |id, holds| Holder { id, holds });
         assert!(
             ledger.try_reserve(by(1, 0), SIZES.shared)

@@ -95,8 +95,10 @@ impl Share {
         Self { state: Some(budget.saturating_sub(cache.bytes)), cache }
     }
 
-    /// A node that reads its replica needs no copies. It gets the rest for them, because it uses the
-    /// directory during an upgrade and while another node uses write-back.
+    /// Assigns the budget to the keys, because a node that reads its replica needs no copies.
+    ///
+    /// Copies get the remainder, because the node uses the directory during an upgrade and while
+    /// another node uses write-back.
     fn give_budget_to_keys(budget: u64, configured: CacheConfig) -> Self {
         let memory_bytes = configured.memory_bytes.min(percent(budget, EVICTION_PERCENT).max(1));
         let bytes = configured.bytes.min(budget.saturating_sub(memory_bytes).max(1));
@@ -225,13 +227,13 @@ mod tests {
     }
 
     #[test]
-    fn data_gets_what_the_manual_says() {
+    fn data_budget_matches_the_figures_in_the_manual() {
         let of = |allowed| data_budget(default_budget(allowed * MIB)) / MIB;
         assert_eq!([of(128), of(512), of(4_096)], [46, 266, 2_846]);
     }
 
     #[test]
-    fn a_cache_is_lowered_only_if_it_does_not_fit_and_evicts_before_a_warning() {
+    fn cache_is_scaled_down_only_if_needed_and_evicts_before_a_warning() {
         let asked = CacheConfig::default();
         assert_eq!(Share::scale_cache_to_budget(4_096 * MIB, asked, Store::Raft).cache, asked);
         let with_write_back = CacheConfig { write: WritePolicy::Back, ..asked };
@@ -268,13 +270,13 @@ mod tests {
     }
 
     #[test]
-    fn a_state_survives_a_quarter_above_its_limit() {
+    fn hard_limit_is_a_quarter_above_the_limit() {
         let usage = |used| Usage { used, own: 800, limit: 800 };
         assert!(usage(1_000).fits_hard_limit(0) && !usage(1).fits_hard_limit(1_000));
     }
 
     #[test]
-    fn a_cache_follows_the_memory_of_the_majority_whoever_leads() {
+    fn cache_key_limit_follows_the_majority_on_every_member() {
         let voters = [Some(1_000), Some(2_000), Some(9_000)];
         let at = |own| Usage::new(0, own, voters.into_iter());
         assert_eq!([1_000, 9_000].map(|own| at(own).cache_key_limit(5_000)), [1_700; 2]);

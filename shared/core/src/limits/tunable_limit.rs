@@ -11,7 +11,7 @@ mod drawn;
 #[cfg(feature = "testing")]
 pub use drawn::{LimitOverride, draw};
 
-/// A limit with a normal value.
+/// A limit that is constant in production, and that tests can lower.
 #[derive(Debug)]
 #[cfg_attr(
     not(feature = "testing"),
@@ -24,12 +24,12 @@ pub struct TunableLimit {
 }
 
 impl TunableLimit {
-    /// A limit that can have any value from `least` on.
+    /// Creates a limit whose normal value is `usual`, and that tests can lower to `least`.
     pub const fn new(name: &'static str, least: usize, usual: usize) -> Self {
         Self { name, least, usual }
     }
 
-    /// Its value.
+    /// Returns the value of the limit.
     #[cfg(not(feature = "testing"))]
     #[inline]
     pub const fn get(&self) -> usize {

@@ -15,13 +15,13 @@ impl TunableLimit {
     pub fn get(&self) -> usize {
         match SEED.get() {
             0 => self.usual,
-            seed => self.drawn(seed),
+            seed => self.value_for_seed(seed),
         }
     }
 
-    /// Keeps every third limit as it is, and makes the others small: half of them less than 8
-    /// above the minimum.
-    fn drawn(&self, seed: u64) -> usize {
+    /// Derives the value of this limit from `seed`. A third of all limits keep their normal value,
+    /// half are less than 8 above their minimum, and the rest less than 64.
+    fn value_for_seed(&self, seed: u64) -> usize {
         let bits = xxhash_rust::xxh3::xxh3_64_with_seed(self.name.as_bytes(), seed);
         let most = match bits % 6 {
             0 | 1 => return self.usual,
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_draws_small_limits_and_gives_them_back() {
+    fn seed_lowers_limits_until_the_guard_is_dropped() {
         let bound = TunableLimit::new("test", 2, 1_000);
         let drawn: Vec<usize> = (1..200)
             .map(|seed| {
