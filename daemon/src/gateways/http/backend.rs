@@ -1,4 +1,4 @@
-//! The cluster, as the verbs reach it from a node.
+//! The backend through which the verbs of an HTTP request reach the cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub(super) struct HttpBackend {
     pub(super) node: ScopedClient,
     /// Id of the request.
     pub(super) id: u128,
-    /// The id follows from the caller's `Idempotency-Key`, so the caller may retry.
+    /// Whether the id is derived from the caller's `Idempotency-Key`, so that the caller may retry.
     pub(super) has_key: bool,
     /// Whether the `Dsync-Follow-Up` header is set, which marks requests made by a running job.
     pub(super) is_follow_up: bool,
@@ -51,7 +51,7 @@ impl HttpBackend {
         }
     }
 
-    /// The same with a new time limit, for a rollback.
+    /// Returns this backend with a new deadline, for a rollback.
     pub(super) fn renewed(self) -> Self {
         Self { until: Instant::now() + ANSWER_TIMEOUT, ..self }
     }
@@ -61,14 +61,14 @@ impl HttpBackend {
         self.served_by.lock().clone()
     }
 
-    /// The caller's name, for others to read: that of its token, and its address.
+    /// Returns the caller's display name, which consists of its token's name and its IP address.
     pub(super) fn caller(&self) -> String {
         let caller = self.node.access.caller();
         let token = caller.admission.token_name().unwrap_or(&caller.id);
         format!("{token}@{}", caller.address.ip())
     }
 
-    /// True if the caller's token is only for some names.
+    /// Returns whether the caller's token is limited to name prefixes.
     pub(super) fn is_limited(&self) -> bool {
         self.node.prefixes().is_some()
     }
@@ -81,7 +81,7 @@ impl HttpBackend {
         Ok(served)
     }
 
-    /// Sends a request to one node: the target, or this one.
+    /// Sends a request to the node `target`, or to this node if `target` is `None`.
     pub(super) async fn send_to<R: Dispatch>(
         &self,
         target: Option<String>,
@@ -99,7 +99,7 @@ impl Backend for HttpBackend {
         self.send(request, self.id).await
     }
 
-    /// The route of a verb that waits has added that time to the limit.
+    /// Ignores the wait in `call`, because the route has already added it to the deadline.
     async fn queue(&self, mut request: QueueRequest, call: Call) -> Result<Served<QueueReply>> {
         if let QueueRequest::Do { command, .. } = &mut request {
             if self.is_follow_up {
@@ -179,6 +179,6 @@ impl Backend for HttpBackend {
 
     fn note(&self, _: &str) {}
 
-    /// A response is due within a fixed time.
+    /// Does nothing, because the deadline of an HTTP response cannot be extended.
     fn renew_time(&self) {}
 }

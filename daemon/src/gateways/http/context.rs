@@ -1,4 +1,4 @@
-//! What the handler of a route gets.
+//! The request context that is passed to the handler of a route.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,27 +13,27 @@ use super::Sampler;
 use super::backend::HttpBackend;
 use super::reply::Reply;
 
-/// Maximum wait of one request: many proxies end those of 30 s.
+/// Maximum wait of one request. Many proxies time out requests after 30 s.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// One request of a caller that was let in.
+/// The context of one authenticated request.
 pub(super) struct Context {
     pub(super) backend: HttpBackend,
     pub(super) given: Given,
     pub(super) headers: HeaderMap,
-    /// Permits for requests that wait, of all connections.
+    /// Permits for requests that wait, shared by all connections.
     pub(super) waits: Arc<Semaphore>,
     /// The recent counts of queues.
     pub(super) sampler: Arc<Sampler>,
 }
 
 impl Context {
-    /// The parameters, with their types.
+    /// Parses the parameters of the request.
     pub(super) fn parameters<P: Parameters>(&self) -> Result<P> {
         P::read(&self.given)
     }
 
-    /// The reply with this answer.
+    /// Builds the reply for `answer`.
     pub(super) fn reply<A: Answer>(&self, answer: &A) -> Reply {
         if A::IS_FREQUENT
             && matches!(self.given.field(), Ok(None))
@@ -44,10 +44,11 @@ impl Context {
         Reply::of(answer.document(), self.backend.served_by())
     }
 
-    /// Gives the request more time, and takes a permit to wait, which is held until it is dropped.
+    /// Extends the request's deadline by `wait`, and takes a permit for waiting unless `wait` is
+    /// zero.
     ///
     /// # Errors
-    /// Too many requests wait.
+    /// Fails if too many requests are already waiting.
     pub(super) fn wait(&mut self, wait: Duration) -> Result<Option<OwnedSemaphorePermit>> {
         self.backend.until += wait;
         if wait.is_zero() {

@@ -9,7 +9,7 @@ use super::openapi::{self, Responses};
 use super::reply::Reply;
 use super::route::Endpoint;
 
-/// The routes.
+/// Returns the endpoints that need no token.
 pub(super) fn endpoints() -> [Endpoint; 3] {
     [
         Endpoint::public(
@@ -33,7 +33,7 @@ pub(super) fn endpoints() -> [Endpoint; 3] {
     ]
 }
 
-/// For people who try the address with curl.
+/// Returns a short usage text for people who try the address with curl.
 fn welcome(state: &HttpState, headers: &HeaderMap) -> Reply {
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
     let scheme = if state.authenticator.is_open() { "http" } else { "https" };
@@ -47,7 +47,7 @@ fn welcome(state: &HttpState, headers: &HeaderMap) -> Reply {
     ))
 }
 
-/// What clients need to verify the nodes of this cluster.
+/// Returns the CA certificates with which clients verify the nodes of this cluster.
 fn authorities(state: &HttpState, _: &HeaderMap) -> Result<Reply> {
     let authorities = state.authenticator.authorities().ok_or_else(|| {
         let why = if state.authenticator.is_open() {

@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_the_usual_json_with_the_length_that_was_announced() {
+    fn streamed_body_equals_plain_json_and_has_the_announced_length() {
         let every: String = (0..=0x7f_u8).map(char::from).chain("é€𝄞".chars()).collect();
         let long = every.repeat(300);
         let zeros = "\0".repeat(100);

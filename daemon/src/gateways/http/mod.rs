@@ -1,13 +1,13 @@
 //! HTTP and JSON, on the port that all nodes have.
 //!
 //! The verbs are those of `dsync_ops`; this module only translates. Rules:
-//! - Whichever node a request reaches answers it, within 10 s plus its `wait`.
-//! - What a caller was given is taken back if it disconnects before the response: [`rollback`].
+//! - Any node answers any request, within 10 s plus the request's `wait`.
+//! - Locks and jobs are taken back if their caller disconnects before the response: [`rollback`].
 //! - A token with a prefix neither changes nor learns anything outside it: [`super::node`].
 //! - Web pages from other sites cannot use a node through a browser, and a request is aborted when
 //!   its token becomes invalid: [`admission`].
-//! - The SDKs of AWS are answered as by Amazon SQS: [`sqs`].
-//! - Browsers get a page, which uses the same routes as everybody: [`page`].
+//! - Requests from AWS SDKs are answered in the protocol of Amazon SQS: [`sqs`].
+//! - Browsers get a web page, which uses the same routes as other clients: [`page`].
 //!
 //! ```text
 //! connection ── slow_client ──▶ request: origin, route, token, body ──▶ verb, over [`backend`] ──▶ reply
@@ -71,11 +71,11 @@ pub(crate) const HEAD_MAX: usize = 16 * 1024;
 /// Maximum number of headers.
 const HEADERS_MAX: usize = 64;
 
-/// What the requests on one connection need.
+/// The state shared by the requests on one connection.
 pub(crate) struct HttpState {
     /// Checks tokens.
     pub(crate) authenticator: Arc<dyn Authenticator>,
-    /// The node.
+    /// The identity of this node.
     pub(crate) node: Arc<Identity>,
     /// Limits of connections.
     pub(crate) limits: Limits,
@@ -85,7 +85,7 @@ pub(crate) struct HttpState {
     pub(crate) used_keys: Arc<UsedKeys>,
     /// The recent counts of queues, shared by all connections.
     pub(crate) sampler: Arc<Sampler>,
-    /// What SQS requests on this connection have read.
+    /// The queue settings last read by an SQS request on this connection.
     pub(crate) sqs: LastAttributes,
     /// Memory for long bodies, shared by all connections.
     pub(crate) intake: MessageBudget,
@@ -101,7 +101,7 @@ pub(crate) struct HttpState {
 /// request in progress may finish.
 ///
 /// # Errors
-/// Those of the connection; `TimedOut` if the client was idle or too slow.
+/// Returns I/O errors of the connection, or `TimedOut` if the client was idle or too slow.
 pub(crate) async fn serve(stream: Stream, head: BytesMut, state: HttpState) -> io::Result<()> {
     let progress = Progress::new();
     let stream = TimeoutStream::new(stream, head, &state.limits, Arc::clone(&progress));
@@ -131,14 +131,14 @@ pub(crate) async fn serve(stream: Stream, head: BytesMut, state: HttpState) -> i
     let mut stream = connection.into_parts().io.into_inner();
     progress.end();
     if ended.as_ref().is_err_and(hyper::Error::is_incomplete_message) && progress.owes_response() {
-        stream.write_all(&last_response(&abandoned())).await?;
+        stream.write_all(&closing_response(&abandoned())).await?;
         stream.shutdown().await?;
     }
-    ended.map_err(|error| progress.why(&error))
+    ended.map_err(|error| progress.to_io_error(&error))
 }
 
-/// The answer to a client that has closed only its sending side. It cannot be told from one that has
-/// gone, whose request must not be executed late.
+/// Returns the error for a client that has closed only its sending side. Such a client is
+/// indistinguishable from one that has disconnected, whose request must not be executed late.
 fn abandoned() -> Problem {
     let text = "the request was abandoned, because the client closed its side of the connection";
     let fault =
@@ -148,17 +148,18 @@ fn abandoned() -> Problem {
         .hint("keep the connection open until the response arrives")
 }
 
-/// The answer to a client that is not served. `busy`: there may be room soon, but a denied caller stays denied.
+/// Returns the response for a refused connection. If `busy` is set, the error is retryable;
+/// otherwise access is denied.
 pub(crate) fn refuse(refusal: &Refusal, busy: bool) -> Vec<u8> {
-    last_response(&if busy {
+    closing_response(&if busy {
         Problem::new(Code::Unavailable, &*refusal.text).retryable()
     } else {
         Problem::new(Code::Denied, &*refusal.text)
     })
 }
 
-/// A response after which the connection ends.
-fn last_response(problem: &Problem) -> Vec<u8> {
+/// Serializes `problem` as a response that closes the connection.
+fn closing_response(problem: &Problem) -> Vec<u8> {
     let body = format!("{}\n", problem.document(rand::random::<u128>().max(1)));
     let again = if problem.fault.retryable { "Retry-After: 1\r\n" } else { "" };
     format!(

@@ -23,7 +23,7 @@ const IDEMPOTENCY_KEY: &str = "Identifies the request: a retry has no second eff
     answer, as long as that is kept (8 s to 10 minutes; see Errors and retries in the manual).";
 const SCHEMAS: &str = "/components/schemas";
 
-/// The reply with the document.
+/// Returns the reply that contains the OpenAPI document.
 pub(super) fn show() -> Reply {
     static TEXT: LazyLock<String> = LazyLock::new(|| format!("{:#}\n", document()));
     Reply::bytes(HeaderValue::from_static("application/json"), TEXT.as_str())
@@ -45,7 +45,8 @@ fn document() -> Value {
     }
     let Responses { mut generator, mut kinds, .. } = responses;
     let problem = generator.subschema_for::<ProblemDocument<'_>>();
-    // A part with the name of a kind would replace that kind: a test looks for that.
+    // A nested type with the same name as a document kind would overwrite that kind's schema. A
+    // test checks for this.
     kinds.extend(generator.take_definitions(true));
     json!({
         "openapi": "3.1.0",
@@ -73,14 +74,14 @@ pub(super) struct Responses {
 }
 
 impl Responses {
-    /// A document with this status.
+    /// Adds a JSON response with this status.
     pub(super) fn document<A: Answer>(&mut self, status: u16) {
         let schema = self.reference(A::schemas);
         self.add(status, "application/json", &schema);
     }
 
-    /// One of several documents, whose `kind` tells them apart. `title` names the type in generated
-    /// clients.
+    /// Adds a response that is one of several documents, distinguished by `kind`. `title` names the
+    /// type in generated clients.
     pub(super) fn one_of<A: Answer>(&mut self, status: u16, title: &str) {
         // Without an explicit mapping, the generator for TypeScript writes an empty type.
         let kinds = A::schemas(&mut self.generator).into_iter();
@@ -92,36 +93,36 @@ impl Responses {
         self.add(status, "application/json", &schema);
     }
 
-    /// Server-sent events, each with such a document as its data.
+    /// Adds a response of server-sent events, each with a document of type `A` as its data.
     pub(super) fn events<A: Answer>(&mut self) {
         let about = format!("Events whose data is a {}.", A::KIND);
         drop(self.reference(A::schemas));
         self.add(200, "text/event-stream", &json!({"type": "string", "description": about}));
     }
 
-    /// Any bytes.
+    /// Adds a binary response.
     pub(super) fn bytes(&mut self) {
         self.add(200, "application/octet-stream", &json!({"type": "string", "format": "binary"}));
     }
 
-    /// Plain text.
+    /// Adds a plain text response.
     pub(super) fn text(&mut self) {
         self.add(200, "text/plain", &json!({"type": "string"}));
     }
 
-    /// A JSON object that has no schema here.
+    /// Adds a JSON response without a detailed schema.
     pub(super) fn any_object(&mut self) {
         self.add(200, "application/json", &json!({"type": "object"}));
     }
 
-    /// A header of the response with this status.
+    /// Adds a header to the response with this status.
     pub(super) fn header(&mut self, status: u16, name: &str, about: &str) {
         let header = json!({ name: {"description": about, "schema": {"type": "string"}} });
         let response = self.response(status);
         *response = joined(response.take(), json!({"headers": header}));
     }
 
-    /// A status without a body.
+    /// Adds a response without a body.
     pub(super) fn empty(&mut self, status: u16) {
         self.response(status);
     }
@@ -152,7 +153,7 @@ impl Responses {
     }
 }
 
-/// Adds the two fields with which every document begins.
+/// Adds `apiVersion` and `kind`, with which every document begins, to a schema.
 fn with_envelope(kind: &str, mut schema: Schema) -> Value {
     let constant = |value| json!({"type": "string", "const": value});
     let envelope = json!({"apiVersion": constant(API_VERSION), "kind": constant(kind)});
@@ -255,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_allows_no_name_key_or_field_that_is_always_refused() {
+    fn schemas_restrict_names_and_keys_and_forbid_unknown_fields() {
         let document = document();
         let paths = document["paths"].as_object().unwrap().values();
         for operation in paths.flat_map(|methods| methods.as_object().unwrap().values()) {
@@ -275,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn references_lead_somewhere() {
+    fn all_schema_references_resolve() {
         let document = document();
         let text = document.to_string();
         let targets: Vec<_> = text.split("\"$ref\":\"#").skip(1).collect();
@@ -286,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn every_operation_has_its_own_id_and_describes_its_parameters_and_documents() {
+    fn operations_have_unique_ids_descriptions_and_matching_kinds() {
         let document = document();
         let mut ids = BTreeSet::new();
         let paths = document["paths"].as_object().unwrap().values();

@@ -14,7 +14,7 @@ use crate::gateways::node::ANSWER_TIMEOUT;
 /// The path of the readiness probe.
 pub(super) const READY: &str = "/readyz";
 
-/// The routes.
+/// Returns the liveness and readiness endpoints.
 pub(super) fn endpoints() -> [Endpoint; 2] {
     [
         Endpoint::probe(Route::get("/livez"), "Check that the process runs", |_, _| {
@@ -28,7 +28,7 @@ pub(super) fn endpoints() -> [Endpoint; 2] {
     ]
 }
 
-/// Whether these bytes begin a request for one of the routes.
+/// Returns whether `head` begins a request for a liveness or readiness probe.
 pub(crate) fn is_probe(head: &[u8]) -> bool {
     let mut words = head.trim_ascii_start().split(|byte| *byte == b' ');
     let method = words.next().and_then(|word| Method::from_bytes(word).ok());
@@ -39,7 +39,8 @@ pub(crate) fn is_probe(head: &[u8]) -> bool {
     })
 }
 
-/// Whether this node serves requests. Only a caller that is let in learns its name, and why not.
+/// Reports whether this node serves requests. Only a trusted caller learns the node's name and why
+/// it is not ready.
 async fn readiness(state: &HttpState, headers: &HeaderMap) -> Result<Reply> {
     let node = state.authenticator.for_probe();
     let until = Instant::now() + ANSWER_TIMEOUT;

@@ -18,7 +18,7 @@ use super::cause::CauseDocument;
 #[derive(Debug)]
 pub(super) struct Problem(Box<Details>);
 
-/// What is known of a failure.
+/// The status, code and other details of a failed request.
 #[derive(Debug)]
 pub(super) struct Details {
     pub(super) status: StatusCode,
@@ -75,7 +75,7 @@ impl From<Error> for Problem {
         let Some(reason) = error.reason else { return problem };
         let status = match reason {
             Reason::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
-            // No other node could answer, so it is not misdirected.
+            // Use 404 instead of 421 (misdirected), because no other node could answer either.
             Reason::NoRaftGroup => StatusCode::NOT_FOUND,
             Reason::NotGranted => StatusCode::LOCKED,
             Reason::ConditionUnmet | Reason::Superseded => StatusCode::PRECONDITION_FAILED,
@@ -130,7 +130,7 @@ pub(super) struct ProblemDocument<'a> {
     more: &'a Map<String, Value>,
 }
 
-/// The status and the name of an error.
+/// Returns the HTTP status and the error name for a code.
 const fn named(code: Code) -> (StatusCode, &'static str) {
     match code {
         Code::InvalidArgument => (StatusCode::BAD_REQUEST, "invalid_argument"),
@@ -153,45 +153,45 @@ const fn named(code: Code) -> (StatusCode, &'static str) {
 }
 
 impl Problem {
-    /// A failure of that kind.
+    /// Creates a problem with this code and message.
     pub(super) fn new(code: Code, message: impl Into<String>) -> Self {
         CausedFault::new(code, message).into()
     }
 
-    /// The request itself is wrong.
+    /// Creates a problem for an invalid request.
     pub(super) fn usage(message: impl Into<String>) -> Self {
         Self::new(Code::InvalidArgument, message)
     }
 
-    /// Replaces status and name, which otherwise follow from the kind.
+    /// Overrides the HTTP status and the error name, which are otherwise derived from the code.
     #[must_use]
     pub(super) fn named(mut self, status: StatusCode, code: &'static str) -> Self {
         (self.status, self.code) = (status, code);
         self
     }
 
-    /// What the caller can do.
+    /// Adds a hint that says what the caller can do.
     #[must_use]
     pub(super) fn hint(mut self, hint: impl Into<String>) -> Self {
         self.fault.hint = Some(hint.into());
         self
     }
 
-    /// These methods are possible.
+    /// Sets the methods for the `Allow` header.
     #[must_use]
     pub(super) fn allow(mut self, methods: String) -> Self {
         self.allow = Some(methods);
         self
     }
 
-    /// The same request may succeed later.
+    /// Marks the error as retryable, which means that the same request may succeed later.
     #[must_use]
     pub(super) fn retryable(mut self) -> Self {
         self.fault.retryable = true;
         self
     }
 
-    /// The document.
+    /// Returns the `application/problem+json` document.
     pub(super) fn document(&self, request_id: u128) -> Value {
         let fault = &self.fault;
         let outcome = match fault.effect {

@@ -1,4 +1,5 @@
-//! What the routes of queues add to their verbs: the status of a push, the limit of waits, and the rollback of a pop.
+//! HTTP behavior specific to the queue routes: the status of a push, the limit on waits, and the
+//! rollback of a pop.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use super::reply::Reply;
 use super::rollback::Rollback;
 use super::route::{Endpoint, OwnEndpoint};
 
-/// After this time a pop whose caller is gone has been executed.
+/// How long a pop may still be in flight after its caller has disconnected.
 const POP_IN_FLIGHT: Duration = Duration::from_secs(1);
 
 impl OwnEndpoint for Push {
@@ -33,8 +34,9 @@ impl OwnEndpoint for Push {
     }
 }
 
-/// Lets a request wait, while the permit is held.
-fn permit(context: &mut Context, wait: Duration) -> Result<Option<OwnedSemaphorePermit>> {
+/// Checks that `wait` is within the limit, and takes a permit that the request must hold while it
+/// waits.
+fn acquire_wait_permit(context: &mut Context, wait: Duration) -> Result<Option<OwnedSemaphorePermit>> {
     if wait > WAIT_MAX {
         return Err(Error::usage("wait is at most 20s").hint("repeat the request to wait longer"));
     }
@@ -43,7 +45,7 @@ fn permit(context: &mut Context, wait: Duration) -> Result<Option<OwnedSemaphore
 
 async fn push(mut context: Context) -> Result<Reply> {
     let push: Push = context.parameters()?;
-    let _permit = permit(&mut context, push.wait.unwrap_or_default())?;
+    let _permit = acquire_wait_permit(&mut context, push.wait.unwrap_or_default())?;
     let answer = push.run(&context.backend).await?;
     let status = if answer.status == "created" { StatusCode::CREATED } else { StatusCode::OK };
     Ok(context.reply(&answer).status(status))
@@ -58,7 +60,7 @@ impl OwnEndpoint for Wait {
 
 async fn wait(mut context: Context) -> Result<Reply> {
     let wait: Wait = context.parameters()?;
-    let _permit = permit(&mut context, wait.wait)?;
+    let _permit = acquire_wait_permit(&mut context, wait.wait)?;
     Ok(context.reply(&wait.run(&context.backend).await?))
 }
 
@@ -76,7 +78,7 @@ async fn pop(mut context: Context) -> Result<Reply> {
             "with ack=true, only field=items is allowed: otherwise the popped jobs would be lost",
         ));
     }
-    let _permit = permit(&mut context, pop.wait)?;
+    let _permit = acquire_wait_permit(&mut context, pop.wait)?;
     let backend = &context.backend;
     // A caller with a key may retry, and then gets the same jobs.
     let mut rollback = (!pop.ack && !backend.has_key)
@@ -92,7 +94,7 @@ async fn pop(mut context: Context) -> Result<Reply> {
     Ok(context.reply(&popped?).with_rollback(rollback))
 }
 
-/// Returns the jobs of a pop whose response did not arrive.
+/// Requeues the jobs of a pop whose response was not delivered.
 pub(super) async fn give_back(backend: HttpBackend, queue: Name) {
     let send = || async {
         let backend = backend.clone().renewed();

@@ -40,10 +40,10 @@ const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 /// Maximum size of an answer that is serialized directly.
 const DIRECT_MAX: usize = 16 * 1024;
 
-/// What follows the headers.
+/// The body of a response.
 pub(super) type Body = UnsyncBoxBody<Bytes, Infallible>;
 
-fn whole(bytes: impl Into<Bytes>) -> Body {
+fn full_body(bytes: impl Into<Bytes>) -> Body {
     Full::new(bytes.into()).boxed_unsync()
 }
 
@@ -54,7 +54,7 @@ pub(super) struct Reply {
     /// NODE_ID of the node that answered.
     served_by: Option<String>,
     headers: Vec<(HeaderName, HeaderValue)>,
-    /// It runs if the response cannot be written.
+    /// The rollback to run if the response cannot be written.
     pub(super) rollback: Option<Rollback>,
     /// The memory reserved for a large body, and a future that completes when the caller's token
     /// becomes invalid.
@@ -65,9 +65,9 @@ pub(super) struct Reply {
 #[derive(Debug)]
 pub(super) struct Outgoing {
     pub(super) response: Response<Body>,
-    /// It runs if the response cannot be written.
+    /// The rollback to run if the response cannot be written.
     pub(super) rollback: Option<Rollback>,
-    /// It is a stream, which lasts until the client disconnects.
+    /// Whether the body is a stream that lasts until the client disconnects.
     pub(super) endless: bool,
 }
 
@@ -91,7 +91,7 @@ impl Reply {
         }
     }
 
-    /// Answers with a document of that node.
+    /// Creates a reply with a document that the node `served_by` produced.
     pub(super) fn of(document: Document, served_by: impl Into<String>) -> Self {
         let reply = Self::new(StatusCode::OK, Content::Document(document));
         Self { served_by: Some(served_by.into()), ..reply }
@@ -112,7 +112,7 @@ impl Reply {
         Self::bytes(TEXT, text)
     }
 
-    /// Answers with bytes of that type.
+    /// Creates a reply with these bytes and the content type `of`.
     pub(super) fn bytes(of: HeaderValue, bytes: impl Into<Bytes>) -> Self {
         Self::new(StatusCode::OK, Content::Bytes(of, bytes.into()))
     }
@@ -152,7 +152,7 @@ impl Reply {
         Self::new(status, Content::Nothing)
     }
 
-    /// Sets another status than 200.
+    /// Sets the status, which is 200 by default.
     #[must_use]
     pub(super) fn status(mut self, status: StatusCode) -> Self {
         self.status = status;
@@ -182,17 +182,17 @@ impl Reply {
         self
     }
 
-    /// The response. If `field` is given, it has only that field of the document.
+    /// Builds the HTTP response. If `field` is given, the body is only that field of the document.
     ///
     /// # Errors
-    /// The document has no such field. The rollback then runs.
+    /// Fails if the document has no such field. The rollback then runs.
     pub(super) fn respond(self, field: Option<&str>, request_id: u128) -> Result<Outgoing> {
         let Self { status, content, served_by, headers, rollback, body_guard } = self;
         let endless = matches!(content, Content::Events(_));
         let (of, body) = match (content, field) {
             (Content::Document(document), None) => (JSON, json_line(document.into_json())),
             (Content::Document(document), Some(field)) => (TEXT, field_as_text(document, field)?),
-            (Content::Bytes(of, bytes), _) => (of, whole(bytes)),
+            (Content::Bytes(of, bytes), _) => (of, full_body(bytes)),
             (Content::Json(of, body), _) => (of, body.boxed_unsync()),
             (Content::Events(texts), _) => (
                 EVENTS,
@@ -254,20 +254,20 @@ impl hyper::body::Body for GuardedBody {
     }
 }
 
-/// A JSON value as a line.
+/// Returns a body with the JSON value and a trailing newline.
 fn json_line(value: Value) -> Body {
     let mut body = JsonBody::from_value(value);
     body.add_raw("\n");
     body.boxed_unsync()
 }
 
-/// One field as text with a line end, so that a shell needs no parser.
+/// Returns a body with one field as a line of text, so that a shell script needs no JSON parser.
 fn field_as_text(document: Document, field: &str) -> Result<Body> {
     let kind = document.kind;
     let mut all = document.into_json();
     match all.get_mut(field).map(Value::take) {
-        Some(Value::String(text)) => Ok(whole(text + "\n")),
-        Some(Value::Null) => Ok(whole("\n")),
+        Some(Value::String(text)) => Ok(full_body(text + "\n")),
+        Some(Value::Null) => Ok(full_body("\n")),
         Some(other) => Ok(json_line(other)),
         None => {
             let fields = all.as_object().map(|all| all.keys().cloned().collect::<Vec<_>>());
@@ -284,7 +284,7 @@ fn respond(status: StatusCode, of: HeaderValue, body: Body, request_id: u128) ->
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, of);
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    // Values and payloads are the users', so a browser must not take one for a page.
+    // Values and payloads are user data, so a browser must not interpret them as HTML.
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     forbid_cross_site_embedding(headers);
     if let Ok(id) = HeaderValue::try_from(hex_id(request_id)) {
@@ -293,7 +293,8 @@ fn respond(status: StatusCode, of: HeaderValue, body: Body, request_id: u128) ->
     response
 }
 
-/// The response for a failure. `is_from_script`: a script in a browser has sent the request.
+/// Builds the response for a failure. `is_from_script` says whether a script in a browser sent the
+/// request.
 pub(super) fn failed(problem: &Problem, request_id: u128, is_from_script: bool) -> Response<Body> {
     let body = json_line(problem.document(request_id));
     let mut response = respond(problem.status, PROBLEM, body, request_id);

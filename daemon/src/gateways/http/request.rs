@@ -37,7 +37,7 @@ const KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// Marks a request made by a running job. This is a header instead of a parameter, because older
 /// nodes reject unknown parameters.
 const FOLLOW_UP: HeaderName = HeaderName::from_static("dsync-follow-up");
-/// Maximum length of that key.
+/// Maximum length of an `Idempotency-Key`.
 const KEY_MAX: usize = 255;
 /// Headers that make a change conditional or partial.
 const RESTRICTIONS: [&str; 4] =
@@ -87,7 +87,7 @@ async fn answer(
     id: &mut u128,
 ) -> Result<Outgoing> {
     let (head, body) = request.into_parts();
-    if sqs::is_meant(&head.headers) {
+    if sqs::is_sqs_request(&head.headers) {
         return Box::pin(sqs::answer(state, progress, head, body, *id)).await.respond(None, *id);
     }
     if let Some(file) = page::file(&head) {
@@ -111,7 +111,7 @@ async fn answer(
     let access_token = token(&head.headers);
     let admitted =
         AdmittedRequest::receive(state, progress, &head, access_token, body, BODY_MAX).await?;
-    let key = key(&head.headers)?;
+    let key = idempotency_key(&head.headers)?;
     check_conditions(endpoint, &head.headers)?;
     let query = head.uri.query().unwrap_or_default();
     let given = Given::of_request(endpoint.specs, name, query, &admitted.body)?;
@@ -127,7 +127,7 @@ async fn answer(
     context.backend.trace = trace_context(&context.headers);
     let mut usage = None;
     if let Some(key) = key {
-        *id = id_of(&key, &context, endpoint)?;
+        *id = request_id_from_key(&key, &context, endpoint)?;
         (context.backend.id, context.backend.has_key) = (*id, true);
         usage = KeyUsage::of(endpoint, &context);
     }
@@ -150,7 +150,7 @@ fn trace_context(headers: &HeaderMap) -> Option<TraceContext> {
     TraceContext::parse(parent, &states.collect::<Vec<_>>().join(","))
 }
 
-/// Refuses a change with a header that restricts it, unless the route obeys that header.
+/// Refuses a write with a conditional or range header that its route does not support.
 fn check_conditions(endpoint: &Endpoint, headers: &HeaderMap) -> Result<()> {
     let is_obeyed = |name: &str| endpoint.headers.iter().any(|(own, _)| *own == name);
     let ignored = RESTRICTIONS.iter().find(|name| headers.contains_key(**name) && !is_obeyed(name));
@@ -163,8 +163,8 @@ fn check_conditions(endpoint: &Endpoint, headers: &HeaderMap) -> Result<()> {
     }
 }
 
-/// The `Idempotency-Key`, if there is one.
-fn key(headers: &HeaderMap) -> Result<Option<String>> {
+/// Returns the validated `Idempotency-Key` header, if there is one.
+fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>> {
     let Some(key) = headers.get(KEY) else { return Ok(None) };
     let text = key.to_str().ok().filter(|text| (1..=KEY_MAX).contains(&text.len()));
     text.map(|text| Some(text.to_owned())).ok_or_else(|| {
@@ -172,9 +172,11 @@ fn key(headers: &HeaderMap) -> Result<Option<String>> {
     })
 }
 
-/// The request id that follows from an `Idempotency-Key`. Callers with other tokens or owners have other ids, so
-/// that two hosts with one key never share a grant. Where nothing has an owner, a retry may come from another address.
-fn id_of(key: &str, context: &Context, endpoint: &Endpoint) -> Result<u128> {
+/// Derives the request id from an `Idempotency-Key`.
+///
+/// The id also depends on the token and the owner, so that two hosts with the same key never share
+/// a grant. On routes without an owner, a retry may come from another address.
+fn request_id_from_key(key: &str, context: &Context, endpoint: &Endpoint) -> Result<u128> {
     if !endpoint.route.takes_idempotency_key {
         let text =
             "this route does not accept an Idempotency-Key: a late retry could be applied twice";
@@ -190,7 +192,7 @@ fn id_of(key: &str, context: &Context, endpoint: &Endpoint) -> Result<u128> {
     })
 }
 
-/// An id that only these bytes have.
+/// Hashes `parts` into an id. Returns `None` if the result is 0, which is not a valid id.
 pub(super) fn id_from(parts: &[&[u8]]) -> Option<u128> {
     let mut hash = digest::Context::new(&digest::SHA256);
     for part in parts {
@@ -200,7 +202,8 @@ pub(super) fn id_from(parts: &[&[u8]]) -> Option<u128> {
     hash.as_ref().first_chunk::<16>().map(|bytes| u128::from_be_bytes(*bytes)).filter(|id| *id != 0)
 }
 
-/// Receives the body. A long one waits until there is memory for it, which it keeps until it is answered.
+/// Receives the body. A long body first waits for a memory permit, which must be held until the
+/// request is answered.
 pub(super) async fn receive(
     arrivals: &InboundBudget,
     headers: &HeaderMap,

@@ -1,4 +1,5 @@
-//! Takes back what a caller was given, if it disconnects before it has the response.
+//! Undoes a request, such as a grant or a pop, if its caller disconnects before the response is
+//! written.
 
 use std::fmt;
 
@@ -15,12 +16,12 @@ impl fmt::Debug for Rollback {
 }
 
 impl Rollback {
-    /// Arms this work.
+    /// Creates an armed rollback that runs `undoing` when it is dropped.
     pub(super) fn by(undoing: impl Future<Output = ()> + Send + 'static) -> Self {
         Self(Some(Box::pin(undoing)))
     }
 
-    /// The caller has the response, or will retry.
+    /// Cancels the rollback, because the caller has the response or there is nothing to undo.
     pub(super) fn disarm(mut self) {
         self.0 = None;
     }
@@ -45,7 +46,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_runs_when_it_is_dropped_unless_it_was_disarmed() {
+    async fn rollback_runs_on_drop_unless_disarmed() {
         let undone = Arc::new(Notify::new());
         let rollback = || {
             let undone = Arc::clone(&undone);

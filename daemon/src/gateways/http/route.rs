@@ -17,17 +17,18 @@ use super::problem::{Problem, Result};
 use super::reply::Reply;
 use super::{HttpState, cache, cluster, index, page, probes};
 
-/// Answers a caller that the node has let in.
+/// A handler for authenticated callers.
 pub(super) type PrivateHandler = fn(Context) -> BoxFuture<'static, dsync_ops::Result<Reply>>;
 
-/// Answers everybody. The answer says nothing of the cluster.
+/// A handler that needs no token. Its answer must reveal nothing about the cluster.
 pub(super) type PublicHandler = fn(&HttpState, &HeaderMap) -> dsync_ops::Result<Reply>;
 
-/// Answers everybody, under any host name: load balancers send whatever they were configured with.
+/// A handler that needs no token and accepts any host name, because load balancers send whatever
+/// they were configured with.
 pub(super) type ProbeHandler =
     for<'a> fn(&'a HttpState, &'a HeaderMap) -> BoxFuture<'a, dsync_ops::Result<Reply>>;
 
-/// What answers a route.
+/// The handler of a route.
 #[derive(Clone, Copy)]
 pub(super) enum Handler {
     Private(PrivateHandler),
@@ -35,18 +36,18 @@ pub(super) enum Handler {
     Probe(ProbeHandler),
 }
 
-/// A route with its handler, and all that `openapi.json` says of it.
+/// A route with its handler and its description for `openapi.json`.
 pub(super) struct Endpoint {
     pub(super) route: Route,
     pub(super) about: &'static str,
     pub(super) specs: &'static [Spec],
-    /// The headers that it reads, with their meaning.
+    /// The request headers that the route reads, with their descriptions.
     pub(super) headers: &'static [(&'static str, &'static str)],
     pub(super) responses: fn(&mut Responses),
     pub(super) handler: Handler,
 }
 
-/// A verb whose route adds something of its own, such as headers or a rollback.
+/// A verb with a custom endpoint, for example to support headers or a rollback.
 pub(super) trait OwnEndpoint {
     fn endpoint() -> Endpoint;
 }
@@ -58,7 +59,8 @@ impl fmt::Debug for Endpoint {
 }
 
 impl Endpoint {
-    /// The route of a verb that needs nothing but its parameters, and returns its document.
+    /// Creates the default endpoint of a verb, which parses its parameters, runs it, and returns
+    /// its document.
     pub(super) fn derived<O: Operation>() -> Self {
         Self::new::<O>(
             O::ROUTE,
@@ -72,7 +74,7 @@ impl Endpoint {
         )
     }
 
-    /// A route with these parameters.
+    /// Creates an authenticated endpoint with the parameters `P`.
     pub(super) fn new<P: Parameters>(
         route: Route,
         responses: fn(&mut Responses),
@@ -84,7 +86,7 @@ impl Endpoint {
         Self { route, about, specs, headers: &[], responses, handler }
     }
 
-    /// A route for everybody, without parameters.
+    /// Creates an endpoint that needs no token and has no parameters.
     pub(super) fn public(
         route: Route,
         about: &'static str,
@@ -101,7 +103,7 @@ impl Endpoint {
         }
     }
 
-    /// A route for load balancers, whose answer is text.
+    /// Creates an endpoint for load balancers, which answers with text.
     pub(super) fn probe(route: Route, about: &'static str, handler: ProbeHandler) -> Self {
         let responses = Responses::text;
         let handler = Handler::Probe(handler);
@@ -112,8 +114,9 @@ impl Endpoint {
         std::iter::once(self.route.path).chain(self.route.alias)
     }
 
-    /// The name in a path of this route, still encoded; an empty one if the route has none.
-    fn name_in<'a>(&self, path: &'a str) -> Option<&'a str> {
+    /// Matches `path` against this route. Returns the name in the path, still percent-encoded, or
+    /// an empty string if the route takes no name.
+    fn match_path<'a>(&self, path: &'a str) -> Option<&'a str> {
         self.paths().find_map(|own| match own.strip_suffix("{name}") {
             Some(begin) => path.strip_prefix(begin).filter(|name| !name.is_empty()),
             None => (path == own).then_some(""),
@@ -121,7 +124,8 @@ impl Endpoint {
     }
 }
 
-/// The endpoints of a noun, from its table of verbs. One that is `own` must implement [`OwnEndpoint`].
+/// Generates the endpoints of a noun from its table of verbs. A verb marked `own` must implement
+/// [`OwnEndpoint`].
 macro_rules! endpoints {
     (@derived $verb:ty) => { Some(Endpoint::derived::<$verb>()) };
     (@own $verb:ty) => { Some(<$verb as OwnEndpoint>::endpoint()) };
@@ -160,18 +164,18 @@ pub(super) fn all() -> impl Iterator<Item = &'static Endpoint> {
 /// Finds the route of a request, and the name in its path.
 ///
 /// # Errors
-/// There is no such path, or none with that method.
+/// Fails if no route has this path, or none accepts this method.
 pub(super) fn find(method: &Method, path: &str) -> Result<(&'static Endpoint, String)> {
     if method == Method::OPTIONS && matches!(path, "/" | "*") {
-        // That is what the health checks of HAProxy and others send by default.
+        // The health checks of HAProxy and others send this request by default.
         return find(&Method::GET, probes::READY);
     }
     let wanted = if method == Method::HEAD { "GET" } else { method.as_str() };
     let mut others = Vec::new();
     for endpoint in all() {
-        let Some(name) = endpoint.name_in(path) else { continue };
+        let Some(name) = endpoint.match_path(path) else { continue };
         if endpoint.route.method.as_str() == wanted {
-            return Ok((endpoint, decoded(name)?));
+            return Ok((endpoint, decode_name(name)?));
         }
         others.push(endpoint.route.method.as_str());
     }
@@ -190,8 +194,8 @@ pub(super) fn find(method: &Method, path: &str) -> Result<(&'static Endpoint, St
     Err(problem.named(StatusCode::METHOD_NOT_ALLOWED, "wrong_method").allow(allowed))
 }
 
-/// A name without its percent signs.
-fn decoded(name: &str) -> Result<String> {
+/// Decodes a percent-encoded name.
+fn decode_name(name: &str) -> Result<String> {
     let text = percent_decode_str(name).decode_utf8();
     text.map(String::from).map_err(|_| Problem::usage("the name in the path is not UTF-8"))
 }
@@ -207,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rest_of_the_path_is_the_name() {
+    fn name_is_the_percent_decoded_rest_of_the_path() {
         const PATH: &str = "/v1/lock/acquire/{name}";
         for (path, want) in [
             ("/v1/lock/acquire/deploy", "deploy"),
@@ -228,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn other_paths_and_methods_are_refused() {
+    fn unknown_paths_get_404_and_wrong_methods_get_405() {
         for path in ["/v1/lock/aquire/a", "/v2/lock/acquire/a", "/v1/lock/show/", "/v1", "//", "*"]
         {
             assert_eq!(name(&Method::POST, path), Err(404), "{path}");
@@ -241,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn no_two_routes_are_one() {
+    fn routes_have_distinct_method_and_path() {
         let mut known: Vec<_> = all()
             .flat_map(|one| one.paths().map(|path| (path, one.route.method.as_str())))
             .collect();

@@ -1,8 +1,8 @@
 //! Times out slow clients, and tracks whether a response was written.
 //!
-//! A connection may be idle between requests for `IDLE_TIMEOUT_MS`. Once a request has begun, its head must
-//! arrive within `GREET_TIMEOUT_MS`, and its body within [`WHOLE`]. While the node handles a request no read
-//! timeout applies; only a disconnect matters.
+//! A connection may be idle between requests for `IDLE_TIMEOUT_MS`. Once a request has begun, its
+//! head must arrive within `GREET_TIMEOUT_MS`, and its body within [`BODY_TIMEOUT`]. While the node
+//! handles a request no read timeout applies; only a disconnect matters.
 
 use std::any::Any;
 use std::io;
@@ -26,24 +26,24 @@ use crate::inbound::Limits;
 use crate::inbound::movable::MovableStream;
 
 /// Maximum time between the first and the last byte of a request, as in dsync's own protocol.
-pub(super) const WHOLE: Duration = Duration::from_secs(20);
+pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Minimum amount that a client must accept within `WRITE_STALL_MS`, if there is that much to send.
 const ACCEPTED_MIN: usize = 64 * 1024;
 
 /// What the connection waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// The next request.
+    /// Waiting for the next request.
     Idle,
-    /// The rest of its head.
+    /// Waiting for the rest of the request line and headers.
     Head,
-    /// Its body.
+    /// Waiting for the request body.
     Body,
-    /// The node.
+    /// Waiting for the node to handle the request.
     Working,
-    /// Nothing: the response is a stream without an end.
+    /// Sending a response that is an endless stream.
     Streaming,
-    /// The answer was made, and is being sent.
+    /// Sending a complete response.
     Sending,
 }
 
@@ -53,12 +53,12 @@ pub(super) struct Progress {
     /// The phase, and a counter of phase changes.
     phase: Mutex<(Phase, u64)>,
     /// Rollbacks of the responses that are not written yet.
-    unheard: Mutex<Vec<Rollback>>,
-    /// A time limit has ended the connection.
+    pending_rollbacks: Mutex<Vec<Rollback>>,
+    /// Whether a timeout has ended the connection.
     overdue: AtomicBool,
-    /// A request was answered before all of it was read.
+    /// Whether a request was answered before all of it was read.
     early: AtomicBool,
-    /// The end of the stream follows what was read.
+    /// Whether the client had closed its side when the latest bytes were read.
     closed: AtomicBool,
 }
 
@@ -66,7 +66,7 @@ impl Progress {
     pub(super) fn new() -> Arc<Self> {
         Arc::new(Self {
             phase: Mutex::new((Phase::Idle, 0)),
-            unheard: Mutex::default(),
+            pending_rollbacks: Mutex::default(),
             overdue: AtomicBool::new(false),
             early: AtomicBool::new(false),
             closed: AtomicBool::new(false),
@@ -82,12 +82,12 @@ impl Progress {
         *now = (phase, now.1 + 1);
     }
 
-    /// The head of a request has arrived.
+    /// Records that the head of a request has arrived.
     pub(super) fn head_received(&self) {
         self.enter(Phase::Body);
     }
 
-    /// The whole request has arrived.
+    /// Records that the whole request has arrived.
     pub(super) fn request_received(&self) {
         self.enter(Phase::Working);
     }
@@ -97,16 +97,16 @@ impl Progress {
         self.closed.load(Ordering::Relaxed)
     }
 
-    /// The response is ready. `rollback` runs if it cannot be written.
+    /// Records that the response is ready. `rollback` runs if it cannot be written.
     pub(super) fn response_ready(&self, rollback: Option<Rollback>) {
         if self.phase() == Phase::Body {
             self.early.store(true, Ordering::Relaxed);
         }
-        self.unheard.lock().extend(rollback);
+        self.pending_rollbacks.lock().extend(rollback);
         self.enter(Phase::Sending);
     }
 
-    /// The response is a stream, which lasts until the client disconnects.
+    /// Records that the response is a stream, which lasts until the client disconnects.
     pub(super) fn stream_ready(&self) {
         self.enter(Phase::Streaming);
     }
@@ -116,22 +116,23 @@ impl Progress {
         matches!(self.phase(), Phase::Head | Phase::Body | Phase::Working)
     }
 
-    /// All responses are written, so their rollbacks are disarmed. A later reset does not count: many clients
-    /// close a connection abruptly once they have their response.
+    /// Disarms the rollbacks once all responses are written. A later reset is ignored, because many
+    /// clients close a connection abruptly once they have their response.
     fn responses_written(&self) {
-        std::mem::take(&mut *self.unheard.lock()).into_iter().for_each(Rollback::disarm);
+        std::mem::take(&mut *self.pending_rollbacks.lock()).into_iter().for_each(Rollback::disarm);
         if self.phase() == Phase::Sending {
             self.enter(Phase::Idle);
         }
     }
 
-    /// The connection has ended, so the rollbacks of unwritten responses run.
+    /// Runs the rollbacks of unwritten responses. Called when the connection has ended.
     pub(super) fn end(&self) {
-        drop(std::mem::take(&mut *self.unheard.lock()));
+        drop(std::mem::take(&mut *self.pending_rollbacks.lock()));
     }
 
-    /// Why the connection ended.
-    pub(super) fn why(&self, error: &hyper::Error) -> io::Error {
+    /// Converts the error that ended the connection into an I/O error, of kind `TimedOut` after a
+    /// timeout.
+    pub(super) fn to_io_error(&self, error: &hyper::Error) -> io::Error {
         let late = self.overdue.load(Ordering::Relaxed);
         io::Error::new(
             if late { io::ErrorKind::TimedOut } else { io::ErrorKind::Other },
@@ -140,7 +141,7 @@ impl Progress {
     }
 }
 
-/// The stream of a connection.
+/// A connection's stream, with read and write timeouts.
 pub(super) struct TimeoutStream {
     stream: Stream,
     /// Bytes that were read to detect the protocol.
@@ -181,13 +182,13 @@ impl TimeoutStream {
         }
     }
 
-    /// Ready if the client has been silent for too long.
-    fn poll_overdue(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
+    /// Returns a timeout error once the read deadline of the current phase has passed.
+    fn poll_read_timeout(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         let (phase, number) = *self.progress.phase.lock();
         let limit = match phase {
             Phase::Idle => self.limits.idle,
             Phase::Head => self.limits.greet,
-            Phase::Body => WHOLE,
+            Phase::Body => BODY_TIMEOUT,
             Phase::Working | Phase::Streaming | Phase::Sending => return Poll::Pending,
         };
         if self.timed != number {
@@ -199,9 +200,10 @@ impl TimeoutStream {
         Poll::Ready(io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for the client"))
     }
 
-    /// Reads and forgets the rest of a request that was answered before its end. If the connection ended
-    /// with unread bytes, the system would reset it, and the client might never read its answer.
-    fn poll_rest(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    /// Reads and discards the rest of a request that was answered before its end. If the connection
+    /// ended with unread bytes, the system would reset it, and the client might never read its
+    /// answer.
+    fn poll_discard_input(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut space = [0; 8 * 1024];
         loop {
             let mut buffer = ReadBuf::new(&mut space);
@@ -213,18 +215,20 @@ impl TimeoutStream {
         }
     }
 
-    /// Notes bytes from the client.
+    /// Updates the phase after `count` bytes were read, and checks whether the client has closed
+    /// its side.
     fn count_read(&self, count: usize) {
         if count > 0 && self.progress.phase() == Phase::Idle {
             self.progress.enter(Phase::Head);
         }
-        if count > 0 && self.head.is_empty() && is_at_end(&self.stream) {
+        if count > 0 && self.head.is_empty() && is_closed_by_client(&self.stream) {
             self.progress.closed.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Fails if the client accepts almost nothing for a while.
-    fn watch<T>(&mut self, cx: &mut Context<'_>, sent: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    /// Passes on the result of a write, or fails if the client has accepted almost nothing for the
+    /// stall timeout.
+    fn check_write_stall<T>(&mut self, cx: &mut Context<'_>, sent: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if let Poll::Ready(result) = sent {
             self.stalled = None;
             return Poll::Ready(result);
@@ -242,9 +246,11 @@ impl TimeoutStream {
     }
 }
 
-/// Asks the system whether the client has closed its side. A read would not tell on a new connection: the runtime may
-/// not have heard of its events yet. With TLS it has, since the handshake.
-fn is_at_end(stream: &Stream) -> bool {
+/// Peeks at the socket to check whether the client has closed its side.
+///
+/// A read would not detect this on a new connection, because the runtime may not have received the
+/// socket's readiness events yet. With TLS, it has received them during the handshake.
+fn is_closed_by_client(stream: &Stream) -> bool {
     let stream: &dyn Any = &**MovableStream::inner(stream);
     stream.downcast_ref::<TcpStream>().is_some_and(|socket| {
         match SockRef::from(socket).peek(&mut [MaybeUninit::uninit()]) {
@@ -269,7 +275,7 @@ impl AsyncRead for TimeoutStream {
         }
         let before = buffer.filled().len();
         match Pin::new(&mut self.stream).poll_read(cx, buffer) {
-            Poll::Pending => self.poll_overdue(cx).map(Err),
+            Poll::Pending => self.poll_read_timeout(cx).map(Err),
             Poll::Ready(Ok(())) => {
                 self.count_read(buffer.filled().len() - before);
                 Poll::Ready(Ok(()))
@@ -287,22 +293,23 @@ impl AsyncWrite for TimeoutStream {
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
         if let Poll::Ready(Ok(count)) = &written {
-            // Single bytes are not enough progress.
+            // Do not reset the stall timer for a client that accepts only a few bytes at a time.
             self.accepted = self.accepted.saturating_add(*count);
             if self.stalled.is_some() && self.accepted < ACCEPTED_MIN {
                 return written;
             }
         }
-        self.watch(cx, written)
+        self.check_write_stall(cx, written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
-        let flushed = ready!(self.watch(cx, flushed));
+        let flushed = ready!(self.check_write_stall(cx, flushed));
         if flushed.is_ok() {
             self.progress.responses_written();
-            // From now on the client may be silent, and nothing but its time limit wakes the connection.
-            if let Poll::Ready(late) = self.poll_overdue(cx) {
+            // Arm the idle timer now, because nothing else wakes the connection if the client stays
+            // silent.
+            if let Poll::Ready(late) = self.poll_read_timeout(cx) {
                 return Poll::Ready(Err(late));
             }
         }
@@ -313,10 +320,10 @@ impl AsyncWrite for TimeoutStream {
         if !self.shut {
             ready!(Pin::new(&mut self.stream).poll_shutdown(cx))?;
             self.shut = true;
-            self.late.as_mut().reset(Instant::now() + WHOLE);
+            self.late.as_mut().reset(Instant::now() + BODY_TIMEOUT);
         }
         if self.progress.early.load(Ordering::Relaxed) {
-            ready!(self.poll_rest(cx));
+            ready!(self.poll_discard_input(cx));
         }
         Poll::Ready(Ok(()))
     }

@@ -1,8 +1,8 @@
-//! Refuses an `Idempotency-Key` that this node has lately seen with another request.
+//! Refuses an `Idempotency-Key` that this node has recently seen with another request.
 //!
-//! The stores recognise repetitions, at whichever node they arrive. But they do not keep what was asked: the
-//! cache executes another change with the same key, and a queue takes it for a job that is done already. The lock
-//! service compares requests by itself.
+//! The stores recognise retries at any node, but do not remember the contents of a request. So the
+//! cache would execute a different change with the same key, and a queue would treat a different
+//! job as a duplicate. The lock service compares requests itself.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -26,21 +26,22 @@ const KEPT_MAX: usize = 50_000;
 /// One use of a key, as hashes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct KeyUsage {
-    /// The request id, the route and the name: one key may serve several queues, or a pop and its ack.
+    /// A hash of the request id, the route and the name. One key may be used for several queues, or
+    /// for a pop and its ack.
     subject: u64,
-    /// What was asked for.
+    /// A hash of the request's contents.
     request: u64,
 }
 
 impl KeyUsage {
-    /// The usage by a request that has a key; `None` if its route needs no check.
+    /// Hashes a request that has a key. Returns `None` if its route needs no check.
     pub(super) fn of(endpoint: &Endpoint, context: &Context) -> Option<Self> {
         let route = &endpoint.route;
         if route.method == Method::Get || route.path.starts_with("/v1/lock/") {
             return None;
         }
         let (mut subject, mut request) = (DefaultHasher::new(), DefaultHasher::new());
-        // Both make the same job id of a key.
+        // Treat both push routes as one, because they derive the same job id from a key.
         let path = if route.path == PushBatch::ROUTE.path { Push::ROUTE.path } else { route.path };
         (context.backend.id, route.method.as_str(), path, context.given.name()).hash(&mut subject);
         route.path.hash(&mut request);
@@ -52,7 +53,7 @@ impl KeyUsage {
     }
 }
 
-/// The latest keys with which requests had an effect.
+/// The idempotency keys of recent requests that may have had an effect.
 #[derive(Debug, Default)]
 pub(crate) struct UsedKeys(Mutex<Recent>);
 
@@ -75,14 +76,14 @@ impl Recent {
 }
 
 impl UsedKeys {
-    /// Executes a request, unless its key belongs to another one.
+    /// Executes a request, unless its key was already used for a different request.
     pub(super) async fn guard<T>(
         &self,
         usage: Option<KeyUsage>,
         execute: impl Future<Output = Result<T>>,
     ) -> Result<T> {
         let Some(usage) = usage else { return execute.await };
-        if self.is_of_another(usage) {
+        if self.is_used_by_other_request(usage) {
             return Err(id_reused("Idempotency-Key"));
         }
         let result = execute.await;
@@ -93,7 +94,7 @@ impl UsedKeys {
         result
     }
 
-    fn is_of_another(&self, usage: KeyUsage) -> bool {
+    fn is_used_by_other_request(&self, usage: KeyUsage) -> bool {
         let mut recent = self.0.lock();
         recent.forget_old();
         recent.requests.get(&usage.subject).is_some_and(|first| *first != usage.request)
@@ -112,14 +113,14 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn keys_are_forgotten_by_age_and_by_number() {
+    async fn used_keys_are_evicted_by_age_and_by_count() {
         let keys = UsedKeys::default();
         let usage = |subject, request| KeyUsage { subject, request };
         keys.remember(usage(0, 1));
-        assert!(keys.is_of_another(usage(0, 2)) && !keys.is_of_another(usage(0, 1)));
+        assert!(keys.is_used_by_other_request(usage(0, 2)) && !keys.is_used_by_other_request(usage(0, 1)));
         (1..).take(KEPT_MAX).for_each(|subject| keys.remember(usage(subject, 1)));
-        assert!(!keys.is_of_another(usage(0, 2)) && keys.is_of_another(usage(1, 2)));
+        assert!(!keys.is_used_by_other_request(usage(0, 2)) && keys.is_used_by_other_request(usage(1, 2)));
         tokio::time::advance(KEPT_FOR * 2).await;
-        assert!(!keys.is_of_another(usage(1, 2)));
+        assert!(!keys.is_used_by_other_request(usage(1, 2)));
     }
 }

@@ -1,4 +1,5 @@
-//! The requests of a token that is only for names with some prefixes. Each passes four steps:
+//! Handles the requests of a token that is limited to name prefixes. Each request passes four
+//! steps:
 //!
 //! 1. The names that it touches must be within the prefixes: [`scope`].
 //! 2. A lease covers locks of any name, so only the token's own sessions are changed: [`own_sessions`].
@@ -25,7 +26,7 @@ pub(super) type Asked<R> = Result<Served<<R as ServiceRequest>::Reply>, CausedFa
 /// Finds the items of a listing in a reply, and whether more follow.
 type FindPage<Reply, T> = fn(&mut Reply) -> Option<(&mut Vec<T>, &mut bool)>;
 
-/// One request of a limited token, on its way.
+/// The context of one request from a prefix-limited token.
 pub(in crate::gateways) struct Limited<'a> {
     pub(super) node: &'a ScopedClient,
     pub(super) prefixes: &'a [String],
@@ -35,36 +36,36 @@ pub(in crate::gateways) struct Limited<'a> {
 
 /// How the requests of a service are kept within the prefixes of a token.
 pub(in crate::gateways) trait Confined: Budgeted {
-    /// The names that it reads or changes.
+    /// Returns the names that the request reads or changes.
     fn scope(&self) -> NameScope<'_>;
 
-    /// Sends it, after its names were checked.
+    /// Sends the request, whose names have already been checked.
     fn send(self, limited: &Limited<'_>) -> impl Future<Output = Asked<Self>> + Send;
 
-    /// Removes what the caller must not learn.
+    /// Removes information about other names from the reply.
     fn redact(reply: &mut Self::Reply, limited: &Limited<'_>);
 }
 
 impl Limited<'_> {
-    /// Sends a request through all steps.
+    /// Checks a request's names, sends it, and redacts the reply.
     pub(super) async fn ask<R: Confined>(&self, request: R) -> Asked<R> {
         self.node.permit(&request.scope())?;
-        let mut served = request.send(self).await.map_err(redaction::of_fault)?;
+        let mut served = request.send(self).await.map_err(redaction::redact_fault)?;
         R::redact(&mut served.reply, self);
         Ok(served)
     }
 
-    /// Sends a request as it is.
+    /// Sends a request without checking or redacting anything.
     pub(super) async fn send<R: Dispatch>(&self, request: R) -> Asked<R> {
         self.node.send(request, self.head, self.until).await
     }
 
-    /// Whether the token is for this name.
-    pub(super) fn sees(&self, name: impl AsRef<str>) -> bool {
+    /// Returns whether `name` is within the token's prefixes.
+    pub(super) fn can_access(&self, name: impl AsRef<str>) -> bool {
         NameScope::All(name.as_ref()).is_within(self.prefixes)
     }
 
-    /// One page of a listing, from the listings of the token's prefixes.
+    /// Builds one page of a listing by concatenating the listings of the token's prefixes.
     async fn list<R: Dispatch, T: Send>(
         &self,
         wanted: &str,
@@ -177,11 +178,11 @@ impl Confined for CacheRequest {
             .await
     }
 
-    /// No key refers to another one, but each change has an error of its own.
+    /// Redacts only the per-key errors, because no key refers to another key.
     fn redact(reply: &mut CacheReply, _: &Limited<'_>) {
         let CacheReply::Done(results) = reply else { return };
         for fault in results.iter_mut().filter_map(|result| result.as_mut().err()) {
-            *fault = redaction::of_fault(fault.clone().into()).into();
+            *fault = redaction::redact_fault(fault.clone().into()).into();
         }
     }
 }

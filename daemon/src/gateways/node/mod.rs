@@ -1,6 +1,7 @@
-//! The node, with the rights of one caller: sends requests, and retries them while that is safe.
+//! Sends requests to this node with the rights of one caller, and retries them while that is safe.
 //!
-//! Every request of every gateway passes [`ScopedClient::ask`], which keeps a token with a prefix within it: [`limited`].
+//! Every request of every gateway passes [`ScopedClient::ask`], which enforces the prefixes of a
+//! token: [`limited`].
 
 mod limited;
 mod own_sessions;
@@ -31,8 +32,8 @@ use crate::inbound::{Authenticator, AuthorizedHandler};
 
 /// Time limit of a request, not counting its `wait`.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The beginning of the description of every session that HTTP opens.
-pub(super) const BY_HTTP: &str = "http ";
+/// The prefix of the metadata of every session that is opened over HTTP.
+pub(super) const HTTP_SESSION_PREFIX: &str = "http ";
 /// Pause before a retry.
 const PAUSE: Duration = Duration::from_millis(50);
 /// Minimum time for an attempt.
@@ -40,7 +41,7 @@ const LAST_ATTEMPT: Duration = Duration::from_millis(200);
 
 /// A request that the node answers for this gateway.
 pub(super) trait Dispatch: Confined {
-    /// Calls the handler of its service.
+    /// Passes the request to the handler of its service.
     fn ask(
         self,
         node: &dyn AuthorizedHandler,
@@ -89,9 +90,10 @@ impl ScopedClient {
         self.authenticator.invalidated(self.access.caller())
     }
 
-    /// The description of the sessions that this caller opens. By it a limited token finds its own.
+    /// Returns the metadata of the sessions that this caller opens, by which a prefix-limited token
+    /// finds its own sessions.
     pub(super) fn session_meta(&self) -> String {
-        format!("{BY_HTTP}{}", self.access.caller().admission.who)
+        format!("{HTTP_SESSION_PREFIX}{}", self.access.caller().admission.who)
     }
 
     /// Whether the caller's token has opened this session.
@@ -99,12 +101,12 @@ impl ScopedClient {
         session.meta == self.session_meta()
     }
 
-    /// The prefixes of the caller's token, if it is only for some names.
+    /// Returns the prefixes that the caller's token is limited to, if any.
     pub(super) fn prefixes(&self) -> Option<&[String]> {
         self.access.caller().admission.prefixes.as_deref()
     }
 
-    /// Checks that the caller's token is for these names.
+    /// Checks that these names are within the prefixes of the caller's token.
     pub(super) fn permit(&self, scope: &NameScope<'_>) -> Result<(), CausedFault> {
         match self.prefixes() {
             Some(prefixes) if !scope.is_within(prefixes) => {

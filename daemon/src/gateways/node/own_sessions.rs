@@ -1,4 +1,4 @@
-//! Keeps a limited token away from the sessions of others.
+//! Prevents a prefix-limited token from using the sessions of other clients.
 //!
 //! A session has one lease for all of its locks, whatever their names, and anybody who is refused a lock learns its
 //! fencing token. So the name in a request does not say what a renewal changes. For a limited token, the sessions that
@@ -22,16 +22,17 @@ enum Opener {
     Caller,
     /// Another client.
     Other,
-    /// There is no such session. A request for it is not sent: it might arrive just after one was opened.
+    /// There is no such session. A request for it is not sent, because another client might open
+    /// that session before the request arrives.
     Nobody,
 }
 
 /// Sends a request, unless it concerns the session of another client.
 pub(super) async fn send(limited: &Limited<'_>, request: LockRequest) -> Asked<LockRequest> {
     let instead = match &request {
-        LockRequest::Do(request) => refusal(limited, request).await?.map(LockReply::Outcome),
+        LockRequest::Do(request) => outcome_if_blocked(limited, request).await?.map(LockReply::Outcome),
         LockRequest::KeepAlive { session }
-            if opener(limited, *session).await? != Opener::Caller =>
+            if session_opener(limited, *session).await? != Opener::Caller =>
         {
             return Err(CausedFault::new(
                 Code::SessionExpired,
@@ -39,16 +40,17 @@ pub(super) async fn send(limited: &Limited<'_>, request: LockRequest) -> Asked<L
             ));
         }
         LockRequest::Await { key: key @ RequestKey::Session { session, .. }, .. } => {
-            match opener(limited, *session).await? {
+            match session_opener(limited, *session).await? {
                 Opener::Caller => None,
                 Opener::Other => Some(LockReply::Lookup(Lookup::Unknown)),
                 Opener::Nobody => {
-                    let ending = ending(limited, *key).await?;
+                    let ending = ended_session_outcome(limited, *key).await?;
                     Some(LockReply::Lookup(ending.map_or(Lookup::Unknown, Lookup::Done)))
                 }
             }
         }
-        // A detached key follows from the caller's token, or is random.
+        // A detached key needs no check, because it is derived from the caller's token or is
+        // random.
         LockRequest::Await { key: RequestKey::Detached(_), .. }
         | LockRequest::KeepAlive { .. }
         | LockRequest::Get { .. }
@@ -95,14 +97,15 @@ async fn send_without_preempting_others(
     }
 }
 
-/// The outcome of a command that must not be sent.
-async fn refusal(limited: &Limited<'_>, request: &Request) -> Result<Option<Outcome>, CausedFault> {
+/// Returns the outcome to report instead of sending a command, or `None` if the command may be
+/// sent.
+async fn outcome_if_blocked(limited: &Limited<'_>, request: &Request) -> Result<Option<Outcome>, CausedFault> {
     let key = if let Command::Cancel { target } = request.command { target } else { request.key };
     if let RequestKey::Session { session, .. } = key {
-        return Ok(match opener(limited, session).await? {
+        return Ok(match session_opener(limited, session).await? {
             Opener::Caller => None,
             Opener::Other => Some(Outcome::SessionExpired),
-            Opener::Nobody => Some(ending(limited, key).await?.unwrap_or(Outcome::SessionExpired)),
+            Opener::Nobody => Some(ended_session_outcome(limited, key).await?.unwrap_or(Outcome::SessionExpired)),
         });
     }
     let (lock, session) = match &request.command {
@@ -120,7 +123,7 @@ async fn refusal(limited: &Limited<'_>, request: &Request) -> Result<Option<Outc
                 Some(_) | None => return Ok(None),
             }
         }
-        // These open a session, need the key of one, or change one lock alone.
+        // These commands open a session, require a session's key, or affect only one lock.
         Command::OpenSession { .. }
         | Command::Lock(_)
         | Command::Acquire { .. }
@@ -137,7 +140,7 @@ async fn refusal(limited: &Limited<'_>, request: &Request) -> Result<Option<Outc
         | Command::RaiseToken { .. } => return Ok(None),
     };
     let opener = match session {
-        Some(session) => opener(limited, session).await?,
+        Some(session) => session_opener(limited, session).await?,
         None => Opener::Nobody,
     };
     match opener {
@@ -149,14 +152,16 @@ async fn refusal(limited: &Limited<'_>, request: &Request) -> Result<Option<Outc
             Err(CausedFault::new(Code::Denied, text)
                 .hint("an access token limited to a prefix can use this operation only on locks that it acquired"))
         }
-        // A repetition gets its first answer, although the grant has ended or has a new token since.
+        // Let a retry through to get its original answer, even if the grant has since ended or has
+        // a new token.
         Opener::Nobody if lookup(limited, key).await? != Lookup::Unknown => Ok(None),
         Opener::Nobody => not_holder(limited, lock).await.map(Some),
     }
 }
 
-/// How the wait of a session that is over has ended. Nobody knows any more whose it was, so no names are left.
-async fn ending(limited: &Limited<'_>, key: RequestKey) -> Result<Option<Outcome>, CausedFault> {
+/// Returns the outcome of a wait whose session has ended. Names are removed, because the session's
+/// owner is no longer known.
+async fn ended_session_outcome(limited: &Limited<'_>, key: RequestKey) -> Result<Option<Outcome>, CausedFault> {
     let Lookup::Done(outcome) = lookup(limited, key).await? else { return Ok(None) };
     Ok(if matches!(outcome, Outcome::Timeout | Outcome::Cancelled) {
         Some(outcome)
@@ -169,7 +174,7 @@ async fn ending(limited: &Limited<'_>, key: RequestKey) -> Result<Option<Outcome
     })
 }
 
-async fn opener(limited: &Limited<'_>, id: SessionId) -> Result<Opener, CausedFault> {
+async fn session_opener(limited: &Limited<'_>, id: SessionId) -> Result<Opener, CausedFault> {
     let request = LockRequest::Sessions { after: SessionId(id.0.saturating_sub(1)), limit: 1 };
     let Served { reply, by } = limited.send(request).await?;
     let LockReply::Sessions { items, .. } = reply else { return Err(unexpected(&by)) };

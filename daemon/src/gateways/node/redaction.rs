@@ -1,7 +1,7 @@
 //! Removes from replies what a limited token must not learn. The matches are exhaustive, so a new kind of reply
 //! does not compile until it is classified.
 //!
-//! Who holds or waits for a lock within the prefixes is no secret. Their other locks are.
+//! A token may see who holds or waits for a lock within its prefixes, but not their other locks.
 
 use dsync::api::{AdminReply, Explained, LockReply, QueueReply};
 use dsync_core::Code;
@@ -19,25 +19,26 @@ use super::limited::Limited;
 const VISIBLE_SETTINGS: [Key; 5] =
     [Key::NodeType, Key::Store, Key::Join, Key::PeerAddresses, Key::ClusterAddresses];
 
-/// In place of what is hidden. The doctor takes it for the fix, and would otherwise advise a restart.
+/// The text that replaces redacted details. The doctor shows it as the fix, and would otherwise
+/// advise a restart.
 const ASK_WITHOUT_PREFIX: &str = "run the doctor with a token without a prefix to see the cause";
 
 /// Redacts a reply of the lock service.
 pub(super) fn of_lock(reply: &mut LockReply, limited: &Limited<'_>) {
     match reply {
         LockReply::Outcome(outcome) | LockReply::Lookup(Lookup::Done(outcome)) => {
-            of_outcome(outcome, limited);
+            redact_outcome(outcome, limited);
         }
-        LockReply::Lock(view) => view.iter_mut().for_each(|view| of_view(view, limited)),
-        LockReply::Locks { items, .. } => items.iter_mut().for_each(|view| of_view(view, limited)),
-        LockReply::WaitGraph { steps, .. } => steps.retain(|step| limited.sees(&step.lock)),
-        LockReply::Skipped(findings) => findings.retain(|(lock, _)| limited.sees(lock)),
+        LockReply::Lock(view) => view.iter_mut().for_each(|view| redact_lock_view(view, limited)),
+        LockReply::Locks { items, .. } => items.iter_mut().for_each(|view| redact_lock_view(view, limited)),
+        LockReply::WaitGraph { steps, .. } => steps.retain(|step| limited.can_access(&step.lock)),
+        LockReply::Skipped(findings) => findings.retain(|(lock, _)| limited.can_access(lock)),
         LockReply::Sessions { items, .. } => items.retain(|view| limited.node.has_opened(view)),
         LockReply::Events { items, .. } => {
-            items.retain_mut(|event| of_event(&mut event.kind, limited));
+            items.retain_mut(|event| redact_event(&mut event.kind, limited));
         }
         LockReply::Watched(page) => {
-            page.items.retain_mut(|one| of_event(&mut one.event.kind, limited));
+            page.items.retain_mut(|one| redact_event(&mut one.event.kind, limited));
         }
         // These are about the locks that the request has named.
         LockReply::Lookup(Lookup::Pending { .. } | Lookup::Unknown)
@@ -53,21 +54,22 @@ pub(super) fn of_queue(reply: &mut QueueReply, limited: &Limited<'_>) {
     let QueueReply::Explained(Explained::Queue(Some(report))) = reply else { return };
     for finding in &mut report.findings {
         if let Obstacle::NoConsumer { unused_queues, .. } = &mut finding.obstacle {
-            unused_queues.retain(|queue| limited.sees(queue));
+            unused_queues.retain(|queue| limited.can_access(queue));
         }
     }
 }
 
-fn of_view(view: &mut LockView, limited: &Limited<'_>) {
+fn redact_lock_view(view: &mut LockView, limited: &Limited<'_>) {
     for waiter in &mut view.waiters {
-        waiter.group.retain(|lock| limited.sees(lock));
+        waiter.group.retain(|lock| limited.can_access(lock));
     }
 }
 
-/// Only the caller's own requests get here, but a cycle may lead through any lock.
-fn of_outcome(outcome: &mut Outcome, limited: &Limited<'_>) {
+/// Redacts an outcome. It belongs to the caller's own request, but a deadlock cycle may include any
+/// lock.
+fn redact_outcome(outcome: &mut Outcome, limited: &Limited<'_>) {
     match outcome {
-        Outcome::Deadlock(steps) => steps.retain(|step| limited.sees(&step.lock)),
+        Outcome::Deadlock(steps) => steps.retain(|step| limited.can_access(&step.lock)),
         Outcome::SessionOpened { .. }
         | Outcome::SessionClosed
         | Outcome::Granted(_)
@@ -91,20 +93,21 @@ fn of_outcome(outcome: &mut Outcome, limited: &Limited<'_>) {
     }
 }
 
-/// Returns whether anything is left of the event.
-fn of_event(event: &mut EventKind, limited: &Limited<'_>) -> bool {
+/// Redacts an event. Returns whether any part of it remains visible.
+fn redact_event(event: &mut EventKind, limited: &Limited<'_>) -> bool {
     match event {
-        EventKind::Granted { grant, .. } => limited.sees(&grant.lock),
-        EventKind::Released { lock, .. } | EventKind::Revoke { lock, .. } => limited.sees(lock),
+        EventKind::Granted { grant, .. } => limited.can_access(&grant.lock),
+        EventKind::Released { lock, .. } | EventKind::Revoke { lock, .. } => limited.can_access(lock),
         EventKind::SessionExpired { .. } => false,
         EventKind::Deadlock(steps) => {
-            steps.retain(|step| limited.sees(&step.lock));
+            steps.retain(|step| limited.can_access(&step.lock));
             !steps.is_empty()
         }
     }
 }
 
-/// Redacts a reply about a node. Its state is no secret; its log, its files and its Redis are.
+/// Redacts a reply about a node. The node's state stays visible, but its log, its files and its
+/// Redis are hidden.
 pub(super) fn of_nodes(reply: &mut AdminReply) {
     match reply {
         AdminReply::Node(info) => {
@@ -114,9 +117,9 @@ pub(super) fn of_nodes(reply: &mut AdminReply) {
                     || VISIBLE_SETTINGS.iter().any(|key| key.name() == one.key)
             });
             info.settings.iter_mut().for_each(|setting| setting.source.clear());
-            of_problems(&mut info.problems);
+            redact_problems(&mut info.problems);
         }
-        AdminReply::Raft(status) => of_problems(&mut status.problems),
+        AdminReply::Raft(status) => redact_problems(&mut status.problems),
         AdminReply::Report(report) => redact_report(report),
         AdminReply::Pong
         | AdminReply::Directory(_)
@@ -154,7 +157,7 @@ fn redacted_explanation() -> Explanation {
     Explanation::new("the node has problems").of(Condition::Hidden).advise(ASK_WITHOUT_PREFIX)
 }
 
-fn of_problems(problems: &mut Vec<String>) {
+fn redact_problems(problems: &mut Vec<String>) {
     if !problems.is_empty() {
         *problems = vec![redacted_explanation().message];
     }
@@ -164,7 +167,7 @@ fn of_problems(problems: &mut Vec<String>) {
 ///
 /// An outage error may contain the address of Redis or quote its reply, even if Redis is not the
 /// cause. The message is therefore replaced, and describes the cause only if that is harmless.
-pub(in crate::gateways) fn of_fault(fault: CausedFault) -> CausedFault {
+pub(in crate::gateways) fn redact_fault(fault: CausedFault) -> CausedFault {
     if fault.message.starts_with(MEMORY_IS_FULL) {
         // The details name the largest queue, which may belong to another application.
         let message = format!("{MEMORY_IS_FULL}; {ASK_WITHOUT_PREFIX}");
@@ -208,26 +211,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_outage_loses_the_address_of_redis_whatever_its_words_and_its_cause() {
+    fn redacted_outages_never_reveal_the_redis_address() {
         let plain = CausedFault::unavailable("r:1 is silent").hint("redis-cli -h r");
         let of_redis = plain.clone().because(KnownError::Silent.at("r:1"));
         for fault in
             [plain.clone(), of_redis.clone(), CausedFault { code: Code::Timeout, ..of_redis }]
         {
-            let redacted = of_fault(fault);
+            let redacted = redact_fault(fault);
             assert!(redacted.message.ends_with(ASK_WITHOUT_PREFIX), "{redacted}");
             assert!(!redacted.message.contains("r:1"), "{redacted}");
             assert_eq!((redacted.hint, redacted.cause), (None, None));
         }
-        assert_eq!(of_fault(plain.because(Cause::Stopping)), CausedFault::outage(Cause::Stopping));
+        assert_eq!(redact_fault(plain.because(Cause::Stopping)), CausedFault::outage(Cause::Stopping));
     }
 
     #[test]
-    fn an_invalidation_keeps_its_count_and_loses_the_rest() {
+    fn redacted_partial_invalidation_keeps_only_the_deleted_count() {
         let cause = Cause::PartlyInvalidated { deleted: 7 };
         for code in [Code::Unavailable, Code::Timeout] {
             let redacted =
-                of_fault(CausedFault { code, ..CausedFault::outage(cause.clone()).detail("r:1") });
+                redact_fault(CausedFault { code, ..CausedFault::outage(cause.clone()).detail("r:1") });
             assert!(redacted.message.starts_with("7 keys were deleted, then: "), "{redacted}");
             assert!(!redacted.message.contains("r:1"), "{redacted}");
             assert_eq!(redacted.cause(), Some(&cause));
@@ -235,11 +238,11 @@ mod tests {
     }
 
     #[test]
-    fn a_name_hides_nothing() {
+    fn names_that_mention_redis_do_not_trigger_redaction() {
         let cut_off = CausedFault::outage(Cause::CutOff { node: "sentinel-1".to_owned() });
         let refusal = CausedFault::new(Code::NotOwner, "the lock \"Redis at r:1\" is held");
         for fault in [cut_off, refusal] {
-            assert_eq!(of_fault(fault.clone()), fault);
+            assert_eq!(redact_fault(fault.clone()), fault);
         }
     }
 }

@@ -16,7 +16,8 @@ pub(in crate::gateways) enum NameScope<'a> {
     Names(Vec<&'a str>),
     /// All names with this prefix.
     All(&'a str),
-    /// Those names with this prefix that the token is for; there must be some.
+    /// The names with this prefix that the token may access. The prefix must overlap one of the
+    /// token's.
     Visible(&'a str),
 }
 
@@ -33,7 +34,8 @@ impl NameScope<'_> {
     }
 }
 
-/// The prefixes of the names that begin with `wanted` and with one of `prefixes`: sorted, and without overlap.
+/// Returns the intersection of the prefix `wanted` with `prefixes`, as sorted prefixes that do not
+/// overlap.
 pub(in crate::gateways) fn narrowed<'a>(wanted: &'a str, prefixes: &'a [String]) -> Vec<&'a str> {
     let both = |own: &'a String| {
         let own = own.as_str();
@@ -100,10 +102,10 @@ pub(super) fn of_cache(request: &CacheRequest) -> NameScope<'_> {
         }
         CacheRequest::Keys { of, .. } | CacheRequest::Invalidate { of } => match of {
             Selector::Prefix(prefix) => NameScope::All(prefix),
-            // Keys of any name may have it.
+            // Keys of any name may have this tag.
             Selector::Tag(_) => NameScope::All(""),
         },
-        CacheRequest::Key(request) => of_keys(request),
+        CacheRequest::Key(request) => key_request_scope(request),
         CacheRequest::Inspect { key } | CacheRequest::Line { key } => {
             NameScope::Names(vec![key.as_str()])
         }
@@ -112,7 +114,7 @@ pub(super) fn of_cache(request: &CacheRequest) -> NameScope<'_> {
     }
 }
 
-fn of_keys(request: &KeyRequest) -> NameScope<'_> {
+fn key_request_scope(request: &KeyRequest) -> NameScope<'_> {
     match request {
         KeyRequest::Get { keys, .. } => NameScope::Names(keys.iter().map(AsRef::as_ref).collect()),
         KeyRequest::Do { changes } => {
@@ -137,8 +139,8 @@ fn of_keys(request: &KeyRequest) -> NameScope<'_> {
     }
 }
 
-/// The scope of an admin request. A log or a snapshot may hold any name, and a change of a Raft group affects all.
-/// The machines of the nodes and their Redis are the operator's business.
+/// The scope of an admin request. A log or a snapshot may hold any name, and a change of a Raft
+/// group affects all. Only operators may inspect the nodes' hosts and their Redis.
 pub(super) const fn of_nodes(request: &AdminRequest) -> NameScope<'_> {
     match request {
         AdminRequest::Ping
@@ -174,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_name_must_be_within_the_limits() {
+    fn scope_is_allowed_only_if_all_names_match_a_token_prefix() {
         let limits = ["deploy/".to_owned(), "mails".to_owned()];
         for (about, is) in [
             (NameScope::Nothing, true),
@@ -198,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limited_token_sees_the_nodes_but_reads_no_log_and_steers_no_group() {
+    fn limited_tokens_may_read_node_status_but_not_logs_or_control_raft() {
         let is_allowed = |request: &AdminRequest| of_nodes(request).is_within(&["web/".to_owned()]);
         let level = dsync::api::LogLevel::Trace;
         for request in [

@@ -1,4 +1,4 @@
-//! What the Redis clients of one node share. All of it is bounded, and may be lost.
+//! State shared by all Redis connections of a node. It is bounded in size, and may be lost.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
@@ -17,11 +17,11 @@ use tokio::time::Instant;
 
 use super::write_coalescing::Overwrites;
 
-/// Memory for what waits at all connections: pipelines that are read ahead, and transactions.
+/// Memory shared by all connections for read-ahead pipelines and queued transactions.
 const BACKLOG_BYTES: usize = 128 * 1024 * 1024;
-/// The part of it that one connection may have for each of the two.
-pub(super) const BACKLOG_EACH: usize = 32 * 1024 * 1024;
-/// Maximum number of scripts, of cursors, and of moments.
+/// Maximum backlog memory of one connection, separately for its pipeline and its transaction.
+pub(super) const BACKLOG_PER_CONNECTION: usize = 32 * 1024 * 1024;
+/// Maximum number of scripts, of cursors, and of absolute expiry times that are kept.
 const KEPT_MAX: usize = 4_096;
 /// How long a cursor of `SCAN` is valid.
 const CURSOR_LIFE: Duration = Duration::from_secs(600);
@@ -59,7 +59,8 @@ pub(crate) struct Common {
     pub(super) traffic: CounterPair,
     backlog: Arc<Semaphore>,
     scripts: Mutex<BTreeMap<String, Script>>,
-    /// Each with its time, and the last key that it has passed; the oldest first.
+    /// The `SCAN` cursors, oldest first, each with its creation time and the last key that it
+    /// passed.
     cursors: Mutex<VecDeque<(u64, Instant, Key)>>,
     /// Absolute expiry times set by clients, indexed by key version. A read returns only the
     /// remaining TTL, and an expiry time computed from that would be off by a few milliseconds.
@@ -95,12 +96,13 @@ impl Backlog {
         self.0.as_ref().map_or(0, OwnedSemaphorePermit::num_permits)
     }
 
-    /// Grows to this size; false if there is no room. It never waits, so no two connections wait for each other.
+    /// Grows the share to `bytes`, or returns false if there is no room. It never waits, so that
+    /// connections cannot deadlock.
     pub(super) fn grow_to(&mut self, bytes: usize, common: &Common) -> bool {
         let Ok(more @ 1..) = u32::try_from(bytes.saturating_sub(self.bytes())) else {
-            return bytes <= BACKLOG_EACH;
+            return bytes <= BACKLOG_PER_CONNECTION;
         };
-        let taken = (bytes <= BACKLOG_EACH).then(|| Arc::clone(&common.backlog));
+        let taken = (bytes <= BACKLOG_PER_CONNECTION).then(|| Arc::clone(&common.backlog));
         let Some(Ok(more)) = taken.map(|all| all.try_acquire_many_owned(more)) else {
             return false;
         };
@@ -123,9 +125,9 @@ impl Common {
         self.met_directory.lock().is_some_and(|at| at.elapsed() < DIRECTORY_ASSUMED)
     }
 
-    /// A cursor for a `SCAN` that goes on after this key.
+    /// Creates a cursor for a `SCAN` that continues after this key.
     pub(super) fn new_cursor(&self, after: Key) -> u64 {
-        // JavaScript counts exactly up to 2^53.
+        // Stay below 2^53, the limit of exact integers in JavaScript.
         let cursor = rand::random_range(1_u64 << 32..1 << 53);
         let mut cursors = self.cursors.lock();
         if cursors.len() >= KEPT_MAX {
@@ -135,7 +137,7 @@ impl Common {
         cursor
     }
 
-    /// The key after which a cursor goes on.
+    /// Returns the key after which a cursor continues, unless the cursor is unknown or has expired.
     pub(crate) fn cursor(&self, cursor: u64) -> Option<Key> {
         let cursors = self.cursors.lock();
         let (_, since, after) = cursors.iter().rfind(|(number, ..)| *number == cursor)?;
@@ -143,7 +145,7 @@ impl Common {
     }
 
     /// Remembers when this version of a key expires.
-    pub(super) fn note_moment(&self, key: &Key, version: u64, moment: i64) {
+    pub(super) fn record_expiry_time(&self, key: &Key, version: u64, moment: i64) {
         let mut moments = self.moments.lock();
         if moments.len() >= KEPT_MAX {
             moments.pop_first();
@@ -151,12 +153,13 @@ impl Common {
         moments.insert(version, (key.clone(), moment));
     }
 
-    /// When this version of a key expires, if that was noted.
+    /// Returns when this version of a key expires, if that was recorded.
     pub(super) fn moment(&self, key: &Key, version: u64) -> Option<i64> {
         self.moments.lock().get(&version).filter(|(of, _)| of == key).map(|(_, moment)| *moment)
     }
 
-    /// Waits until no other connection tries to change this key: all but one would lose the race, again and again.
+    /// Takes the lock that serializes contended changes to this key. Without it, all but one
+    /// connection would lose the race repeatedly.
     pub(super) async fn turn(&self, key: &Key) -> Option<tokio::sync::MutexGuard<'_, ()>> {
         Some(self.turns.get(usize::from(partition_of(key)) % TURNS)?.lock().await)
     }
@@ -170,7 +173,7 @@ impl LoadedScripts for Common {
         }
         let mut scripts = self.scripts.lock();
         if scripts.len() >= KEPT_MAX {
-            // Its client gets NOSCRIPT, and sends it again.
+            // A client that uses the evicted script gets NOSCRIPT, and sends the script again.
             scripts.pop_first();
         }
         scripts.insert(name.clone(), script.clone());

@@ -26,12 +26,12 @@ use crate::gateways::node::ScopedClient;
 use crate::inbound::memory::{PATIENCE, Share};
 
 /// Maximum time between the first and the last byte of a command, as in dsync's own protocol.
-const WHOLE: Duration = Duration::from_secs(20);
+const COMMAND_READ_TIMEOUT: Duration = Duration::from_secs(20);
 /// Once a client has closed its side, a command that takes longer is given up.
-const UNATTENDED: Duration = Duration::from_millis(500);
-/// How often the view is read for a client that waits for events.
+const DISCONNECT_GRACE: Duration = Duration::from_millis(500);
+/// How often the cache membership is polled for a client that subscribes to Sentinel events.
 const EVENTS_INTERVAL: Duration = Duration::from_millis(500);
-/// A batch takes no further command when its commands have this length.
+/// Size in bytes at which a batch accepts no further commands.
 const BATCH_BYTES: usize = 1024 * 1024;
 /// Approximate memory overhead of each command argument, held until the command is answered.
 const ARGUMENT_OVERHEAD_BYTES: usize = 640;
@@ -46,7 +46,7 @@ struct Connection {
     wire: Wire,
     decoder: Decoder,
     session: Session,
-    /// Commands that were read, and wait for more to go with them.
+    /// Parsed commands that wait to be executed as one batch.
     batch: Vec<KeyCommand>,
     batch_steps: usize,
     batch_bytes: usize,
@@ -65,7 +65,8 @@ struct Connection {
 /// progress may finish.
 ///
 /// # Errors
-/// Those of the connection; `TimedOut` if the client was too slow, `InvalidData` if it broke the protocol.
+/// Returns I/O errors of the connection, `TimedOut` if the client was too slow, or `InvalidData` if
+/// it violated the protocol.
 pub(crate) async fn serve(stream: Stream, head: BytesMut, state: RespState) -> io::Result<()> {
     let wire = Wire::new(stream, head, Arc::clone(&state.common), state.limits.write_stall);
     let stop = state.stop.clone();
@@ -96,7 +97,8 @@ pub(crate) async fn serve(stream: Stream, head: BytesMut, state: RespState) -> i
         ended = connection.run(stopped) => ended,
     };
     connection.count_hits();
-    // A client that does not read would be waited for a second time.
+    // Skip the graceful close after other errors, to avoid waiting again for a client that does not
+    // read.
     if ended.as_ref().err().is_none_or(|error| error.kind() == io::ErrorKind::InvalidData) {
         connection.wire.close().await;
     }
@@ -132,7 +134,7 @@ impl Connection {
                         self.send().await?;
                     }
                 }
-                // Boxed, so that the loop of hits stays small.
+                // Box the slow path, so that the future of the loop for local hits stays small.
                 Frame::Command(length) => {
                     run_cooperatively(Box::pin(self.handle_command(length, true)).as_mut()).await?;
                 }
@@ -175,18 +177,20 @@ impl Connection {
         true
     }
 
-    /// Sends the replies. A client that reads slowly may be waited for, and always have further commands.
+    /// Sends the replies. Also checks for a shutdown, because a slow reader may always have more
+    /// commands buffered.
     async fn send(&mut self) -> io::Result<()> {
         self.wire.send().await?;
         self.count_hits();
         if !self.wire.input.is_empty() {
-            self.look_up();
+            self.end_if_stopping();
         }
         Ok(())
     }
 
-    /// Notices what ends a connection, which otherwise happens only while it waits for input.
-    fn look_up(&mut self) {
+    /// Ends the session if the node is stopping. Otherwise a shutdown is only noticed while waiting
+    /// for input.
+    fn end_if_stopping(&mut self) {
         self.session.ends |= self.session.state.stop.is_cancelled();
     }
 
@@ -215,7 +219,7 @@ impl Connection {
     async fn execute_command_part(&mut self, request: Request, is_last: bool) -> io::Result<()> {
         self.run_batch().await?;
         let is_out = self.session.begin_commands();
-        let replies = attend(&mut self.wire, is_out, self.session.execute(request)).await?;
+        let replies = run_watching_client(&mut self.wire, is_out, self.session.execute(request)).await?;
         for reply in replies {
             self.parts.get_or_insert_default().add(reply);
         }
@@ -234,13 +238,14 @@ impl Connection {
             self.run_batch().await?;
             let growing = memory.grow(bytes, usize::MAX, PATIENCE);
             let has_room =
-                memory.try_grow(bytes) || Box::pin(attend(&mut self.wire, false, growing)).await?;
+                memory.try_grow(bytes) || Box::pin(run_watching_client(&mut self.wire, false, growing)).await?;
             if !has_room {
                 return Ok((self.session.refuse(Failure::OutOfMemory.reply()), None));
             }
         }
         let words = self.decoder.arguments(&self.wire.input).to_vec();
-        // A web page can make a browser send these, followed by commands.
+        // Reject HTTP, because a web page can make a browser send a request whose body contains
+        // Redis commands.
         let is_web =
             |name: &[u8]| [&b"post"[..], b"host:"].iter().any(|it| name.eq_ignore_ascii_case(it));
         if words.first().is_some_and(|name| is_web(name)) {
@@ -276,7 +281,7 @@ impl Connection {
         }
         let is_out = self.session.begin_commands();
         let replies =
-            attend(&mut self.wire, is_out, Box::pin(self.session.execute(request))).await?;
+            run_watching_client(&mut self.wire, is_out, Box::pin(self.session.execute(request))).await?;
         self.reply(&replies).await?;
         self.hand_over_input_if_late().await
     }
@@ -317,7 +322,7 @@ impl Connection {
         (self.batch_steps, self.batch_bytes) = (0, 0);
         let is_out = self.session.begin_commands();
         // Box this large future. Otherwise every command would copy its storage three times.
-        let replies = attend(&mut self.wire, is_out, Box::pin(self.session.run(batch))).await?;
+        let replies = run_watching_client(&mut self.wire, is_out, Box::pin(self.session.run(batch))).await?;
         self.reply(&replies).await?;
         self.batch_memory.shrink_to(0);
         Ok(())
@@ -328,7 +333,7 @@ impl Connection {
             self.wire.reply(reply, self.session.client.version).await?;
         }
         self.session.reply_memory.shrink_to(0);
-        self.look_up();
+        self.end_if_stopping();
         Ok(())
     }
 
@@ -338,7 +343,8 @@ impl Connection {
         Err(io::Error::new(io::ErrorKind::InvalidData, error.0))
     }
 
-    /// Sends the replies, and waits for more of a command that has at least this length.
+    /// Sends the replies, and waits for more of a partial command, which has at least `length`
+    /// bytes.
     async fn receive(&mut self, length: usize, mut stop: Stop<'_, '_>) -> io::Result<()> {
         self.send().await?;
         if self.wire.input.len() >= length || self.session.ends {
@@ -348,14 +354,14 @@ impl Connection {
             self.session.ends = true;
             return Ok(());
         }
-        if self.wire.input.is_empty() && self.session.is_plain() {
-            return self.more(stop.as_mut()).await;
+        if self.wire.input.is_empty() && self.session.is_authenticated_non_subscriber() {
+            return self.wait_for_input(stop.as_mut()).await;
         }
-        Box::pin(self.receive_in_time(length, stop)).await
+        Box::pin(self.receive_with_timeout(length, stop)).await
     }
 
     /// Waits for input, or for the node to stop.
-    async fn more(&mut self, mut stop: Stop<'_, '_>) -> io::Result<()> {
+    async fn wait_for_input(&mut self, mut stop: Stop<'_, '_>) -> io::Result<()> {
         poll_fn(|cx| {
             if stop.as_mut().poll(cx).is_ready() {
                 self.session.ends = true;
@@ -366,13 +372,14 @@ impl Connection {
         .await
     }
 
-    /// The same with a timer: within a command, before `AUTH`, and for events.
-    async fn receive_in_time(&mut self, length: usize, stop: Stop<'_, '_>) -> io::Result<()> {
+    /// Waits for input with a timeout. Used within a partial command, before `AUTH`, and while
+    /// subscribed to events.
+    async fn receive_with_timeout(&mut self, length: usize, stop: Stop<'_, '_>) -> io::Result<()> {
         let now = Instant::now();
         if self.wire.input.is_empty() {
             let is_stranger = self.session.node.is_none();
             let wait = if is_stranger { self.session.state.limits.idle } else { EVENTS_INTERVAL };
-            match tokio::time::timeout(wait, self.more(stop)).await {
+            match tokio::time::timeout(wait, self.wait_for_input(stop)).await {
                 Ok(more) => return more,
                 Err(late) if is_stranger => return Err(late.into()),
                 Err(_) => {}
@@ -380,7 +387,7 @@ impl Connection {
             let events = self.session.events().await;
             return self.reply(&events).await;
         }
-        let due = *self.due.get_or_insert(now + WHOLE);
+        let due = *self.due.get_or_insert(now + COMMAND_READ_TIMEOUT);
         let receiving = async {
             if length > self.wire.input_capacity() {
                 let Some(node) = &self.session.node else {
@@ -391,12 +398,12 @@ impl Connection {
                     return Err("the node has no memory available for another large command");
                 }
             }
-            Ok(self.more(stop).await)
+            Ok(self.wait_for_input(stop).await)
         };
         let why = match tokio::time::timeout_at(due, receiving).await {
             Ok(Ok(more)) => return more,
             Ok(Err(why)) => why.to_owned(),
-            Err(_) => format!("the rest of the command did not arrive within {WHOLE:?}"),
+            Err(_) => format!("the rest of the command did not arrive within {COMMAND_READ_TIMEOUT:?}"),
         };
         self.refuse(ProtocolError(why)).await
     }
@@ -406,21 +413,21 @@ impl Connection {
 ///
 /// A client that gives up closes its connection and continues on another node. Applying its change
 /// after this node recovers would undo later changes. But scripts close their side as soon as they
-/// have sent everything, so work that finishes within [`UNATTENDED`] is still done. After that,
-/// `work` continues only to pass its deletes and unconditional writes to the cache.
+/// have sent everything, so work that finishes within [`DISCONNECT_GRACE`] is still done. After
+/// that, `work` continues only to pass its deletes and unconditional writes to the cache.
 ///
 /// `is_out` means that the node cannot serve and may just have been paused. In that case no work is
 /// done for a client that has disconnected.
-async fn attend<T>(wire: &mut Wire, is_out: bool, work: impl Future<Output = T>) -> io::Result<T> {
+async fn run_watching_client<T>(wire: &mut Wire, is_out: bool, work: impl Future<Output = T>) -> io::Result<T> {
     let mut work = pin!(work);
     let begun = Instant::now();
     if !is_out && let Poll::Ready(done) = futures::poll!(work.as_mut()) {
         return Ok(done);
     }
     let abandoned = async {
-        wire.closed(begun + UNATTENDED).await?;
+        wire.closed(begun + DISCONNECT_GRACE).await?;
         if !is_out {
-            sleep_until(begun + UNATTENDED).await;
+            sleep_until(begun + DISCONNECT_GRACE).await;
             wire.gone.cancel();
             std::future::pending::<()>().await;
         }

@@ -15,9 +15,9 @@ use crate::gateways::node::ANSWER_TIMEOUT;
 use crate::gateways::node::scope::narrowed;
 
 /// Time limit of an invalidation.
-const WITHIN: Duration = Duration::from_secs(600);
+const INVALIDATION_TIMEOUT: Duration = Duration::from_secs(600);
 /// Time between two checks that the cache still serves.
-const CHECK: Duration = Duration::from_secs(1);
+const OUTAGE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a flush whose client has disconnected waits for a possible refusal, which occurs if the
 /// active format does not support the request.
 const REFUSAL_WAIT: Duration = Duration::from_millis(10);
@@ -119,12 +119,13 @@ impl Store<'_> {
         Ok(())
     }
 
-    /// Many keys take long, but without its store the cache fails as soon as for any other command.
+    /// Sends a request with a long timeout, because deleting many keys takes time. If the store is
+    /// down, fails after the normal timeout instead.
     async fn ask_while_serving(self, request: CacheRequest) -> Result<CacheReply, Failure> {
         let outage = async {
             let mut served = Instant::now();
             while served.elapsed() < ANSWER_TIMEOUT {
-                sleep(CHECK).await;
+                sleep(OUTAGE_CHECK_INTERVAL).await;
                 if self.members().await.is_ok() {
                     served = Instant::now();
                 }
@@ -132,7 +133,7 @@ impl Store<'_> {
         };
         tokio::select! {
             biased;
-            reply = self.ask(request, WITHIN) => reply,
+            reply = self.ask(request, INVALIDATION_TIMEOUT) => reply,
             () = Box::pin(outage) => {
                 Err(Failure::Unknown("the backing store does not answer".to_owned()))
             }

@@ -17,7 +17,8 @@ use crate::gateways::node::scope::NameScope;
 
 /// Maximum number of pages that one `SCAN` call reads.
 const SCAN_PAGES: usize = 50;
-/// Matching may take the length of the pattern times that of the key. After so much, other tasks get their turn.
+/// Amount of matching work after which a walk yields to other tasks. One match may cost the
+/// pattern's length times the key's.
 const WORK_AT_ONCE: usize = 1 << 18;
 
 /// A walk through the keys that match a pattern, in the order of their names in the cache.
@@ -44,7 +45,8 @@ impl<'a> Walk<'a> {
         Self { store, db, pattern, prefixes: prefixes.into(), after }
     }
 
-    /// The matching keys of the next page, each with its Redis key; `None`: the walk has ended.
+    /// Returns the matching keys of the next page, each with its Redis name, or `None` at the end
+    /// of the walk.
     async fn next(&mut self) -> Result<Option<Vec<(Key, Vec<u8>)>>, Failure> {
         let Some(prefix) = self.prefixes.front() else { return Ok(None) };
         let after = self.after.clone().filter(|last| last.as_str().starts_with(prefix));
@@ -73,7 +75,7 @@ impl<'a> Walk<'a> {
         Ok(Some(found))
     }
 
-    /// Goes on until it has found so many keys, or read so many pages.
+    /// Collects matching keys until it has found `keys` of them, or has read `pages` pages.
     async fn collect(&mut self, keys: usize, pages: usize) -> Result<Vec<Reply>, Failure> {
         let mut found = Vec::new();
         for _ in 0..pages {
@@ -139,7 +141,8 @@ impl Store<'_> {
         })
     }
 
-    /// A cursor stands for a name and not for a place, so deleting keys during a scan makes it skip none.
+    /// Executes one `SCAN` call. A cursor identifies a key instead of an offset, so deleting keys
+    /// during a scan does not make it skip others.
     async fn scan(
         self,
         db: u8,

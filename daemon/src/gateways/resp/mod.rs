@@ -37,15 +37,15 @@ pub(crate) use self::connection::serve;
 use crate::inbound::memory::Accounts;
 use crate::inbound::{Authenticator, Counters, Identity, Limits, MessageBudget};
 
-/// What the commands on one connection need.
+/// The state shared by the commands on one connection.
 pub(crate) struct RespState {
     /// Checks tokens.
     pub(crate) authenticator: Arc<dyn Authenticator>,
-    /// The node.
+    /// The identity of this node.
     pub(crate) node: Arc<Identity>,
     /// Limits of connections.
     pub(crate) limits: Limits,
-    /// What all connections share.
+    /// The state shared by all Redis connections.
     pub(crate) common: Arc<Common>,
     /// Memory for long commands, shared with the other protocols.
     pub(crate) intake: MessageBudget,
@@ -57,20 +57,21 @@ pub(crate) struct RespState {
     pub(crate) connection: u64,
     /// The client's address.
     pub(crate) from: SocketAddr,
-    /// Where the connection has arrived.
+    /// The local address of the connection.
     pub(crate) local: Option<SocketAddr>,
     /// Cancelled when the node stops.
     pub(crate) stop: CancellationToken,
 }
 
-/// The answer to a client that is not served.
+/// Returns the encoded error reply for a refused connection.
 pub(crate) fn refuse(why: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     Reply::error(why).write(Version::Resp2, &mut bytes);
     bytes
 }
 
-/// The same at a node that is full or stops. Libraries take Redis' words for the first as a reason to connect again.
+/// Returns the encoded error reply of a node that is full or stopping. A full node uses the same
+/// message as Redis, which makes libraries reconnect.
 pub(crate) fn refuse_busy(refusal: &Refusal) -> Vec<u8> {
     refuse(if refusal.code == "busy" { "max number of clients reached" } else { &refusal.text })
 }

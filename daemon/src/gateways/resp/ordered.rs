@@ -12,13 +12,13 @@ use dsync_core::resp::reply::{Failure, Reply};
 use dsync_core::resp::step::Step;
 use tokio::time::Instant;
 
-use super::store::{Caller, GLANCE, Store, try_grow, unexpected, was_abandoned};
+use super::store::{Caller, QUICK_TIMEOUT, Store, try_grow, unexpected, was_abandoned};
 use crate::gateways::node::ANSWER_TIMEOUT;
 
 /// The result of a command or a step.
 type Answer = Result<Reply, Failure>;
 
-/// What has become of a transaction.
+/// The outcome of an attempt to run a transaction atomically.
 pub(super) enum Executed {
     /// The result of each of its commands.
     Commands(Vec<Answer>),
@@ -44,9 +44,9 @@ impl Grouping {
     fn count(self, commands: &VecDeque<KeyCommand>) -> usize {
         let starts_with_read = commands.front().is_some_and(|first| first.class() == Class::Read);
         match self {
-            Self::Directory => count_alike(commands),
+            Self::Directory => count_same_class(commands),
             Self::ReadsApart if starts_with_read => {
-                count_for_one_request(commands).min(count_alike(commands))
+                count_for_one_request(commands).min(count_same_class(commands))
             }
             Self::Mixed | Self::ReadsApart => count_for_one_request(commands),
         }
@@ -72,7 +72,8 @@ impl Store<'_> {
             let count = grouping.count(&rest);
             let removes = || rest.iter().take(count.max(1)).any(KeyCommand::removes);
             let done = match &down {
-                // An earlier command may still take effect, and these may carry its time to live.
+                // Hand these commands to the cache anyway: an earlier write may still take effect,
+                // and they may set its time to live.
                 Some(failure) if matches!(failure, Failure::Unknown(_)) || removes() => {
                     self.caller = Caller::Gone;
                     self.run_first(&mut rest, count, &mut grouping).await
@@ -204,7 +205,7 @@ impl Store<'_> {
     ) -> Result<Vec<WriteResult>, Failure> {
         let head = RequestHeader { request_id: rand::random(), ..RequestHeader::default() };
         let request = CacheRequest::Key(KeyRequest::Run { transactions, late });
-        let until = Instant::now() + if late.is_some() { GLANCE } else { ANSWER_TIMEOUT };
+        let until = Instant::now() + if late.is_some() { QUICK_TIMEOUT } else { ANSWER_TIMEOUT };
         let results = match self.node.ask(request, &head, until).await.map(|served| served.reply) {
             Ok(CacheReply::Ran(results)) => results,
             Ok(_) => return Err(unexpected()),
@@ -240,7 +241,7 @@ fn count_for_one_request(commands: &VecDeque<KeyCommand>) -> usize {
 }
 
 /// Returns how many of the first commands are of the same class.
-fn count_alike(commands: &VecDeque<KeyCommand>) -> usize {
+fn count_same_class(commands: &VecDeque<KeyCommand>) -> usize {
     let class = commands.front().map(KeyCommand::class);
     commands.iter().take_while(|command| Some(command.class()) == class).count()
 }

@@ -6,11 +6,11 @@ use dsync_core::resp::sentinel::{Master, Question, Subscriptions, is_neighbour};
 
 use super::RespState;
 
-/// What a connection has asked of the Sentinel.
+/// The Sentinel state of one connection.
 #[derive(Default)]
 pub(super) struct Sentinel {
     pub(super) subscriptions: Subscriptions,
-    /// The cache nodes when this node last served, each with the number of its run.
+    /// The cache nodes when this node last served, each with its incarnation.
     members: Vec<(String, u64)>,
 }
 
@@ -27,8 +27,8 @@ fn public_address(state: &RespState) -> Option<&str> {
     (!is_neighbour(state.from.ip(), local.ip(), &routes)).then_some(public)
 }
 
-/// This node, as the client reaches it.
-fn me(state: &RespState) -> Master {
+/// Returns the address at which the client reaches this node.
+fn own_master_address(state: &RespState) -> Master {
     let node = &state.node;
     let Some(local) = state.local else { return master_at(&node.address) };
     if let Some(public) = public_address(state) {
@@ -54,11 +54,14 @@ impl Sentinel {
         let peers =
             members.iter().filter(|(address, _)| are_reachable && *address != state.node.address);
         let peers: Vec<_> = peers.map(|(address, _)| master_at(address)).collect();
-        me(state).answer(question, members.len(), &peers)
+        own_master_address(state).answer(question, members.len(), &peers)
     }
 
-    /// The messages for these cache nodes; `None`: this node cannot serve. It does not know which node the client uses,
-    /// so it names itself whenever one has gone.
+    /// Returns the failover events for the current cache nodes `now`, which is `None` if this node
+    /// cannot serve.
+    ///
+    /// This node does not know which node the client uses, so it announces itself as the master
+    /// whenever any node has left.
     pub(super) fn events(
         &mut self,
         state: &RespState,
@@ -67,7 +70,7 @@ impl Sentinel {
         let Some(now) = now else { return Vec::new() };
         let before = std::mem::replace(&mut self.members, now);
         let gone = before.iter().find(|member| !self.members.contains(member));
-        gone.map(|(address, _)| self.subscriptions.switch(&master_at(address), &me(state)))
+        gone.map(|(address, _)| self.subscriptions.switch(&master_at(address), &own_master_address(state)))
             .unwrap_or_default()
     }
 }

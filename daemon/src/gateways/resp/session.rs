@@ -1,4 +1,4 @@
-//! The state of one client: who it is, and what it has begun.
+//! The state of one Redis client: its identity, transaction and subscriptions.
 
 use std::sync::Arc;
 
@@ -36,9 +36,10 @@ const HELLO_WITHOUT_AUTH: &str = "NOAUTH HELLO must be called with the client al
 pub(super) struct Session {
     pub(super) state: RespState,
     pub(super) client: Client,
-    /// The node with the client's rights; `None` before `AUTH` at a closed one.
+    /// Access to the node with the client's rights. `None` before `AUTH` if the node requires a
+    /// token.
     pub(super) node: Option<ScopedClient>,
-    /// The connection ends after the replies so far.
+    /// Whether to close the connection once the pending replies are sent.
     pub(super) ends: bool,
     pub(super) transaction: Transaction,
     /// The memory reserved for replies that have not been written yet.
@@ -50,7 +51,7 @@ pub(super) struct Session {
     /// A version that the cache had reached while the client was still there.
     known_version: u64,
     /// Whether a write of the last commands has an unknown outcome, and is being finished as a late
-    /// write. The rest of its pipeline must then be finished too: it may have the time to live.
+    /// write. The rest of its pipeline must then be finished too: it may set the time to live.
     pub(super) has_late_write: bool,
     sentinel: Sentinel,
 }
@@ -96,25 +97,26 @@ impl Session {
         self.caller.send_replace(self.node.clone());
     }
 
-    /// Whether it may be silent for any time, and expects nothing meanwhile.
-    pub(super) fn is_plain(&self) -> bool {
+    /// Returns whether the client is authenticated and has no subscriptions, so that waiting for
+    /// its input needs no timer.
+    pub(super) fn is_authenticated_non_subscriber(&self) -> bool {
         self.node.is_some() && self.sentinel.subscriptions.is_empty()
     }
 
-    pub(super) fn is_out_of_cache(&self) -> bool {
+    pub(super) fn local_cache_cannot_serve(&self) -> bool {
         self.node
             .as_ref()
             .and_then(|node| node.access.local_cache().state()?.cannot_serve)
             .is_some()
     }
 
-    /// Reads a key, if that needs nothing but the replica or a copy at this node.
+    /// Reads a key from this node's replica or cached copy, if that is possible without a request.
     pub(super) fn hit(&self, key: &[u8]) -> Option<Hit> {
-        if self.transaction.is_open() || !self.is_plain() {
+        if self.transaction.is_open() || !self.is_authenticated_non_subscriber() {
             return None;
         }
         let node = self.node.as_ref()?;
-        // The replica answers misses too, so this must be the very key that a write would use.
+        // The replica answers misses too, so this must be exactly the key that a write would use.
         let key = stored(self.client.db, key).ok()?;
         let name = key.as_str();
         let is_allowed = node.prefixes().is_none_or(|all| NameScope::All(name).is_within(all));
@@ -175,14 +177,15 @@ impl Session {
         request
     }
 
-    /// Refuses a command, and so the transaction that it belongs to.
+    /// Refuses a command, and marks its transaction as failed.
     pub(super) fn refuse(&mut self, refusal: Reply) -> Request {
-        self.transaction.spoil();
+        self.transaction.mark_failed();
         self.count_refusal(&refusal);
         Request::Answer(refusal)
     }
 
-    /// Many programs ignore the errors of their cache, so an operator must be able to see them.
+    /// Counts an error reply in the metrics, because many programs ignore cache errors and
+    /// operators must be able to see them.
     fn count_refusal(&self, reply: &Reply) {
         if let (Some(node), Reply::Error(text)) = (&self.node, reply)
             && text.starts_with("ERR")
@@ -210,7 +213,8 @@ impl Session {
         }
     }
 
-    /// There, messages look like replies.
+    /// Returns whether the client has subscriptions in RESP2, where messages are indistinguishable
+    /// from replies.
     fn is_subscribed_in_resp2(&self) -> bool {
         self.client.version == Version::Resp2 && !self.sentinel.subscriptions.is_empty()
     }
@@ -238,7 +242,7 @@ impl Session {
         })
     }
 
-    /// The cache, with the client's rights.
+    /// Returns a handle to the cache with the client's rights.
     pub(super) fn store(&self) -> Result<Store<'_>, Failure> {
         let node =
             self.node.as_ref().ok_or_else(|| Failure::Refused("not authenticated".to_owned()))?;
@@ -278,14 +282,15 @@ impl Session {
         results.into_iter().map(|result| self.reply_for(result)).collect()
     }
 
-    /// Libraries look for another node only when their connection ends. So it does, if this one has failed them.
+    /// Converts a result into a reply. Closes the connection if this node cannot serve, because
+    /// libraries only fail over when their connection ends.
     pub(super) fn reply_for(&mut self, result: Result<Reply, Failure>) -> Reply {
         result.unwrap_or_else(|failure| {
             let is_cache =
                 self.node.as_ref().is_some_and(|node| node.access.local_cache().state().is_some());
             self.ends |= failure.is_outage()
                 && !self.gone.is_cancelled()
-                && (!is_cache || self.is_out_of_cache());
+                && (!is_cache || self.local_cache_cannot_serve());
             self.has_late_write |= matches!(failure, Failure::Unknown(_)) && !self.uses_directory();
             self.transaction.has_failed_reservation |= failure == Failure::OutOfMemory;
             failure.reply()
@@ -307,7 +312,7 @@ impl Session {
         let Request::Control(control) = request else { return vec![self.answer(request).await] };
         vec![match control {
             Control::Subscribe(_) if self.transaction.is_open() => {
-                self.transaction.spoil();
+                self.transaction.mark_failed();
                 Reply::error("Command not allowed inside a transaction")
             }
             Control::Subscribe(change) => return self.sentinel.subscriptions.change(change),
@@ -326,7 +331,7 @@ impl Session {
         }]
     }
 
-    /// The reply to a command that a transaction may queue, but for those on keys.
+    /// Executes a command that a transaction may queue, other than a command on keys.
     pub(super) async fn answer(&mut self, request: Request) -> Reply {
         match request {
             Request::Answer(reply) => reply,
@@ -399,14 +404,15 @@ impl Session {
         Ok(info::info(about, &sections))
     }
 
-    /// The messages for a client that has subscribed to the events of a Sentinel.
+    /// Returns the pending messages for a client that subscribes to Sentinel events.
     pub(super) async fn events(&mut self) -> Vec<Reply> {
         let Ok(store) = self.store() else { return Vec::new() };
         let members = store.members().await.ok();
         self.sentinel.events(&self.state, members)
     }
 
-    /// The password is the token. An open node is like a Redis without a password.
+    /// Handles `AUTH`, whose password is the token. A node without a secret behaves like a Redis
+    /// without a password.
     fn authenticate(&mut self, Credentials(user, password): &Credentials) -> Result<(), Reply> {
         let wrong = "WRONGPASS invalid username-password pair or user is disabled.";
         let wrong = || Reply::Error(wrong.to_owned());

@@ -22,12 +22,13 @@ use crate::gateways::node::{ANSWER_TIMEOUT, ScopedClient};
 use crate::inbound::memory::{PATIENCE, REPLIES_MAX, Share};
 use crate::roles::cache::CacheState;
 
-/// How often a key is read and changed, while others are faster.
+/// Maximum number of read-modify-write attempts on a contended key.
 const ATTEMPTS_MAX: u64 = 64;
-/// A write that took longer has moved the moment at which its key expires by too much.
-const LATE: Duration = Duration::from_millis(100);
-/// Time limit of questions about the cache: clients ask them while they connect.
-pub(super) const GLANCE: Duration = Duration::from_millis(500);
+/// If a write with a relative TTL takes longer than this, its expiry time is corrected afterwards.
+const EXPIRY_DRIFT_MAX: Duration = Duration::from_millis(100);
+/// Timeout for queries about the cache's state. It is short because clients send them while they
+/// connect.
+pub(super) const QUICK_TIMEOUT: Duration = Duration::from_millis(500);
 /// A batch with more steps than this yields to other tasks while it checks for local hits.
 const LONG_BATCH: usize = 1_024;
 /// Replies of at most this many bytes skip the memory reservation.
@@ -70,7 +71,7 @@ impl Caller<'_> {
     }
 }
 
-/// The cache, with the rights of one client.
+/// A handle to the cache with the rights of one client.
 #[derive(Clone, Copy)]
 pub(super) struct Store<'a> {
     pub(super) node: &'a ScopedClient,
@@ -123,20 +124,21 @@ impl Store<'_> {
         Ok(self.caller.wait_for(asking).await??.reply)
     }
 
-    /// How full the backing store is, if that is `wanted` and it answers at once.
+    /// Returns the memory usage of the backing store, if it is `wanted` and the store answers
+    /// quickly.
     pub(super) async fn usage(self, wanted: bool) -> Option<Usage> {
-        let reply = self.ask(wanted.then_some(CacheRequest::Usage)?, GLANCE).await;
+        let reply = self.ask(wanted.then_some(CacheRequest::Usage)?, QUICK_TIMEOUT).await;
         if let Ok(CacheReply::Usage(usage)) = reply { Some(usage) } else { None }
     }
 
     /// Returns the address and incarnation of each cache node. Fails if this node cannot serve.
     pub(super) async fn members(self) -> Result<Vec<(String, u64)>, Failure> {
-        let reply = self.ask(CacheRequest::View, GLANCE).await.map_err(Failure::of_read)?;
+        let reply = self.ask(CacheRequest::View, QUICK_TIMEOUT).await.map_err(Failure::of_read)?;
         let CacheReply::View(view) = reply else { return Err(unexpected()) };
         if self.local_cache_state()?.is_none() && view.lease_ms.is_none() {
             // The cache node that answered has no lease, but may only be stopping. Check with a
             // request that a stopping node forwards, as it would forward a command.
-            self.ask(CacheRequest::Usage, 2 * GLANCE).await.map_err(Failure::of_read)?;
+            self.ask(CacheRequest::Usage, 2 * QUICK_TIMEOUT).await.map_err(Failure::of_read)?;
         }
         Ok(view.members.into_iter().map(|member| (member.address, member.incarnation)).collect())
     }
@@ -175,7 +177,7 @@ impl Store<'_> {
             // The cache finishes this change without its caller, so only allow time for forwarding
             // it to a cache node.
             let is_cache = self.node.access.local_cache().state().is_some();
-            within = if is_cache { Duration::ZERO } else { GLANCE };
+            within = if is_cache { Duration::ZERO } else { QUICK_TIMEOUT };
             self.caller = Caller::Ignored;
             is_write_dropped = !edit.deletes();
             edit = abandoned::for_late_start(edit);
@@ -190,8 +192,9 @@ impl Store<'_> {
         Ok(all.pop().ok_or_else(unexpected)??)
     }
 
-    /// The replies to the steps of a plan; `None`: nothing was done, and the key must be read.
-    async fn carry_out(self, key: &Key, mut plan: Plan) -> Result<Option<Vec<Reply>>, Failure> {
+    /// Executes a plan, and returns the replies to its steps. Returns `None` if nothing was done
+    /// and the key must be read first.
+    async fn execute_plan(self, key: &Key, mut plan: Plan) -> Result<Option<Vec<Reply>>, Failure> {
         let Some(edit) = plan.edit.take() else { return plan.replies(None) };
         let changed = if let Some(moment) = plan.moment {
             Some(Box::pin(self.apply_edit_expiring_at(key, edit, moment)).await)
@@ -219,7 +222,7 @@ impl Store<'_> {
             // Until the upgrade is finished, the cache supports only relative TTLs.
             Err(Failure::Refused(_)) if is_exact => {
                 let Changed { outcome, mut version } = self.change(key, edit).await?;
-                if outcome == Outcome::Set && begun.elapsed() > LATE {
+                if outcome == Outcome::Set && begun.elapsed() > EXPIRY_DRIFT_MAX {
                     version = self.expire_at(key, version, moment).await.unwrap_or(version);
                 }
                 Changed { outcome, version }
@@ -227,20 +230,22 @@ impl Store<'_> {
             changed => changed?,
         };
         if changed.outcome == Outcome::Set {
-            self.common.note_moment(key, changed.version, moment);
+            self.common.record_expiry_time(key, changed.version, moment);
         }
         Ok(changed)
     }
 
-    /// A time to live counts from the write. If that had to wait, this takes the wait off; returns the new version.
+    /// Corrects the TTL of a delayed write so that the key expires at `moment`. Returns the new
+    /// version.
     async fn expire_at(self, key: &Key, version: u64, moment: i64) -> Option<u64> {
         let edit = plan::ending_at(moment, Condition::Version(version), now_us() / 1_000);
         let changed = self.change(key, edit).await.ok()?;
         (changed.outcome == Outcome::Set).then_some(changed.version)
     }
 
-    /// Carries out steps as one change; `None`: the key does not meet the condition of a `WATCH`.
-    pub(super) async fn atomically(
+    /// Executes the steps on a key as one change. Returns `None` if the key does not meet the
+    /// condition of a `WATCH`.
+    pub(super) async fn apply_steps_atomically(
         self,
         key: &Key,
         steps: &[Step],
@@ -333,7 +338,7 @@ impl Store<'_> {
         if watched == Condition::Always
             && let Some(plan) = plan::without_reading(steps, now_us() / 1_000)
             && try_grow(memory, plan.bytes())
-            && let Some(replies) = self.carry_out(key, plan).await?
+            && let Some(replies) = self.execute_plan(key, plan).await?
         {
             return Ok(Some(replies));
         }
@@ -343,7 +348,7 @@ impl Store<'_> {
                 let waiting = tokio::time::timeout(ANSWER_TIMEOUT, self.common.turn(key));
                 turn = self.caller.wait_for(waiting).await?.map_err(|_| Failure::Contended)?;
             } else if attempt > 2 {
-                // The rivals are at other nodes.
+                // The competing writers are on other nodes, so back off for a random time.
                 tokio::time::sleep(Duration::from_micros(rand::random_range(0..attempt * 500)))
                     .await;
             }
@@ -351,14 +356,15 @@ impl Store<'_> {
             else {
                 return Ok(None);
             };
-            if let Some(replies) = self.carry_out(key, plan).await? {
+            if let Some(replies) = self.execute_plan(key, plan).await? {
                 return Ok(Some(replies));
             }
         }
         Err(Failure::Contended)
     }
 
-    /// The result of each command. `is_atomic`: all steps on a key are one change.
+    /// Executes a batch, and returns the result of each command. If `is_atomic` is set, all steps
+    /// on one key form one change.
     pub(super) async fn run(self, batch: Batch, is_atomic: bool) -> Vec<Result<Reply, Failure>> {
         let mut results = vec![Ok(Reply::Nil); batch.steps()];
         let is_long = batch.steps() > LONG_BATCH;
@@ -385,11 +391,11 @@ impl Store<'_> {
         if let [_] = work[..]
             && let Some((key, steps)) = work.pop()
         {
-            enter(self.on_key(key, steps, is_atomic, &down).await);
+            enter(self.run_steps_on_key(key, steps, is_atomic, &down).await);
             return pending.results(results);
         }
         let mut work = futures::stream::iter(work)
-            .map(|(key, steps)| self.on_key(key, steps, is_atomic, &down))
+            .map(|(key, steps)| self.run_steps_on_key(key, steps, is_atomic, &down))
             .buffer_unordered(self.together);
         while let Some(done) = work.next().await {
             enter(done);
@@ -412,7 +418,7 @@ impl Store<'_> {
     /// Executes the steps on one key. Once `down` records an outage or a lack of memory, further
     /// steps fail early instead of each waiting for its full timeout. Deletes, and the
     /// unconditional writes of a disconnected client, are still passed to the cache.
-    async fn on_key(
+    async fn run_steps_on_key(
         self,
         key: Key,
         of_key: KeySteps,
@@ -429,7 +435,7 @@ impl Store<'_> {
                 }
                 Some(failure) => Err(failure.clone()),
             };
-            let done = async { store?.atomically(&key, steps, Condition::Always).await }.await;
+            let done = async { store?.apply_steps_atomically(&key, steps, Condition::Always).await }.await;
             match done.and_then(|replies| replies.ok_or_else(unexpected)) {
                 Ok(replies) => results.extend(replies.into_iter().map(Ok)),
                 Err(failure) => {

@@ -16,7 +16,7 @@ use dsync_core::resp::reply::{Failure, Reply};
 use dsync_core::resp::request::{Listing, Request};
 use dsync_core::resp::step::Step;
 
-use super::common::{BACKLOG_EACH, Backlog, Common};
+use super::common::{BACKLOG_PER_CONNECTION, Backlog, Common};
 use super::ordered::Executed;
 use super::session::Session;
 use super::store::Caller;
@@ -34,7 +34,7 @@ const SEVERAL_WATCHED: &str = "WATCH of several keys is not supported";
 const OTHER_THAN_WATCHED: &str = "EXECABORT Transaction discarded: after WATCH it can use only \
     the watched key";
 
-/// What a client has begun.
+/// A client's open transaction and watched key.
 #[derive(Default)]
 pub(super) struct Transaction {
     queue: Option<Queue>,
@@ -51,7 +51,8 @@ enum Watch {
     Nothing,
     /// This key must still meet the condition.
     Key(Key, Condition),
-    /// `WATCH` has failed. A client that has not looked at the reply must not go on unguarded.
+    /// `WATCH` has failed. `EXEC` must then fail too, because the client may not have checked the
+    /// reply.
     Failed,
 }
 
@@ -115,7 +116,7 @@ impl Transaction {
     }
 
     /// Makes `EXEC` fail, and frees the commands.
-    pub(super) fn spoil(&mut self) {
+    pub(super) fn mark_failed(&mut self) {
         if let Some(queue) = &mut self.queue {
             *queue = Queue { is_spoiled: true, ..Queue::default() };
         }
@@ -140,7 +141,7 @@ impl Transaction {
                 queue.record_keys_to_evict(request, common);
             }
             return Reply::error(format!(
-                "not enough memory for this transaction: the limit is {BACKLOG_EACH} bytes each"
+                "not enough memory for this transaction: the limit is {BACKLOG_PER_CONNECTION} bytes each"
             ));
         }
         match (queue.requests.last_mut().filter(|_| self.is_within_command), request) {
@@ -244,7 +245,7 @@ impl Session {
         }
         let (mut keys, pending) = batch.split();
         let steps = keys.remove(key).unwrap_or_default().steps;
-        let of_steps = match async { self.store()?.atomically(key, &steps, unchanged).await }.await
+        let of_steps = match async { self.store()?.apply_steps_atomically(key, &steps, unchanged).await }.await
         {
             Ok(Some(replies)) => replies,
             Ok(None) => return Reply::NilArray,
@@ -294,10 +295,11 @@ impl Session {
     /// Returns whether the rest of the transaction must be skipped for lack of memory. After one
     /// wait for memory has timed out, every remaining command would otherwise wait too.
     fn is_out_of_memory(&self) -> bool {
-        self.transaction.has_failed_reservation || self.reply_memory.bytes() > BACKLOG_EACH
+        self.transaction.has_failed_reservation || self.reply_memory.bytes() > BACKLOG_PER_CONNECTION
     }
 
-    /// An error of `EXEC` itself would say that nothing was done, so each stands in the array.
+    /// Executes a transaction command by command. Errors are returned as elements of the array,
+    /// because an error for `EXEC` itself would mean that nothing was done.
     async fn exec_in_order(&mut self, all: Vec<Request>) -> Reply {
         let mut replies = Vec::with_capacity(all.len());
         let mut is_down = false;
@@ -315,7 +317,7 @@ impl Session {
                 self.gone.is_cancelled() || self.has_late_write || command.removes()
             } else {
                 matches!(request, Request::Listing(_, Listing::Flush { .. } | Listing::Clear(_)))
-                    && !self.is_out_of_cache()
+                    && !self.local_cache_cannot_serve()
             };
             if is_down
                 && !is_handed_over

@@ -1,7 +1,8 @@
-//! The bytes of one connection, within limits of memory and time.
+//! Buffered I/O for one Redis connection, with memory limits and timeouts.
 //!
-//! Many clients send a whole pipeline before they read a reply. If the node stopped reading because its replies are not
-//! taken, both would wait for ever. So it reads ahead, as far as the backlog has room.
+//! Many clients send a whole pipeline before they read a reply. If the node stopped reading while
+//! its replies are unread, both sides would wait forever. So the node reads ahead, as far as the
+//! backlog has room.
 
 use std::future::poll_fn;
 use std::io;
@@ -22,11 +23,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::common::{Backlog, Common};
 
-/// What a connection may have in each direction without sharing memory with others.
+/// Buffer size that a connection may use in each direction without reserving shared memory.
 pub(super) const OWN_BYTES: usize = 64 * 1024;
 /// The size of a read.
 const READ_BYTES: usize = 16 * 1024;
-/// The step by which a connection takes shared memory.
+/// The increment in which a connection reserves shared memory.
 const GROWTH: usize = 256 * 1024;
 /// How far to read ahead in a stalled pipeline to detect a disconnect. With a higher limit, a few
 /// connections could use up all shared memory.
@@ -38,7 +39,7 @@ const LINGER: Duration = Duration::from_secs(1);
 pub(super) struct Wire {
     stream: Stream,
     common: Arc<Common>,
-    /// What was read, and not yet carried out.
+    /// Input that has been read but not executed yet.
     pub(super) input: BytesMut,
     /// The client has closed its side: nothing follows the input.
     pub(super) is_closed: bool,
@@ -97,14 +98,14 @@ impl Wire {
         self.input.truncate(self.input.len() - bytes.len());
     }
 
-    /// How much input it may have.
+    /// Returns how many bytes of input the connection may currently buffer.
     pub(super) fn input_capacity(&self) -> usize {
         let arriving = self.arriving.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         OWN_BYTES + arriving + self.backlog.bytes()
     }
 
-    /// Gets the memory for a command of this length; false if there is none. Only a connection that has no shared
-    /// memory waits for some.
+    /// Reserves memory for a command of this length, or returns false if none is available. Only a
+    /// connection that holds no shared memory waits for it.
     pub(super) async fn make_room(&mut self, length: usize, budget: &InboundBudget) -> bool {
         if self.input_capacity() == OWN_BYTES {
             self.arriving = budget.space(length + OWN_BYTES).await;
@@ -116,7 +117,7 @@ impl Wire {
         self.backlog.grow_to(self.backlog.bytes() + by.next_multiple_of(GROWTH), &self.common)
     }
 
-    /// Reads more within its allowance, or finds the end.
+    /// Reads more input, up to the input capacity, or detects the end of the stream.
     pub(super) fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.input.capacity() - self.input.len() < READ_BYTES / 4 {
             self.input.reserve(READ_BYTES);
@@ -140,7 +141,7 @@ impl Wire {
         Ok(())
     }
 
-    /// Reads what has arrived, up to this length of the input, as far as there is room.
+    /// Reads available input until `most` bytes are buffered or memory runs out.
     fn read_ahead(&mut self, cx: &mut Context<'_>, most: usize) -> io::Result<()> {
         while !self.is_closed
             && self.input.len() < most

@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_write_stands_for_those_that_waited_when_it_began_if_it_succeeds() {
+    async fn successful_write_acknowledges_the_writes_waiting_when_it_began() {
         let all = Overwrites::default();
         let key = Key::parse("key", "k").unwrap();
         let ms = Duration::from_millis;

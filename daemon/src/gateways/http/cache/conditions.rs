@@ -1,42 +1,43 @@
-//! Conditions of a request, as HTTP has them. Pure. The tag of a value is its version, in quotes.
+//! Parses the headers of conditional requests. The `ETag` of a value is its version, in quotes.
 
 use dsync_core::cache::op::Condition;
 use dsync_ops::{Error, Result};
 use http::{HeaderMap, HeaderName, header};
 
-/// The tag of a version.
+/// Returns the `ETag` for a version.
 pub(super) fn tag(version: u64) -> String {
     format!("\"{version}\"")
 }
 
-/// All lines of a header as one list. Whatever its bytes are, a condition must not get lost.
-fn given(headers: &HeaderMap, name: HeaderName) -> Option<String> {
+/// Joins all lines of a header with commas. Invalid UTF-8 is decoded lossily, so that a condition
+/// is never silently dropped.
+fn joined_header(headers: &HeaderMap, name: HeaderName) -> Option<String> {
     let lines = headers.get_all(name).into_iter();
     let lines: Vec<_> = lines.map(|line| String::from_utf8_lossy(line.as_bytes())).collect();
     (!lines.is_empty()).then(|| lines.join(",").trim().to_owned())
 }
 
-/// Whether the caller has that version already (`If-None-Match`).
-pub(super) fn has(headers: &HeaderMap, version: u64) -> bool {
+/// Returns whether `If-None-Match` shows that the caller already has this version.
+pub(super) fn matches_if_none_match(headers: &HeaderMap, version: u64) -> bool {
     let tag = tag(version);
-    given(headers, header::IF_NONE_MATCH).is_some_and(|known| {
+    joined_header(headers, header::IF_NONE_MATCH).is_some_and(|known| {
         let mut tags = known.split(',').map(|one| one.trim().trim_start_matches("W/"));
         tags.any(|one| one == "*" || one == tag)
     })
 }
 
-/// The conditions of a change: `If-None-Match: *`, `If-Match: *` and `If-Match: "VERSION"`.
+/// Parses the conditions of a write: `If-None-Match: *`, `If-Match: *` and `If-Match: "VERSION"`.
 ///
 /// # Errors
-/// One that a key cannot have.
+/// Fails if either header has any other value.
 pub(super) fn conditions(headers: &HeaderMap) -> Result<Vec<Condition>> {
     let mut all = Vec::new();
-    match given(headers, header::IF_NONE_MATCH).as_deref() {
+    match joined_header(headers, header::IF_NONE_MATCH).as_deref() {
         None => {}
         Some("*") => all.push(Condition::Absent),
         Some(_) => return Err(Error::usage("If-None-Match must be * on a write request")),
     }
-    match given(headers, header::IF_MATCH).as_deref() {
+    match joined_header(headers, header::IF_MATCH).as_deref() {
         None => {}
         Some("*") => all.push(Condition::Present),
         Some(tag) => {
@@ -61,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_takes_a_star_or_one_strong_tag() {
+    fn write_conditions_accept_a_wildcard_or_one_strong_etag() {
         let of = |name, value| conditions(&headers(name, value)).ok();
         assert_eq!(conditions(&HeaderMap::new()), Ok(Vec::new()));
         assert_eq!(of(header::IF_NONE_MATCH, "*"), Some(vec![Condition::Absent]));
@@ -78,12 +79,12 @@ mod tests {
     }
 
     #[test]
-    fn a_known_version_need_not_be_sent() {
+    fn if_none_match_recognizes_the_current_version() {
         for (known, is) in
             [("\"7\"", true), ("\"6\", W/\"7\"", true), ("*", true), ("\"6\"", false), ("7", false)]
         {
-            assert_eq!(has(&headers(header::IF_NONE_MATCH, known), 7), is, "{known}");
+            assert_eq!(matches_if_none_match(&headers(header::IF_NONE_MATCH, known), 7), is, "{known}");
         }
-        assert!(!has(&HeaderMap::new(), 7));
+        assert!(!matches_if_none_match(&HeaderMap::new(), 7));
     }
 }

@@ -1,4 +1,4 @@
-//! What the routes of the cache add to their verbs: a key is a resource, with its version as its `ETag`.
+//! HTTP behavior specific to the cache routes: a key is a resource, and its version is its `ETag`.
 
 mod conditions;
 
@@ -7,7 +7,7 @@ use dsync_ops::cache::{CacheDeletion, CacheLoad, CacheSet, CacheValue, DeleteKey
 use dsync_ops::{Answer as _, Method, Operation as _, Result, Route};
 use http::{HeaderName, HeaderValue, StatusCode, header};
 
-use self::conditions::{conditions, has, tag};
+use self::conditions::{conditions, matches_if_none_match, tag};
 use super::context::Context;
 use super::openapi::Responses;
 use super::reply::Reply;
@@ -15,21 +15,21 @@ use super::route::{Endpoint, OwnEndpoint};
 
 const KEY: &str = "/v1/cache/key/{name}";
 const BYTES: HeaderValue = HeaderValue::from_static("application/octet-stream");
-/// Where the value came from.
+/// The response header that says where the value came from.
 const STATE: HeaderName = HeaderName::from_static("dsync-state");
 /// Time until the key expires.
 const TTL: HeaderName = HeaderName::from_static("dsync-ttl-ms");
 /// How long ago a stale value was last known to be current.
 const STALE: HeaderName = HeaderName::from_static("dsync-stale-ms");
-/// What the `ETag` is.
+/// The description of the `ETag` header in the OpenAPI document.
 const VERSION: &str = "The version of the key, in quotes";
-/// The headers of a change.
+/// The conditional headers that writes accept, with their descriptions.
 const CONDITIONS: &[(&str, &str)] = &[
     ("If-Match", "Only if the key has this ETag, or with * if it exists"),
     ("If-None-Match", "With *: only if the key does not exist"),
 ];
 
-/// `GET` and `PUT` of a key.
+/// Returns the endpoints for `GET` and `PUT` of a key.
 pub(super) fn key_endpoints() -> [Endpoint; 2] {
     let responses = |to: &mut Responses| {
         to.bytes();
@@ -50,7 +50,7 @@ async fn get(context: Context) -> Result<Reply> {
     let verb: Get = context.parameters()?;
     let read = verb.fetch(&context.backend).await?;
     let accept = context.headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
-    let reply = if has(&context.headers, read.version) {
+    let reply = if matches_if_none_match(&context.headers, read.version) {
         Reply::nothing(StatusCode::NOT_MODIFIED)
     } else if accept.is_some_and(is_only_json) || context.given.field()?.is_some() {
         Reply::of(CacheValue::of(&verb.key, &read).document(), "")
@@ -70,10 +70,10 @@ async fn get(context: Context) -> Result<Reply> {
     Ok(reply)
 }
 
-/// Whether a client accepts JSON and nothing else. Many accept anything, and name JSON first.
+/// Returns whether a client accepts only JSON. Many clients list JSON first but accept anything.
 fn is_only_json(accept: &str) -> bool {
     let kinds = accept.split(',').map(|kind| kind.split(';').next().unwrap_or_default().trim());
-    // That is the type of errors.
+    // Ignore `application/problem+json`, which only applies to errors.
     let mut kinds = kinds.filter(|kind| *kind != "application/problem+json").peekable();
     kinds.peek().is_some() && kinds.all(|kind| kind == "application/json")
 }

@@ -37,14 +37,14 @@ pub(super) async fn health(context: Context) -> Result<Reply> {
     let known = backend.nodes().await?;
     let by = backend.served_by();
     let mut served = node_infos(backend, known).await;
-    let unmet = unmet(&served);
+    let unmet = unvisited_addresses(&served);
     served.extend(node_infos(backend, unmet).await);
-    let met = met(&served, &by);
+    let met = answering_members(&served, &by);
     let members: Vec<_> = met.iter().map(|(known, info)| Member { backend, known, info }).collect();
     let infos: Vec<&NodeInfo> = met.iter().map(|(_, info)| *info).collect();
     let (work, reach, mut samples, queues, upgrades) = tokio::join!(
         work::observe(backend, &infos),
-        join_few(served.iter().map(|one| reach(backend, one, &by))),
+        join_few(served.iter().map(|one| check_reachability(backend, one, &by))),
         NodeSamples::take(&members, false),
         async { if quick { None } else { collect::audit_queues(&members).await } },
         collect::upgrades(&members),
@@ -57,7 +57,8 @@ pub(super) async fn health(context: Context) -> Result<Reply> {
     Ok(Reply::of(DoctorReport::of(&report).document(), by))
 }
 
-/// What each of these nodes says of itself. Unlike a survey, it keeps two nodes with one name: that is a finding.
+/// Fetches the `NodeInfo` of each node. Unlike a survey, this keeps both of two nodes with the same
+/// name, because the doctor reports duplicates.
 async fn node_infos(backend: &HttpBackend, known: Vec<NodeRef>) -> Vec<NodeReply<NodeInfo>> {
     let ask = |known: NodeRef| async move {
         let route = backend.route_to(&known);
@@ -70,8 +71,9 @@ async fn node_infos(backend: &HttpBackend, known: Vec<NodeRef>) -> Vec<NodeReply
     join_few(known.into_iter().map(ask)).await
 }
 
-/// Configured addresses at which no node was found yet: the directory has only one node of each name.
-fn unmet(served: &[NodeReply<NodeInfo>]) -> Vec<NodeRef> {
+/// Returns the configured addresses at which no node has been found yet. The directory can miss
+/// them, because it holds only one node per name.
+fn unvisited_addresses(served: &[NodeReply<NodeInfo>]) -> Vec<NodeRef> {
     let infos = served.iter().filter_map(|one| one.answer.as_ref().ok());
     let listed: VecSet<&String> =
         infos.flat_map(|info| &info.peers).map(|peer| &peer.address).collect();
@@ -84,9 +86,9 @@ fn unmet(served: &[NodeReply<NodeInfo>]) -> Vec<NodeRef> {
     unmet.map(|address| NodeRef { node: None, role: None, address: address.clone() }).collect()
 }
 
-/// The nodes that answered, each once, beginning with this one. Those that only greeted the cluster
-/// are left out.
-fn met<'a>(served: &'a [NodeReply<NodeInfo>], by: &str) -> Vec<(&'a NodeRef, &'a NodeInfo)> {
+/// Returns the nodes that answered, without duplicates and with this node first. Nodes that have
+/// only sent hellos to the cluster are omitted.
+fn answering_members<'a>(served: &'a [NodeReply<NodeInfo>], by: &str) -> Vec<(&'a NodeRef, &'a NodeInfo)> {
     let run = |info: &NodeInfo| (info.node.clone(), info.role, info.incarnation, info.pid);
     let answers = served.iter().filter_map(|one| Some((&one.known, one.answer.as_ref().ok()?)));
     let (first, others): (Vec<_>, Vec<_>) = answers.partition(|(_, info)| info.node == by);
@@ -101,8 +103,8 @@ fn met<'a>(served: &'a [NodeReply<NodeInfo>], by: &str) -> Vec<(&'a NodeRef, &'a
     met
 }
 
-/// How a node is reached from this one.
-async fn reach(backend: &HttpBackend, one: &NodeReply<NodeInfo>, by: &str) -> DialResult {
+/// Reports whether this node can reach another node, and if not, why.
+async fn check_reachability(backend: &HttpBackend, one: &NodeReply<NodeInfo>, by: &str) -> DialResult {
     let NodeRef { node, role, address } = one.known.clone();
     let dial = match &one.answer {
         Ok(info) => {
@@ -128,7 +130,7 @@ async fn reach(backend: &HttpBackend, one: &NodeReply<NodeInfo>, by: &str) -> Di
     DialResult { address, listed: AddressSource::Told, node, role, dial, silence }
 }
 
-/// A node that has answered, as the shared collector uses it.
+/// A node that has answered, wrapped as an `Examinee` for the doctor's collector.
 struct Member<'a> {
     backend: &'a HttpBackend,
     known: &'a NodeRef,

@@ -1,4 +1,4 @@
-//! The routes about nodes that no table of verbs lists.
+//! The doctor and log routes, which are not generated from a table of verbs.
 
 mod health;
 
@@ -16,7 +16,7 @@ struct Health {
     skip: Vec<String>,
 }
 
-/// The routes.
+/// Returns the doctor and log endpoints.
 pub(super) fn endpoints() -> [Endpoint; 5] {
     [
         Endpoint::new::<Health>(

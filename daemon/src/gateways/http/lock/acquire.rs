@@ -24,9 +24,9 @@ use crate::gateways::http::openapi::Responses;
 use crate::gateways::http::reply::Reply;
 use crate::gateways::http::route::{Endpoint, OwnEndpoint};
 
-/// Maximum lease of a ticket that was not asked for. The first Python client retries a poll for 15 s, and
-/// fails if its ticket has expired.
-const UNHURRIED: Duration = Duration::from_secs(30);
+/// Maximum lease of a ticket if the caller did not ask for polling. It cannot be short: the first
+/// Python client retries a poll for 15 s, and fails if its ticket has expired.
+const DEFAULT_TICKET_LEASE_MAX: Duration = Duration::from_secs(30);
 
 impl OwnEndpoint for Acquire {
     fn endpoint() -> Endpoint {
@@ -69,7 +69,7 @@ pub(super) fn responses<Granted: Answer>(to: &mut Responses, title: &str) {
     to.header(202, "Location", "POST to this path to continue waiting");
 }
 
-/// Locks that are held, or waited for, by a session.
+/// A session that holds or waits for locks, with the details needed for the reply.
 pub(super) struct Session {
     pub(super) id: SessionId,
     pub(super) owner: Name,
@@ -86,15 +86,16 @@ async fn serve(
 ) -> Result<Reply> {
     let comes_back_soon = options.poll.is_some() || context.backend.has_key;
     let poll = options.poll.unwrap_or(WAIT_MAX).min(WAIT_MAX);
-    // A caller that takes one field would take that of a ticket for a grant.
+    // Never issue a ticket to a caller that selects one field, because it would mistake the
+    // ticket's field for that of a grant.
     let poll = if context.given.field()?.is_some() { Duration::MAX } else { poll };
     let line = options.id.iter().map(|id| caller::owner(&context.backend, id)).collect();
     let request = options.request(&context.backend, names, caller::meta(&context.backend))?;
-    caller::warn_of_shared_key(&context);
+    caller::warn_about_shared_key(&context);
     let mut request = AcquireRequest { line, ..request };
     let is_final = request.wait <= poll;
     if !is_final && !comes_back_soon {
-        request.waiting = request.ttl.min(UNHURRIED);
+        request.waiting = request.ttl.min(DEFAULT_TICKET_LEASE_MAX);
     }
     let _permit = context.wait(request.wait.min(poll))?;
     let backend = &context.backend;
@@ -130,7 +131,7 @@ async fn acquire(
     if let (true, Ok(grants)) = (backend.has_key, &pending.grants) {
         request_id_reuse::check(backend, request, grants).await?;
     } else if backend.has_key {
-        repeated::check_place(backend, request, &pending).await?;
+        repeated::check_queued_request(backend, request, &pending).await?;
         // If this request is a retry, the lease has not been renewed since the first attempt ended.
         let asked = waiter.now();
         if let Some(view) = service::session(backend, id).await? {
@@ -146,7 +147,7 @@ async fn acquire(
         return Err(locks.not_granted(outcome, request).await);
     }
     if matches!(end, End::Parked { .. }) && pending.key != only_request(id) {
-        return Err(refusal::has_no_ticket(&what));
+        return Err(refusal::ticket_unavailable(&what));
     }
     let session = Session { id, owner: request.owner.clone(), single, preempted };
     reply(context, waiter, &session, end, &what)

@@ -1,4 +1,4 @@
-//! What a caller's token and address mean for its locks.
+//! Derives the lock sessions and owners of an HTTP caller from its token and address.
 
 use std::sync::Once;
 
@@ -7,38 +7,43 @@ use dsync_core::protocol::name::Name;
 
 use crate::gateways::http::backend::HttpBackend;
 use crate::gateways::http::context::Context;
-use crate::gateways::node::BY_HTTP;
+use crate::gateways::node::HTTP_SESSION_PREFIX;
 
 /// Headers that proxies add.
 const FORWARDED: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
 
-/// The description of the sessions of a caller. By it a limited token finds its own.
+/// Returns the metadata of this caller's sessions, by which a prefix-limited token finds its own
+/// sessions.
 pub(super) fn meta(backend: &HttpBackend) -> String {
     backend.node.session_meta()
 }
 
-/// True if the routes of tickets may use this session. Those of other clients are renewed and closed by
-/// these; a limited token does not see those of other tokens, which may be for other names.
+/// Returns whether the ticket routes may use this session.
+///
+/// Sessions that were not opened over HTTP are renewed and closed by their own clients. A
+/// prefix-limited token cannot use the sessions of other tokens, which may cover other names.
 pub(super) fn may_use(backend: &HttpBackend, session: &SessionView) -> bool {
     if backend.is_limited() {
         session.meta == meta(backend)
     } else {
-        session.meta.starts_with(BY_HTTP)
+        session.meta.starts_with(HTTP_SESSION_PREFIX)
     }
 }
 
-/// The owner that a caller means by an `id`: the one that `dsctl --id` means. A limited token has owners of
-/// its own, so that it cannot enter the grants of others, nor make them wait.
+/// Returns the owner for an `id`, which is the same as for `dsctl --id`.
+///
+/// A prefix-limited token gets separate owners, so that it can neither re-enter the grants of other
+/// callers nor make them wait.
 pub(super) fn owner(backend: &HttpBackend, id: &Name) -> u128 {
     if backend.is_limited() {
-        // No name has a line break.
+        // The separator is unambiguous, because a name cannot contain a line break.
         return owner_id(&format!("{}\n{id}", meta(backend)));
     }
     owner_id(id.as_str())
 }
 
 /// Logs once that hosts behind a proxy may share a grant: the node sees one address for all of them.
-pub(super) fn warn_of_shared_key(context: &Context) {
+pub(super) fn warn_about_shared_key(context: &Context) {
     static WARNED: Once = Once::new();
     if context.backend.has_key
         && FORWARDED.iter().any(|name| context.headers.contains_key(*name))

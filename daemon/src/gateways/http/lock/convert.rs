@@ -40,7 +40,7 @@ async fn convert(mut context: Context) -> Result<Reply> {
         })?;
     }
     let answer = verb.answer(backend, &outcome).await?;
-    // An answer that is remembered says nothing about the grant.
+    // A retry may get a remembered answer, so check that the grant is still held.
     let validate = Validate { name: verb.name, token: Token(answer.token.0) };
     if backend.has_key && validate.holder(backend).await?.is_none() {
         return Err(refusal::expired(validate.name.as_str()));

@@ -20,12 +20,12 @@ use crate::gateways::http::route::{Endpoint, OwnEndpoint};
 use crate::gateways::node::scope::NameScope;
 use crate::gateways::node::{ANSWER_TIMEOUT, ScopedClient};
 
-/// The last event that a client has seen.
-const LAST: HeaderName = HeaderName::from_static("last-event-id");
+/// The header with the id of the last event that a client has seen.
+const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// Maximum wait of one request to a node.
-const SLICE: Duration = Duration::from_secs(5);
+const POLL_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Interval of keep-alive comments on a quiet stream.
-const ALIVE: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// How long a stream stays open without a leader. This node may be the only one that is cut off, so
 /// the client should then try another node.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,7 +37,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Cursor {
     index: u64,
-    /// Number of events of that entry that are known.
+    /// Number of events of that log entry that the client has already seen.
     known: usize,
 }
 
@@ -55,7 +55,7 @@ struct Watch {
     node: ScopedClient,
     head: RequestHeader,
     prefix: String,
-    /// Where to continue; index 0: from now on.
+    /// The position of the next event. Index 0 means that only new events are wanted.
     next: Cursor,
     last_sent: Instant,
     last_fetched: Instant,
@@ -81,7 +81,7 @@ impl OwnEndpoint for Events {
 /// Streams events until the client disconnects.
 async fn watch(mut context: Context) -> Result<Reply> {
     let Events { prefix, from, wait } = context.parameters()?;
-    let last = context.headers.get(LAST).and_then(|last| last.to_str().ok()).map(str::to_owned);
+    let last = context.headers.get(LAST_EVENT_ID).and_then(|last| last.to_str().ok()).map(str::to_owned);
     let from = last.or(from);
     let next = match from.as_deref() {
         None | Some("") => Cursor::default(),
@@ -89,7 +89,7 @@ async fn watch(mut context: Context) -> Result<Reply> {
             Error::usage(format!("{text:?} is not the id of an event, such as 4711.0"))
         })?,
     };
-    // The stream for a prefix outside the token's would stay empty for ever.
+    // Refuse a prefix outside the token's prefixes, because its stream would stay empty forever.
     context.backend.node.permit(&NameScope::Visible(&prefix))?;
     let permit = context.wait(WAIT_MAX)?;
     let head = RequestHeader { request_id: context.backend.id, hops: 0, target: None };
@@ -126,7 +126,7 @@ impl Watch {
     async fn wait_for_first_events(&mut self, wait: Duration) -> Result<()> {
         let until = Instant::now() + wait;
         while self.ready.len() == 1 && Instant::now() < until {
-            self.fetch(SLICE.min(until.saturating_duration_since(Instant::now()))).await?;
+            self.fetch(POLL_WAIT_MAX.min(until.saturating_duration_since(Instant::now()))).await?;
         }
         if self.ready.len() == 1 {
             // Without an id, a client could not resume a stream that ends before its first event.
@@ -144,7 +144,7 @@ impl Watch {
             if self.node.stop.is_cancelled() {
                 return None;
             }
-            if let Err(error) = self.fetch(SLICE).await {
+            if let Err(error) = self.fetch(POLL_WAIT_MAX).await {
                 if error.fault.retryable && self.last_fetched.elapsed() < OUTAGE_TIMEOUT {
                     tokio::time::sleep(RETRY_DELAY).await;
                     return Some(": unavailable\n\n".to_owned());
@@ -153,7 +153,7 @@ impl Watch {
                 tracing::debug!("the lock event stream ended: {}", error.fault);
                 return None;
             }
-            if self.ready.is_empty() && self.last_sent.elapsed() >= ALIVE {
+            if self.ready.is_empty() && self.last_sent.elapsed() >= KEEP_ALIVE_INTERVAL {
                 self.ready.push_back(": alive\n\n".to_owned());
             }
         }
@@ -181,7 +181,7 @@ impl Watch {
     }
 }
 
-/// The new events that are wanted, as text.
+/// Formats the events that come after `after` and match `prefix` as server-sent events.
 fn format_events(items: &[EventDetails], after: Cursor, prefix: &str) -> Vec<String> {
     let (mut index, mut number) = (0, 0);
     let mut texts = Vec::new();
@@ -189,7 +189,7 @@ fn format_events(items: &[EventDetails], after: Cursor, prefix: &str) -> Vec<Str
         number = if event.index == index { number + 1 } else { 0 };
         index = event.index;
         let is_known = index == after.index && number < after.known;
-        if is_known || !concerns(&event.kind, prefix) {
+        if is_known || !matches_prefix(&event.kind, prefix) {
             continue;
         }
         let document = LockEvent::of(details);
@@ -203,8 +203,9 @@ fn format_events(items: &[EventDetails], after: Cursor, prefix: &str) -> Vec<Str
     texts
 }
 
-/// Whether an event is about a lock with that prefix, or about no single lock.
-fn concerns(event: &EventKind, prefix: &str) -> bool {
+/// Returns whether an event concerns a lock with this prefix. A session's expiry matches only the
+/// empty prefix.
+fn matches_prefix(event: &EventKind, prefix: &str) -> bool {
     match event {
         EventKind::Granted { grant, .. } => grant.lock.as_str().starts_with(prefix),
         EventKind::Released { lock, .. } | EventKind::Revoke { lock, .. } => {
@@ -238,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_goes_on_after_the_last_event_that_it_has_seen() {
+    fn event_stream_resumes_after_the_last_seen_event() {
         let items = [released(7, "a"), released(7, "b"), released(7, "a"), released(9, "a")];
         let all = format_events(&items, Cursor::default(), "");
         assert_eq!(ids(&all), ["id: 7.0", "id: 7.1", "id: 7.2", "id: 9.0"]);

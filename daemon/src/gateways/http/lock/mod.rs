@@ -1,4 +1,4 @@
-//! What the routes of locks add to their verbs: waiting within one request, tickets, and events.
+//! HTTP behavior specific to the lock routes: waiting within one request, tickets, and events.
 
 mod acquire;
 mod caller;

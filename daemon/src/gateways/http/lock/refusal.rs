@@ -1,13 +1,14 @@
-//! Errors of requests that wait.
+//! Errors for lock requests that wait.
 
 use dsync_core::lock::Outcome;
 use dsync_core::{Code, Effect};
 use dsync_ops::Error;
 pub(super) use dsync_ops::lock::refusal::{id_reused, of};
 
-/// How a wait ended, for a token that may not learn other names.
+/// Converts the outcome of a wait into an error that reveals no other names, for a prefix-limited
+/// token.
 #[expect(clippy::wildcard_enum_match_arm, reason = "a new outcome may have names")]
-pub(super) fn without_names(outcome: &Outcome, what: &str) -> Option<Error> {
+pub(super) fn error_without_names(outcome: &Outcome, what: &str) -> Option<Error> {
     match outcome {
         Outcome::Timeout => Some(of(outcome, what)),
         Outcome::Deadlock(_) => Some(of(&Outcome::Deadlock(Vec::new()), what)),
@@ -22,7 +23,7 @@ pub(super) fn without_names(outcome: &Outcome, what: &str) -> Option<Error> {
     }
 }
 
-/// The lease of a grant or of a request has ended.
+/// Returns the error for a grant or request whose lease has expired.
 pub(super) fn expired(what: &str) -> Error {
     let text = format!(
         "{what}: the lease has ended, so the session no longer holds or waits for any lock"
@@ -30,7 +31,7 @@ pub(super) fn expired(what: &str) -> Error {
     Error::new(Code::SessionExpired, text).hint("acquire the lock again")
 }
 
-/// One of several locks that were granted together is not held any more.
+/// Returns the error for locks that were granted together but are no longer all held.
 pub(super) fn partly_lost(what: &str) -> Error {
     let text = format!("{what}: these locks were granted, but not all of them are still held");
     Error::new(Code::SessionExpired, text).hint(
@@ -38,15 +39,16 @@ pub(super) fn partly_lost(what: &str) -> Error {
     )
 }
 
-/// A repetition asks for a ticket, and the first request, which still waits, has not.
-pub(super) fn has_no_ticket(what: &str) -> Error {
+/// Returns the error for a retry that needs a ticket, when the original request is still waiting
+/// and did not ask for one.
+pub(super) fn ticket_unavailable(what: &str) -> Error {
     let text =
         format!("the request for {what} is still waiting, but no ticket can be issued to poll it");
     still_queued(Error::new(Code::Unavailable, text).retryable())
 }
 
-/// The number in the path of a ticket is that of a session of another client.
-pub(super) fn no_ticket(what: &str) -> Error {
+/// Returns the error for a ticket number that identifies a session not opened over HTTP.
+pub(super) fn invalid_ticket(what: &str) -> Error {
     let text =
         format!("{what} is not a valid ticket: that session belongs to dsctl or a client library");
     Error::new(Code::Conflict, text).hint(
@@ -54,7 +56,8 @@ pub(super) fn no_ticket(what: &str) -> Error {
     )
 }
 
-/// The error of a request with an `Idempotency-Key` that the cluster has queued: unless it was refused, it goes on.
+/// Marks the outcome of an `Unavailable` error as unknown. A queued request with an
+/// `Idempotency-Key` stays queued, so it may still be granted.
 pub(super) fn still_queued(mut error: Error) -> Error {
     if error.fault.code != Code::Unavailable || error.fault.effect != Effect::None {
         return error;
@@ -72,7 +75,7 @@ mod tests {
     use crate::gateways::http::problem::Problem;
 
     #[test]
-    fn a_limited_token_learns_how_its_wait_ended_and_no_names() {
+    fn wait_errors_for_limited_tokens_keep_their_status_and_hide_names() {
         let name = |text: &str| Name::parse("name", text).unwrap();
         let (waiter, lock) = (name("secret"), name("secret"));
         let step =
@@ -81,15 +84,15 @@ mod tests {
         for (outcome, status) in
             [(Outcome::Timeout, 423), (Outcome::Deadlock(vec![step]), 409), (wounded, 409)]
         {
-            let problem = Problem::from(without_names(&outcome, "ticket 7").unwrap());
+            let problem = Problem::from(error_without_names(&outcome, "ticket 7").unwrap());
             assert_eq!(problem.status.as_u16(), status, "{outcome:?}");
             assert!(!format!("{problem:?}").contains("secret"), "{problem:?}");
         }
-        assert!(without_names(&Outcome::Granted(Vec::new()), "ticket 7").is_none());
+        assert!(error_without_names(&Outcome::Granted(Vec::new()), "ticket 7").is_none());
     }
 
     #[test]
-    fn every_refusal_has_a_status_and_says_what_is_in_the_way() {
+    fn lock_refusals_map_to_a_status_code_and_message() {
         let name = |text: &str| Name::parse("name", text).unwrap();
         let holder = |token| Holder {
             owner: name("ci@build7"),

@@ -8,14 +8,14 @@ use dsync_ops::{Backend, Result};
 
 use super::refusal;
 
-/// Refuses a request whose id has a place in line for other locks, or in another mode.
-pub(super) async fn check_place(
+/// Refuses a request whose id is already queued for other locks, or in another mode.
+pub(super) async fn check_queued_request(
     backend: &dyn Backend,
     request: &AcquireRequest,
     pending: &PendingAcquire,
 ) -> Result<()> {
     let reused = || refusal::id_reused(&request.what());
-    // A request has no place at a lock that it will enter.
+    // Check each lock, because a request is not queued at a lock that it will re-enter.
     for want in &request.wants {
         let Some(lock) = find(backend, &want.lock).await? else { continue };
         if let Some(place) = lock.waiters.iter().find(|waiter| waiter.session == pending.session) {
@@ -27,6 +27,6 @@ pub(super) async fn check_place(
             return Ok(());
         }
     }
-    // If it was decided meanwhile, its grants tell.
+    // The request may have been decided in the meantime. The caller then checks its grants.
     decided(backend, pending.key).await?.map(drop).ok_or_else(reused)
 }

@@ -1,4 +1,4 @@
-//! Goes on waiting with a ticket, or cancels it.
+//! The routes that continue to wait with a ticket, or cancel it.
 
 use dsync::oneshot_acquire::{close, only_request};
 use dsync::wait::{Waiter as _, drive};
@@ -21,32 +21,33 @@ impl OwnEndpoint for Ticket {
         let route = Route::post("/v1/lock/ticket/{name}");
         let responses =
             |to: &mut _| responses::<Either<LockGrant, LockGrantList>>(to, "LockWaitResult");
-        Endpoint::new::<Self>(route, responses, |context| Box::pin(wait_on(context)))
+        Endpoint::new::<Self>(route, responses, |context| Box::pin(poll_ticket(context)))
     }
 }
 
-/// The session of a ticket; `None`: it has ended.
-async fn own(backend: &HttpBackend, id: SessionId, what: &str) -> Result<Option<SessionView>> {
+/// Returns the session of a ticket if the caller may use it, or `None` if the session has ended.
+async fn ticket_session(backend: &HttpBackend, id: SessionId, what: &str) -> Result<Option<SessionView>> {
     match session(backend, id).await? {
         Some(view) if caller::may_use(backend, &view) => Ok(Some(view)),
         // A limited token does not learn which sessions exist.
-        Some(_) if !backend.is_limited() => Err(refusal::no_ticket(what)),
+        Some(_) if !backend.is_limited() => Err(refusal::invalid_ticket(what)),
         Some(_) => Err(refusal::expired(what)),
         None => Ok(None),
     }
 }
 
-/// Why a ticket has ended: with its only request, its session is over too.
-async fn end_of(backend: &HttpBackend, id: SessionId, what: &str) -> Result<Error> {
+/// Returns the error that explains why a ticket has ended. A ticket's session ends together with
+/// its only request.
+async fn ended_ticket_error(backend: &HttpBackend, id: SessionId, what: &str) -> Result<Error> {
     let error = match decided(backend, only_request(id)).await? {
-        Some(outcome) if backend.is_limited() => refusal::without_names(&outcome, what),
+        Some(outcome) if backend.is_limited() => refusal::error_without_names(&outcome, what),
         Some(Outcome::Granted(_) | Outcome::Taken { .. }) | None => None,
         Some(outcome) => Some(refusal::of(&outcome, what)),
     };
     Ok(error.unwrap_or_else(|| refusal::expired(what)))
 }
 
-async fn wait_on(mut context: Context) -> Result<Reply> {
+async fn poll_ticket(mut context: Context) -> Result<Reply> {
     let Ticket { session: id, wait: time, confirm } = context.parameters()?;
     let time = time.min(WAIT_MAX);
     let _permit = context.wait(time)?;
@@ -54,13 +55,14 @@ async fn wait_on(mut context: Context) -> Result<Reply> {
     let what = format!("ticket {}", id.0);
     let waiter = NodeWaiter::new(backend);
     let asked = waiter.now();
-    let Some(view) = own(backend, id, &what).await? else {
-        return Err(end_of(backend, id, &what).await?);
+    let Some(view) = ticket_session(backend, id, &what).await? else {
+        return Err(ended_ticket_error(backend, id, &what).await?);
     };
     let key = only_request(id);
     let lease = session_lease(&view, asked);
     let status = if view.tickets == 0 { Status::Decided } else { Status::Queued };
-    // The short lease is begun too: requests by token pass over a level whose caller knows of no grant.
+    // With `confirm`, still renew the grant with the short lease. Requests by token skip a lock
+    // level whose caller has not been told of its grant.
     let ttl = confirm.then_some(lease.ttl);
     let mut wait = Wait::new(key, waiter.long_poll_limits(time));
     wait.resume(Take { key, session: id, lease, wants: Vec::new(), ttl, status }, waiter.now());
@@ -83,8 +85,9 @@ async fn cancel(context: Context) -> Result<Reply> {
     let Cancel { session: id } = context.parameters()?;
     let backend = &context.backend;
     let what = format!("ticket {}", id.0);
-    // One that has ended may have been cancelled by an earlier attempt, which gets its answer again.
-    if own(backend, id, &what).await?.is_none() && backend.is_limited() {
+    // If the session has ended, an earlier attempt may have cancelled it. Closing it again returns
+    // that attempt's answer.
+    if ticket_session(backend, id, &what).await?.is_none() && backend.is_limited() {
         return Err(refusal::expired(&what));
     }
     let (was_open, _) = close(&Locks(backend), id).await?;

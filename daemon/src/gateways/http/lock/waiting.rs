@@ -18,7 +18,7 @@ use crate::gateways::node::ANSWER_TIMEOUT;
 
 /// Timeout for a node to answer a poll, excluding the poll's wait. It is short so that another node
 /// can be tried before the lease expires.
-const ATTEMPT: Duration = Duration::from_secs(2);
+const POLL_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The initial value of the waiter's clock. It is nonzero so that the clock can represent a lease
 /// that began before the request.
 const CLOCK_OFFSET: Duration = Duration::from_millis(DAY_MS);
@@ -62,7 +62,7 @@ impl Waiter for NodeWaiter<'_> {
     async fn send(&self, request: LockRequest, timeout: Option<Duration>) -> Result<LockReply> {
         let mut attempt = self.backend.clone();
         attempt.until = if let LockRequest::Await { wait_ms, .. } = request {
-            attempt.until.min(Instant::now() + Duration::from_millis(wait_ms) + ATTEMPT)
+            attempt.until.min(Instant::now() + Duration::from_millis(wait_ms) + POLL_ATTEMPT_TIMEOUT)
         } else {
             // The request may have waited for hours, so measure this timeout from now.
             Instant::now() + timeout.unwrap_or(ANSWER_TIMEOUT)

@@ -1,11 +1,12 @@
-//! The files of the page. They say nothing of the cluster, so they need no token.
+//! The static files of the web page. They reveal nothing about the cluster, so they need no token.
 
 use http::request::Parts;
 use http::{HeaderValue, Method, header};
 
 use crate::gateways::http::reply::Reply;
 
-/// Nothing is loaded from elsewhere, no text becomes markup or code, and no other page can frame this one.
+/// The content security policy. It forbids external resources, turning text into markup or code,
+/// and framing by other pages.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";
@@ -23,7 +24,7 @@ const FILES: &[(&str, &str)] = embedded! {
     "views/nodes.js" "views/obstacles.js" "views/overview.js" "views/queue.js" "views/queues.js" "views/sign-in.js"
 };
 
-/// The file that a request asks for, if it asks for one.
+/// Returns the static file that a request asks for, if any.
 pub(in crate::gateways::http) fn file(head: &Parts) -> Option<Reply> {
     let name = match head.uri.path() {
         "/" if wants_html(head) => "index.html",

@@ -9,7 +9,7 @@ pub(super) use self::files::file;
 pub(crate) use self::sampler::Sampler;
 use super::route::Endpoint;
 
-/// The routes.
+/// Returns the endpoints that exist for the web page.
 pub(super) fn endpoints() -> [Endpoint; 3] {
     [whoami::endpoint(), overview::endpoint(), overview::history_endpoint()]
 }

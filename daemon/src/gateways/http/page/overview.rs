@@ -1,4 +1,4 @@
-//! All queues at a glance, and their history. Both come from the [`super::Sampler`], and ask no other node.
+//! The overview of all queues, and their history. The counts come from the [`super::Sampler`].
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use dsync_ops::{Answer, Backend as _, Error, Parameters, Result, Route, human, w
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::sampler::Found;
+use super::sampler::Samples;
 use crate::gateways::http::context::Context;
 use crate::gateways::http::reply::Reply;
 use crate::gateways::http::route::Endpoint;
@@ -98,7 +98,7 @@ pub(super) fn endpoint() -> Endpoint {
 
 async fn overview(context: Context) -> Result<Reply> {
     let (wanted, node): (Overview, _) = (context.parameters()?, &context.backend.node);
-    let read = |found: &Found, now_ms| wanted.answer(found, node.prefixes(), now_ms);
+    let read = |found: &Samples, now_ms| wanted.answer(found, node.prefixes(), now_ms);
     let mut overview = context.sampler.read(node, read).await?;
     let listed = overview.items.iter_mut().map(|item| &mut item.counts).collect();
     // The sampled counts are worth showing even if the store does not answer now.
@@ -115,13 +115,14 @@ async fn overview(context: Context) -> Result<Reply> {
 impl Overview {
     fn answer(
         &self,
-        Found { history, fault }: &Found,
+        Samples { history, fault }: &Samples,
         prefixes: Option<&[String]>,
         now_ms: u64,
     ) -> Result<QueueOverview> {
         if let Some(fault) = fault.clone() {
-            // The sampler has met it, whose requests are not limited.
-            let fault = if prefixes.is_some() { redaction::of_fault(fault) } else { fault };
+            // The error comes from the sampler, whose requests have no prefix limit, so it is not
+            // redacted yet.
+            let fault = if prefixes.is_some() { redaction::redact_fault(fault) } else { fault };
             return Err(Error::from(fault));
         }
         let mut queues = Selection::Within(prefixes).among(&history.queues, |stats| &stats.queue);
@@ -222,7 +223,7 @@ async fn history(context: Context) -> Result<Reply> {
     let node = &context.backend.node;
     context.backend.check_names(queue.iter().map(Name::as_str).collect())?;
     let of = queue.as_ref().map_or(Selection::Within(node.prefixes()), Selection::One);
-    let read = |found: &Found, now_ms| found.history.points(of, now_ms, human::millis(span));
+    let read = |found: &Samples, now_ms| found.history.points(of, now_ms, human::millis(span));
     let items = context.sampler.read(node, read).await.into_iter().map(Into::into).collect();
     Ok(context.reply(&QueueHistory { items }))
 }

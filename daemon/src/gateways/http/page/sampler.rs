@@ -26,23 +26,24 @@ const OPEN_PAGE_TIMEOUT: Duration = Duration::from_secs(600);
 /// The extra pause between two counts while no page is open.
 const IDLE_PAUSE: Duration = Duration::from_secs(55);
 /// How long the first request of a page waits for a fresh count.
-const FIRST: Duration = Duration::from_millis(500);
-/// Queues in one request. Writes wait while it is answered.
+const FIRST_SAMPLE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Number of queues read per request. It is limited because writes wait while the request is
+/// answered.
 const PAGE: u32 = 200;
 
-/// The task that counts, and what it has found.
+/// A background task that counts the jobs of all queues, and its results.
 pub(crate) struct Sampler {
     started: Once,
-    /// When a page last asked.
+    /// When a web page last requested the counts.
     asked: Mutex<Option<Instant>>,
     page_opened: Notify,
     begun: Instant,
-    found: watch::Sender<Found>,
+    found: watch::Sender<Samples>,
 }
 
-/// The counts of all queues, whatever the token of the caller is for.
+/// The sampled counts of all queues, not filtered by any token's prefixes.
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct Samples {
     pub(super) history: StatsHistory,
     /// Why the latest count has failed.
     pub(super) fault: Option<CausedFault>,
@@ -68,7 +69,7 @@ impl Sampler {
         stop: CancellationToken,
     ) {
         self.started.call_once(|| {
-            // Not with a caller's token, which may be limited, or be revoked.
+            // Do not use a caller's token, which may be limited to prefixes or be revoked.
             let access = authenticator.for_probe();
             spawn(Arc::clone(self).run(ScopedClient {
                 access,
@@ -79,11 +80,12 @@ impl Sampler {
         });
     }
 
-    /// Reads what was found, with the time on the clock of the history. Starts the task if necessary.
+    /// Calls `read` with the samples and the current time on the history's clock. Starts the task
+    /// if necessary.
     pub(super) async fn read<T>(
         self: &Arc<Self>,
         caller: &ScopedClient,
-        read: impl FnOnce(&Found, u64) -> T,
+        read: impl FnOnce(&Samples, u64) -> T,
     ) -> T {
         let was_open = self.is_page_open();
         let mut found = self.found.subscribe();
@@ -93,7 +95,7 @@ impl Sampler {
             self.page_opened.notify_one();
         }
         if !was_open || found.borrow().history.at_ms.is_none() && found.borrow().fault.is_none() {
-            drop(timeout(FIRST, found.changed()).await);
+            drop(timeout(FIRST_SAMPLE_TIMEOUT, found.changed()).await);
         }
         read(&self.found.borrow(), self.now_ms())
     }
@@ -109,7 +111,7 @@ impl Sampler {
                     timeout(IDLE_PAUSE, self.page_opened.notified()).await.unwrap_or_default();
                 }
                 let begun = Instant::now();
-                let counted = count(&node).await;
+                let counted = fetch_queue_counts(&node).await;
                 let queues = counted.as_ref().map_or(0, Vec::len);
                 let pause = pause_ms(queues, human::millis(begun.elapsed()));
                 self.found.send_modify(|found| match counted {
@@ -133,8 +135,8 @@ impl Sampler {
     }
 }
 
-/// The counts of all queues, sorted by name.
-async fn count(node: &ScopedClient) -> Result<Vec<Stats>> {
+/// Fetches the counts of all queues, sorted by name.
+async fn fetch_queue_counts(node: &ScopedClient) -> Result<Vec<Stats>> {
     let read = |result| {
         if let QueryResult::Queues { items, more } = result { Some((items, more)) } else { None }
     };

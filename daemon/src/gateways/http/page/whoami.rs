@@ -1,4 +1,4 @@
-//! What a caller may do, so that the page offers nothing that would be refused.
+//! Reports the caller's rights, so that the web page offers no action that would be refused.
 
 use dsync_ops::view::View;
 use dsync_ops::{Answer, Parameters, Route};

@@ -1,4 +1,4 @@
-//! The attributes of a queue, as its settings.
+//! Converts between SQS queue attributes and the settings of a queue.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -13,7 +13,7 @@ use super::url;
 
 pub(super) type Attributes = BTreeMap<String, String>;
 
-/// The ranges that SQS has, in seconds.
+/// The value ranges that SQS allows, in seconds.
 pub(super) const VISIBILITY: RangeInclusive<u32> = 0..=43_200;
 pub(super) const DELAY: RangeInclusive<u32> = 0..=900;
 pub(super) const WAIT: RangeInclusive<u32> = 0..=20;
@@ -25,7 +25,7 @@ const POLICY_BYTES_MAX: usize = 16 * 1024;
 /// FIFO queue attributes. Clients may request them for a standard queue, but cannot set them.
 const FIFO_ATTRIBUTES: [&str; 4] =
     ["ContentBasedDeduplication", "DeduplicationScope", "FifoQueue", "FifoThroughputLimit"];
-/// Attributes that no queue of dsync has. Asking for them is no error.
+/// Attributes that a dsync queue never has. Requesting them is not an error.
 const NEVER_SET: [&str; 8] = [
     "CreatedTimestamp",
     "KmsDataKeyReusePeriodSeconds",
@@ -37,12 +37,12 @@ const NEVER_SET: [&str; 8] = [
     "SqsManagedSseEnabled",
 ];
 
-/// The lease for a visibility timeout.
+/// Converts a visibility timeout in seconds into a lease in milliseconds.
 pub(super) fn lease_ms(seconds: u32) -> u64 {
     (u64::from(seconds) * 1_000).max(LEASE_MIN_MS)
 }
 
-/// The maximum size of a message in a queue that says `bytes`.
+/// Returns the maximum message size for a queue whose configured limit is `bytes` (0 if unset).
 pub(super) fn size_max(bytes: u32) -> usize {
     usize::try_from(bytes).ok().filter(|bytes| *bytes > 0).unwrap_or(PAYLOAD_MAX).min(PAYLOAD_MAX)
 }
@@ -58,10 +58,11 @@ pub(super) fn to_settings_change(attributes: &Attributes) -> Result<SettingsChan
             "ReceiveMessageWaitTimeSeconds" => change.sqs_wait_s = Some(number(WAIT)?),
             "MessageRetentionPeriod" => change.sqs_ttl_s = Some(number(RETENTION)?),
             "MaximumMessageSize" => change.sqs_message_bytes = Some(number(1_024..=1_048_576)?),
-            "RedrivePolicy" => change.max_attempts = Some(attempts(value)?),
-            name if !NEVER_SET.contains(&name) => return Err(unknown(name)),
+            "RedrivePolicy" => change.max_attempts = Some(parse_max_receive_count(value)?),
+            name if !NEVER_SET.contains(&name) => return Err(unknown_attribute_error(name)),
             _ if value.is_empty() || value.eq_ignore_ascii_case("false") => {}
-            // Whoever sets a policy or a key relies on it.
+            // Refuse instead of ignoring it, because a caller that sets an access policy or
+            // encryption key relies on it.
             name => {
                 let text =
                     format!("dsync does not support the attribute {name}: see docs/clients/sqs.md");
@@ -72,7 +73,7 @@ pub(super) fn to_settings_change(attributes: &Attributes) -> Result<SettingsChan
     Ok(change)
 }
 
-fn unknown(name: &str) -> Error {
+fn unknown_attribute_error(name: &str) -> Error {
     Kind::InvalidAttributeName.because(format!("Unknown Attribute {name}."))
 }
 
@@ -84,8 +85,9 @@ fn number(name: &str, value: &str, range: RangeInclusive<u32>) -> Result<u32> {
     })
 }
 
-/// The `maxReceiveCount` of a redrive policy, which is 10 if it names none. An empty text removes the policy.
-fn attempts(policy: &str) -> Result<Option<u32>> {
+/// Parses the `maxReceiveCount` of a redrive policy, which defaults to 10. Returns `None` for an
+/// empty string, which removes the policy.
+fn parse_max_receive_count(policy: &str) -> Result<Option<u32>> {
     if policy.is_empty() {
         return Ok(None);
     }
@@ -100,10 +102,10 @@ fn attempts(policy: &str) -> Result<Option<u32>> {
     number("maxReceiveCount", count.trim_matches('"'), 1..=1_000).map(Some)
 }
 
-/// The attributes that follow from settings.
-pub(super) fn of_settings(settings: &Settings) -> Attributes {
+/// Converts the settings of a queue into SQS attributes.
+pub(super) fn from_settings(settings: &Settings) -> Attributes {
     let Settings { lease_ms, max_attempts, sqs, .. } = *settings;
-    // Without a limit, messages stay for longer than SQS can say.
+    // SQS cannot express unlimited retention, so report its maximum instead.
     let retention = if sqs.ttl_s == 0 { *RETENTION.end() } else { sqs.ttl_s };
     let policy = max_attempts.filter(|count| *count > 0).map(|n| json!({ "maxReceiveCount": n }));
     let always = [
@@ -117,9 +119,9 @@ pub(super) fn of_settings(settings: &Settings) -> Attributes {
     all.map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
-/// The wanted attributes of a queue.
+/// Returns the attributes of a queue that are named in `wanted`.
 pub(super) fn get(stats: &Stats, settings: &Settings, wanted: &[String]) -> Result<Attributes> {
-    let mut all = of_settings(settings);
+    let mut all = from_settings(settings);
     let counts = [("", stats.ready), ("NotVisible", stats.leased), ("Delayed", stats.delayed)];
     for (ending, count) in counts {
         all.insert(format!("ApproximateNumberOfMessages{ending}"), count.to_string());
@@ -132,7 +134,7 @@ pub(super) fn get(stats: &Stats, settings: &Settings, wanted: &[String]) -> Resu
             || FIFO_ATTRIBUTES.contains(&name)
     };
     if let Some(name) = wanted.iter().find(|name| !is_known(name)) {
-        return Err(unknown(name));
+        return Err(unknown_attribute_error(name));
     }
     all.retain(|name, _| wanted.iter().any(|one| one == name || one == "All"));
     Ok(all)

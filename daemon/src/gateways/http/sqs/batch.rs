@@ -1,4 +1,4 @@
-//! What the three batch actions share.
+//! Parsing and responses shared by the three SQS batch actions.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +11,10 @@ use super::Call;
 use super::error::{Kind, Result};
 use super::url::QueueUrl;
 
-/// Maximum number of entries, and of the messages of one poll.
+/// Maximum number of entries in a batch, and of messages returned by one poll.
 pub(super) const ENTRIES_MAX: u32 = 10;
 
-/// The parameters of an action on one message, which are also those of an entry.
+/// The parameters of a single-message action. `T` is the same type as for a batch entry.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Single<T> {
@@ -38,13 +38,13 @@ struct Entry<T> {
     entry: T,
 }
 
-/// The queue and the parameters of an action on one message.
+/// Parses a single-message request into its queue and its parameters.
 pub(super) fn single<T: DeserializeOwned>(call: &Call<'_>) -> Result<(Name, T)> {
     let Single { queue_url, entry } = call.parameters()?;
     Ok((queue_url.queue()?, entry))
 }
 
-/// The only result of an action on one message.
+/// Extracts the result of a single-message action from a list of one result.
 pub(super) fn only(mut results: Vec<Result<Value>>) -> Result<Value> {
     results.pop().unwrap_or_else(|| Err(Kind::Internal.because("the queue returned no result")))
 }
@@ -86,7 +86,8 @@ fn is_valid_entry_id(id: &str) -> bool {
         && id.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
 }
 
-/// The answer to a batch. Each result is an object.
+/// Builds the response to a batch from the result of each entry. Successful results must be JSON
+/// objects.
 pub(super) fn answer(ids: Vec<String>, results: Vec<Result<Value>>) -> Value {
     let (mut successful, mut failed) = (Vec::new(), Vec::new());
     for (id, result) in ids.into_iter().zip(results) {
@@ -95,7 +96,7 @@ pub(super) fn answer(ids: Vec<String>, results: Vec<Result<Value>>) -> Value {
                 fields.as_object_mut().map(|all| all.insert("Id".to_owned(), id.into()));
                 successful.push(fields);
             }
-            Err(error) => failed.push(error.of_entry(&id)),
+            Err(error) => failed.push(error.to_batch_failure(&id)),
         }
     }
     json!({ "Successful": successful, "Failed": failed })

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::gateways::http::problem::Problem;
 use crate::gateways::http::reply::Reply;
 
-/// SDKs take the name of an error from this header, as it was in the older protocol of SQS.
+/// The header from which SDKs read an error's name in the older SQS query protocol.
 const QUERY_ERROR: HeaderName = HeaderName::from_static("x-amzn-query-error");
 
 pub(super) type Result<T> = std::result::Result<T, Error>;
@@ -21,7 +21,7 @@ pub(super) struct Error {
     pub(super) message: String,
 }
 
-/// The errors of SQS that dsync gives.
+/// The SQS errors that dsync returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     InvalidParameter,
@@ -41,7 +41,7 @@ pub(super) enum Kind {
     Unsupported,
     InvalidToken,
     Denied,
-    /// SDKs retry this one and the next.
+    /// A temporary failure. SDKs retry it, as they do `Internal`.
     Unavailable,
     Internal,
 }
@@ -76,7 +76,7 @@ impl Kind {
         Error { kind: self, message: message.into() }
     }
 
-    /// Its name in the JSON protocol, and in the older one.
+    /// Returns the error's names in the JSON protocol and in the older query protocol.
     fn names(self) -> (&'static str, String) {
         let same = |name: &'static str| (name, name.to_owned());
         let long = |name: &'static str| (name, format!("AWS.SimpleQueueService.{name}"));
@@ -120,7 +120,7 @@ impl Kind {
     }
 
     /// Whether the request itself is the cause, so that a retry would not help.
-    fn is_of_sender(self) -> bool {
+    fn is_sender_fault(self) -> bool {
         self.status().is_client_error()
     }
 }
@@ -128,7 +128,7 @@ impl Kind {
 impl Error {
     pub(super) fn reply(self) -> Reply {
         let (name, old_name) = self.kind.names();
-        let whose = if self.kind.is_of_sender() { "Sender" } else { "Receiver" };
+        let whose = if self.kind.is_sender_fault() { "Sender" } else { "Receiver" };
         let body =
             json!({ "__type": format!("com.amazonaws.sqs#{name}"), "message": self.message });
         super::reply(body)
@@ -136,11 +136,11 @@ impl Error {
             .header(QUERY_ERROR, &format!("{old_name};{whose}"))
     }
 
-    /// The element of `Failed` for the entry of a batch.
-    pub(super) fn of_entry(&self, id: &str) -> Value {
+    /// Returns this error as an element of a batch response's `Failed` list.
+    pub(super) fn to_batch_failure(&self, id: &str) -> Value {
         let code = self.kind.names().1;
-        let is_of_sender = self.kind.is_of_sender();
-        json!({ "Id": id, "Code": code, "Message": self.message, "SenderFault": is_of_sender })
+        let is_sender_fault = self.kind.is_sender_fault();
+        json!({ "Id": id, "Code": code, "Message": self.message, "SenderFault": is_sender_fault })
     }
 }
 
@@ -190,7 +190,7 @@ impl From<Problem> for Error {
     }
 }
 
-/// A number that a caller has given, if it is within its range.
+/// Checks that the parameter `name` is within `range`, and returns its value.
 pub(super) fn within(name: &str, value: i64, range: RangeInclusive<u32>) -> Result<u32> {
     u32::try_from(value).ok().filter(|value| range.contains(value)).ok_or_else(|| {
         let (least, most) = range.into_inner();
@@ -199,7 +199,7 @@ pub(super) fn within(name: &str, value: i64, range: RangeInclusive<u32>) -> Resu
 }
 
 /// Returns the error reply for a client that uses the AWS query protocol and can only parse XML.
-pub(super) fn not_json() -> Reply {
+pub(super) fn query_protocol_error() -> Reply {
     let body = "<ErrorResponse><Error><Type>Sender</Type><Code>InvalidAction</Code><Message>\
                 this request uses the AWS query protocol, but dsync supports only the SQS JSON protocol. \
                 Upgrade the SDK or library that sent it; for example, Celery's kombu before 5.3.4 uses the query protocol\

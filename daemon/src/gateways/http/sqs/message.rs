@@ -1,7 +1,7 @@
-//! The attributes of a message, as the headers of a job.
+//! Converts between SQS message attributes and the headers of a job.
 //!
-//! An attribute is the header of its name, so that other consumers can read it. A binary value is in base64. The types
-//! other than `String` are listed in one more header.
+//! Each attribute is stored in a header of the same name, so that other consumers can read it.
+//! Binary values are encoded in base64. An additional header lists the types other than `String`.
 
 use std::collections::BTreeMap;
 
@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 
 use super::error::{Kind, Result};
 
-/// Headers with this beginning are dsync's own.
+/// The prefix of the headers that are reserved for dsync.
 const RESERVED: &str = "dsync-";
-/// A JSON object with the type of each attribute that is not a `String`.
+/// The job header that stores, as a JSON object, the type of each attribute that is not a `String`.
 const TYPES_HEADER: &str = "dsync-sqs-types";
-/// The system attribute `AWSTraceHeader`.
+/// The job header that stores the `AWSTraceHeader` system attribute.
 pub(super) const TRACE_HEADER: &str = "dsync-sqs-trace";
 /// The job header that stores the `SentTimestamp` system attribute. A queue only knows a job's age,
 /// and a timestamp computed from the age would differ between deliveries.
@@ -56,7 +56,7 @@ impl Attribute {
         self.data_type.starts_with("Binary")
     }
 
-    /// The value as it is in JSON, and in the header.
+    /// Returns the value as text, in the form used both in JSON and in the job header.
     pub(super) fn text(&self) -> &str {
         let value = if self.is_binary() { &self.binary_value } else { &self.string_value };
         value.as_deref().unwrap_or_default()
@@ -122,7 +122,7 @@ pub(super) fn size(attributes: &MessageAttributes) -> usize {
     attributes.iter().map(size).sum()
 }
 
-/// The headers of a job with these attributes.
+/// Validates message attributes, and converts them into job headers.
 pub(super) fn headers(attributes: &MessageAttributes) -> Result<Vec<(String, String)>> {
     if attributes.len() > ATTRIBUTES_MAX {
         let count = attributes.len();
@@ -149,7 +149,7 @@ pub(super) fn header<'a>(headers: &'a [(String, String)], name: &str) -> Option<
     headers.iter().find(|(other, _)| other == name).map(|(_, value)| value.as_str())
 }
 
-/// The attributes of a job with these headers.
+/// Converts job headers into message attributes.
 pub(super) fn attributes(headers: &[(String, String)]) -> MessageAttributes {
     let types = header(headers, TYPES_HEADER).and_then(|types| serde_json::from_str(types).ok());
     let types: BTreeMap<String, String> = types.unwrap_or_default();
@@ -163,7 +163,8 @@ pub(super) fn attributes(headers: &[(String, String)]) -> MessageAttributes {
     .collect()
 }
 
-/// The body for a payload, which is in base64 if it is not text; then with the attribute that says so.
+/// Converts a payload into a message body. A payload that is not UTF-8 is encoded in base64, and an
+/// attribute that names the encoding is returned with it.
 pub(super) fn body(payload: Vec<u8>) -> (String, Option<(String, Attribute)>) {
     String::from_utf8(payload).map_or_else(
         |binary| {
@@ -174,11 +175,11 @@ pub(super) fn body(payload: Vec<u8>) -> (String, Option<(String, Attribute)>) {
     )
 }
 
-/// Whether one of the `MessageAttributeNames` of a poll stands for this name.
+/// Returns whether `name` matches one of the `MessageAttributeNames` of a poll.
 pub(super) fn is_wanted(name: &str, wanted: &[String]) -> bool {
     wanted.iter().any(|one| {
         let prefix = one.strip_suffix(".*").or_else(|| one.strip_suffix('*'));
-        // Celery writes ALL.
+        // Compare without case, because Celery sends `ALL`.
         one == name
             || one.eq_ignore_ascii_case("all")
             || prefix.is_some_and(|prefix| name.starts_with(prefix))
@@ -193,18 +194,19 @@ pub(super) fn md5_of_body(body: &[u8]) -> String {
     hex(Md5::new_with_prefix(body))
 }
 
-/// The checksum that SDKs compare: over name, type, kind of transport and value of each attribute, sorted by name.
+/// Computes the checksum that SDKs verify. It covers the name, type, transport type and value of
+/// each attribute, sorted by name.
 pub(super) fn md5_of_attributes(attributes: &MessageAttributes) -> String {
-    fn sized(hash: &mut Md5, bytes: &[u8]) {
+    fn hash_with_length(hash: &mut Md5, bytes: &[u8]) {
         hash.update(u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes());
         hash.update(bytes);
     }
     let mut hash = Md5::new();
     for (name, attribute) in attributes {
-        sized(&mut hash, name.as_bytes());
-        sized(&mut hash, attribute.data_type.as_bytes());
+        hash_with_length(&mut hash, name.as_bytes());
+        hash_with_length(&mut hash, attribute.data_type.as_bytes());
         hash.update([1 + u8::from(attribute.is_binary())]);
-        sized(&mut hash, &attribute.bytes().unwrap_or_default());
+        hash_with_length(&mut hash, &attribute.bytes().unwrap_or_default());
     }
     hex(hash)
 }

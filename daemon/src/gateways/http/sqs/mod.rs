@@ -43,22 +43,24 @@ use crate::inbound::web_token::token;
 const TARGET: &str = "x-amz-target";
 const JSON: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.0");
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
-/// Maximum size of a request: SDKs escape all that is not ASCII, which makes a batch up to three times as long.
+/// Maximum size of a request: SDKs escape all non-ASCII characters, which makes a batch up to three
+/// times as long.
 const BODY_MAX: usize = 7 * PAYLOAD_MAX;
 /// Maximum number of JSON values in a request. Valid requests have far fewer.
 const VALUES_MAX: usize = 10_000;
-/// For this time a connection goes by the attributes that it has read.
+/// How long a connection caches the queue attributes that it has read.
 const ATTRIBUTES_KEPT: Duration = Duration::from_secs(1);
 
 /// The attribute names that a caller requests. The list is bounded because each name is compared
 /// with every existing attribute.
 type AttributeNames = AtMost<String, 100>;
 
-/// The attributes that a connection has read last, so that a producer does not read them for each message.
+/// A connection's cache of the last queue attributes that it read, so that a producer does not read
+/// them for each message.
 #[derive(Debug, Default)]
 pub(crate) struct LastAttributes(Mutex<Option<(Name, Instant, Settings)>>);
 
-/// One request of a caller that was let in.
+/// The context of one authenticated SQS request.
 struct Call<'a> {
     state: &'a HttpState,
     backend: HttpBackend,
@@ -85,7 +87,7 @@ impl Call<'_> {
         self.head.headers.get(name)?.to_str().ok()
     }
 
-    /// The URL of a queue, at the address by which the caller has reached the node.
+    /// Returns the URL of a queue, using the address at which the caller reached the node.
     fn url(&self, queue: &Name) -> String {
         let is_secure = !self.state.authenticator.is_open()
             || self.header("x-forwarded-proto") == Some("https");
@@ -114,17 +116,17 @@ impl Call<'_> {
 }
 
 /// Whether a request comes from an SDK of AWS.
-pub(super) fn is_meant(headers: &HeaderMap) -> bool {
+pub(super) fn is_sqs_request(headers: &HeaderMap) -> bool {
     headers.contains_key(TARGET) || access_key(headers).is_some()
 }
 
-/// The first part of the credential in `AWS4-HMAC-SHA256 Credential=KEY/DATE/…`.
+/// Returns the access key, which is `KEY` in `AWS4-HMAC-SHA256 Credential=KEY/DATE/…`.
 fn access_key(headers: &HeaderMap) -> Option<&str> {
     let signed = headers.get(header::AUTHORIZATION)?.to_str().ok()?.strip_prefix("AWS4-")?;
     signed.split_once("Credential=")?.1.split('/').next()
 }
 
-/// Answers a request, also if it fails.
+/// Handles an SQS request. Failures are returned as SQS error replies.
 pub(super) async fn answer(
     state: &HttpState,
     progress: &Progress,
@@ -139,7 +141,7 @@ pub(super) async fn answer(
         );
     };
     let reply = if let Some(target) = head.headers.get(TARGET) {
-        admit(state, progress, &head, body, id).await.unwrap_or_else(|error| {
+        admit_and_dispatch(state, progress, &head, body, id).await.unwrap_or_else(|error| {
             if let Some(refusal) = error.kind.refusal_code_and_fix() {
                 note(target.to_str().unwrap_or("SQS"), &error.message, refusal);
             }
@@ -148,12 +150,12 @@ pub(super) async fn answer(
     } else {
         let fix = "use an SDK that speaks JSON to SQS: docs/clients/sqs.md";
         note("SQS", "the client uses the query protocol", (Code::InvalidArgument, fix));
-        error::not_json()
+        error::query_protocol_error()
     };
     reply.header(REQUEST_ID, &hex_id(id))
 }
 
-async fn admit(
+async fn admit_and_dispatch(
     state: &HttpState,
     progress: &Progress,
     head: &Parts,
@@ -172,12 +174,12 @@ async fn admit(
         AdmittedRequest::receive(state, progress, head, access_token, body, BODY_MAX).await?;
     let backend = HttpBackend::new(admitted.node.clone(), id);
     let reply = admitted
-        .run_while_authorized(act(Call { state, backend, head, body: &admitted.body }))
+        .run_while_authorized(dispatch_action(Call { state, backend, head, body: &admitted.body }))
         .await??;
     Ok(reply.attach_memory_and_token_guards(&admitted.node))
 }
 
-async fn act(call: Call<'_>) -> Result<Reply> {
+async fn dispatch_action(call: Call<'_>) -> Result<Reply> {
     let target = call.header(TARGET).unwrap_or_default();
     let document = match target.strip_prefix("AmazonSQS.").unwrap_or(target) {
         "ReceiveMessage" => return receive::receive(&call).await,
@@ -194,7 +196,8 @@ async fn act(call: Call<'_>) -> Result<Reply> {
         "SetQueueAttributes" => queues::set_attributes(&call).await,
         "PurgeQueue" => queues::purge(&call).await,
         "DeleteQueue" => queues::delete(&call).await,
-        // Tags are for Amazon's bills. Libraries that set them would not start if they were refused.
+        // Tags are only used for AWS billing. Accept and ignore them, because libraries that set
+        // them would otherwise fail to start.
         "TagQueue" | "UntagQueue" | "ListQueueTags" => queues::ignore_tags(&call).await,
         other => Err(Kind::Unsupported.because(format!(
             "dsync does not support the action {other}: see docs/clients/sqs.md"

@@ -43,8 +43,9 @@ pub(super) async fn require_queue(call: &Call<'_>, queue: &Name) -> Result<Stats
     found.map(|reply| reply.found).ok_or_else(none)
 }
 
-/// The parameters of an action on a queue that must exist, and its counts.
-async fn named(call: &Call<'_>) -> Result<(ByUrl, Stats)> {
+/// Parses the parameters of an action, and fetches the counts of its queue. Fails if the queue does
+/// not exist.
+async fn parse_and_require_queue(call: &Call<'_>) -> Result<(ByUrl, Stats)> {
     let given: ByUrl = call.parameters()?;
     let stats = require_queue(call, &given.queue_url.queue()?).await?;
     Ok((given, stats))
@@ -65,7 +66,8 @@ async fn configure(
     Ok(update_settings(&call.backend, queue, change, (&Limits::default(), current)).await?)
 }
 
-/// If the queue is there as it is asked for, nothing is written: so applications that always begin with this need no admin.
+/// Handles `CreateQueue`. Nothing is written if the queue already exists with these attributes, so
+/// applications that call this on every start need no admin token.
 pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
     let ByName { queue_name, attributes } = call.parameters()?;
     let queue = url::name(&queue_name)?;
@@ -78,8 +80,8 @@ pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
         current = settings_of(call, &queue).await?;
     }
     if let Some((current, wanted)) = current.zip(change.settings(current)) {
-        let has = attributes::of_settings(&current);
-        let wants = attributes::of_settings(&wanted);
+        let has = attributes::from_settings(&current);
+        let wants = attributes::from_settings(&wanted);
         if let Some(name) = has.keys().chain(wants.keys()).find(|at| has.get(*at) != wants.get(*at))
         {
             let text = format!("the queue {queue} already exists with a different {name}");
@@ -119,7 +121,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Value> {
             (after, limit) = (Some(queue), limit.saturating_sub(1));
         }
     }
-    // As in SQS, only a caller that asks for pages is told of the next one.
+    // As in SQS, return a `NextToken` only if the caller set `MaxResults`.
     Ok(match after.filter(|_| more && max_results.is_some()) {
         Some(last) => json!({ "QueueUrls": urls, "NextToken": last.as_str() }),
         None if urls.is_empty() => json!({}),
@@ -128,14 +130,14 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Value> {
 }
 
 pub(super) async fn get_attributes(call: &Call<'_>) -> Result<Value> {
-    let (given, stats) = named(call).await?;
+    let (given, stats) = parse_and_require_queue(call).await?;
     let settings = settings_of(call, &stats.queue).await?.unwrap_or_default();
     let found = attributes::get(&stats, &settings, &given.attribute_names.unwrap_or_default())?;
     Ok(if found.is_empty() { json!({}) } else { json!({ "Attributes": found }) })
 }
 
 pub(super) async fn set_attributes(call: &Call<'_>) -> Result<Value> {
-    let (given, Stats { queue, .. }) = named(call).await?;
+    let (given, Stats { queue, .. }) = parse_and_require_queue(call).await?;
     let current = settings_of(call, &queue).await?;
     let change = attributes::to_settings_change(&given.attributes.unwrap_or_default())?;
     if change.settings(current) != current {
@@ -154,11 +156,11 @@ pub(super) async fn delete(call: &Call<'_>) -> Result<Value> {
 }
 
 async fn remove(call: &Call<'_>, command: Command) -> Result<Value> {
-    let (_, stats) = named(call).await?;
+    let (_, stats) = parse_and_require_queue(call).await?;
     execute(&call.backend, &stats.queue, command).await?.moved()?;
     Ok(json!({}))
 }
 
 pub(super) async fn ignore_tags(call: &Call<'_>) -> Result<Value> {
-    named(call).await.map(|_| json!({}))
+    parse_and_require_queue(call).await.map(|_| json!({}))
 }

@@ -19,7 +19,7 @@ use super::attributes::{VISIBILITY, WAIT, lease_ms};
 use super::batch::ENTRIES_MAX;
 use super::error::{Error, Kind, Result, within};
 use super::message::{self, MessageAttributes, SENT_HEADER, TRACE_HEADER};
-use super::settle::visible_again;
+use super::settle::make_visible_command;
 use super::url::{ACCOUNT, QueueUrl};
 use super::{AttributeNames, Call, JSON};
 use crate::gateways::http::json_body::JsonBody;
@@ -27,9 +27,10 @@ use crate::gateways::http::queue::give_back;
 use crate::gateways::http::reply::Reply;
 use crate::gateways::http::rollback::Rollback;
 
-/// Time of a poll besides its wait. Clients give up on one of 20 s after 30 s.
+/// Timeout of a poll, in addition to its wait. Clients give up on a 20 s poll after 30 s.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// A poll that could not wait for messages takes this long, because its client asks again at once.
+/// Minimum duration of a poll that could not wait for messages, because its client polls again
+/// immediately.
 const PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Deserialize)]
@@ -39,13 +40,13 @@ struct Poll {
     max_number_of_messages: Option<i64>,
     visibility_timeout: Option<i64>,
     wait_time_seconds: Option<i64>,
-    /// The older name of the next one.
+    /// The older name of `message_system_attribute_names`.
     attribute_names: Option<AttributeNames>,
     message_system_attribute_names: Option<AttributeNames>,
     message_attribute_names: Option<AttributeNames>,
 }
 
-/// A message, as it is received.
+/// A message in the response to `ReceiveMessage`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Received {
@@ -63,7 +64,7 @@ struct Received {
 }
 
 impl Poll {
-    fn received(&self, job: Delivery, now_ms: u64) -> Received {
+    fn to_message(&self, job: Delivery, now_ms: u64) -> Received {
         let attributes = self.system_attributes(&job, now_ms);
         let (body, encoding) = message::body(job.payload);
         let mut own = message::attributes(&job.headers);
@@ -106,7 +107,8 @@ impl Poll {
     }
 }
 
-/// While the queue cannot be reached, a poll is answered as an empty one: an error ends the workers of some libraries.
+/// Handles `ReceiveMessage`. While the queue is unavailable, returns no messages instead of an
+/// error, because an error terminates the workers of some libraries.
 pub(super) async fn receive(call: &Call<'_>) -> Result<Reply> {
     let poll: Poll = call.parameters()?;
     let queue = poll.queue_url.queue()?;
@@ -128,7 +130,7 @@ pub(super) async fn receive(call: &Call<'_>) -> Result<Reply> {
     let is_empty = jobs.is_empty();
     for (at, job) in jobs.into_iter().enumerate() {
         body.add_raw(if at == 0 { r#"{"Messages":["# } else { "," });
-        run_cooperatively(pin!(async { body.add(json!(poll.received(job, now_ms))) })).await;
+        run_cooperatively(pin!(async { body.add(json!(poll.to_message(job, now_ms))) })).await;
     }
     body.add_raw(if is_empty { "{}" } else { "]}" });
     Ok(Reply::json(JSON, body).by(call.backend.served_by()).with_rollback(rollback))
@@ -149,15 +151,15 @@ async fn make_visible(call: &Call<'_>, queue: &Name, jobs: &[Delivery]) -> Resul
         execute(&call.backend, queue, Command::release(uncounted, 0)).await?;
     }
     if !counted.is_empty() {
-        execute(&call.backend, queue, visible_again(counted)).await?;
+        execute(&call.backend, queue, make_visible_command(counted)).await?;
     }
     Ok(())
 }
 
-/// The jobs, and what returns them if the caller does not get them.
+/// Pops jobs. Returns them with a rollback that requeues them if the response is not delivered.
 ///
 /// # Cancel safety
-/// The jobs return to the queue.
+/// If the future is dropped, the popped jobs are requeued.
 async fn pop(
     call: &Call<'_>,
     queue: &Name,

@@ -19,7 +19,7 @@ use crate::gateways::http::request::id_from;
 /// Maximum size of the messages of a batch, as in SQS.
 const BATCH_BYTES: usize = 1024 * 1024;
 
-/// A message, as it is sent.
+/// A message in a `SendMessage` or `SendMessageBatch` request.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Message {
@@ -101,11 +101,11 @@ impl Message {
         let delay = self.delay_seconds.map(|delay| within("DelaySeconds", delay, DELAY));
         new.job.delay_ms = u64::from(delay.transpose()?.unwrap_or(settings.delay_s)) * 1_000;
         new.job.ttl_ms = u64::from(settings.ttl_s) * 1_000;
-        // Without a redrive policy, SQS delivers a message again and again.
+        // Without a redrive policy, SQS delivers a message any number of times.
         new.job.max_attempts = 0;
         new.options.group = self.group.map(|name| Name::parse("group", &name)).transpose()?;
         new.job.id = id;
-        // Before the payload is there, which this would copy.
+        // Validate the job before adding the payload, to avoid copying the payload.
         check(&Command::push(vec![new.clone()]))
             .map_err(|fault| Kind::InvalidParameter.because(fault.message))?;
         new.job.payload = self.body.into_bytes();
@@ -113,8 +113,8 @@ impl Message {
     }
 }
 
-/// The text of a random UUID: some clients parse the id of a message. Its first part is a checksum of the others, which tells it
-/// from a UUID that a producer has chosen.
+/// Formats `bits` as a UUID, because some clients parse message ids. The first group is a checksum
+/// of the others, which distinguishes it from a UUID chosen by a producer.
 fn uuid(bits: u128) -> String {
     let part = |shift: u32, width: u32| bits >> shift & ((1 << width) - 1);
     let second = part(80, 16);
@@ -125,7 +125,7 @@ fn uuid(bits: u128) -> String {
     format!("{:08x}-{rest}", crc32c::crc32c(rest.as_bytes()))
 }
 
-/// Whether [`uuid`] has made this id. Then no other message has had it, or will have it.
+/// Returns whether [`uuid`] generated this id. Such an id is never used for another message.
 pub(super) fn is_uuid(id: &JobId) -> bool {
     let bits = u128::from_str_radix(&id.as_str().replace('-', ""), 16);
     bits.is_ok_and(|bits| uuid(bits) == id.as_str())
@@ -146,16 +146,17 @@ pub(super) async fn batch(call: &Call<'_>) -> Result<Value> {
     Ok(batch::answer(ids, send(call, &queue, messages).await?))
 }
 
-/// The bits for the id of the first message. They are the same in each retry of an SDK, which so adds no second one.
+/// Returns the bits for the first message's id. They are the same for each retry by an SDK, so that
+/// a retry adds no duplicate.
 fn first_id(call: &Call<'_>) -> u128 {
     let who = call.backend.node.access.caller().admission.who.as_bytes();
-    // The second is that of the SDK for PHP.
+    // The SDK for PHP uses the second header name.
     let invocation =
         call.header("amz-sdk-invocation-id").or_else(|| call.header("aws-sdk-invocation-id"));
     invocation.and_then(|id| id_from(&[who, id.as_bytes(), call.body])).unwrap_or(call.backend.id)
 }
 
-/// Pushes the valid messages, in order, and gives the result of each.
+/// Pushes the valid messages, in order, and returns the result of each.
 async fn send(call: &Call<'_>, queue: &Name, messages: Vec<Message>) -> Result<Vec<Result<Value>>> {
     let context = SendContext {
         settings: call.settings(queue).await?.sqs,
@@ -179,7 +180,7 @@ async fn send(call: &Call<'_>, queue: &Name, messages: Vec<Message>) -> Result<V
     Ok(results)
 }
 
-/// A batch of SQS may be larger than one push.
+/// Pushes the jobs, in several commands if the SQS batch exceeds the size limit of one push.
 async fn push(call: &Call<'_>, queue: &Name, mut jobs: Vec<Submission>) -> Result<Vec<Pushed>> {
     let mut all = Vec::with_capacity(jobs.len());
     while !jobs.is_empty() {

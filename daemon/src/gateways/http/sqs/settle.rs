@@ -84,7 +84,7 @@ pub(super) async fn change(call: &Call<'_>) -> Result<Value> {
 pub(super) async fn change_batch(call: &Call<'_>) -> Result<Value> {
     let (queue, ids, handles) = batch::read(call, Handle::has_message_id)?;
     let results = join_all(handles.iter().map(|handle| set_visibility(call, &queue, handle))).await;
-    // SDKs retry a request, but not an entry.
+    // Fail the whole request on these errors, because SDKs retry requests but not single entries.
     let mut errors = results.iter().filter_map(|result| result.as_ref().err());
     match errors
         .find(|error| matches!(error.kind, Kind::Unavailable | Kind::Denied | Kind::NoQueue))
@@ -101,7 +101,7 @@ async fn set_visibility(call: &Call<'_>, queue: &Name, handle: &Handle) -> Resul
     let seconds = within("VisibilityTimeout", seconds, VISIBILITY)?;
     let receipts = vec![receipt.clone()];
     let command = match seconds {
-        0 => visible_again(receipts),
+        0 => make_visible_command(receipts),
         seconds => Command::Extend { receipts, lease_ms: lease_ms(seconds) },
     };
     let is_stale = settle(call, queue, command).await?.contains(&Settled::Stale);
@@ -154,8 +154,9 @@ async fn set_visibility_without_lease(
     Ok(())
 }
 
-/// The deliveries count as attempts, as in SQS.
-pub(super) fn visible_again(receipts: Vec<Receipt>) -> Command {
+/// Returns the command that makes these messages visible again immediately. Their deliveries count
+/// as attempts, as in SQS.
+pub(super) fn make_visible_command(receipts: Vec<Receipt>) -> Command {
     let error = "its visibility timeout was 0".to_owned();
     Command::Nack { receipts, delay_ms: Some(0), error }
 }

@@ -6,9 +6,10 @@ use serde::Deserialize;
 
 use super::error::{Kind, Result};
 
-/// There are no accounts. Some clients want twelve digits in their place.
+/// A placeholder account id. dsync has no accounts, but some clients require twelve digits.
 pub(super) const ACCOUNT: &str = "000000000000";
-/// With `/`: some clients take the last part of the path for the name.
+/// The characters that are escaped in a queue URL. They include `/`, because some clients use the
+/// last path segment as the queue name.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 /// The parameter `QueueUrl`.
@@ -16,7 +17,8 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'
 pub(super) struct QueueUrl(String);
 
 impl QueueUrl {
-    /// The queue of `SCHEME://HOST/ACCOUNT/NAME`, with any host and account; or of a bare name.
+    /// Returns the queue name from `SCHEME://HOST/ACCOUNT/NAME` or from a bare name. The host and
+    /// account are ignored.
     pub(super) fn queue(&self) -> Result<Name> {
         let Some((_, address)) = self.0.split_once("://") else { return name(&self.0) };
         let path = address.split_once('/').map_or("", |(_, path)| path).trim_matches('/');
@@ -28,7 +30,7 @@ impl QueueUrl {
     }
 }
 
-/// The queue with this name.
+/// Parses a queue name, and rejects the names of FIFO queues.
 pub(super) fn name(text: &str) -> Result<Name> {
     if text.rsplit_once('.').is_some_and(|(_, ending)| ending == "fifo") {
         return Err(Kind::Unsupported.because(
@@ -39,6 +41,7 @@ pub(super) fn name(text: &str) -> Result<Name> {
     Ok(Name::parse("queue", text)?)
 }
 
+/// Returns the URL of `queue` on `host`.
 pub(super) fn of(queue: &Name, is_secure: bool, host: &str) -> String {
     let scheme = if is_secure { "https" } else { "http" };
     format!("{scheme}://{host}/{ACCOUNT}/{}", utf8_percent_encode(queue.as_str(), ESCAPED))
@@ -57,14 +60,14 @@ mod tests {
     }
 
     #[test]
-    fn every_name_comes_back_from_its_url() {
+    fn queue_names_round_trip_through_their_urls() {
         for text in ["mails", "web/mails", "50%", "ü?#", "a.b-c_d", "/x/"] {
             assert_eq!(queue(&of(&name(text).unwrap(), false, "[::1]:9001")).as_deref(), Ok(text));
         }
     }
 
     #[test]
-    fn a_url_may_be_written_by_hand() {
+    fn queue_url_accepts_bare_names_and_any_host_or_account() {
         for url in
             ["mails", "http://h/mails", "https://h:1/your-account/mails", "http://h/0/mails/"]
         {
