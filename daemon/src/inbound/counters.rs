@@ -32,21 +32,21 @@ counters! {
     accepted,
     /// Accepts that failed.
     accept_errors,
-    /// Connections that have not greeted yet.
+    /// Connections that have not completed their handshake yet.
     ungreeted,
     /// Open connections of clients, including nodes that forward requests.
     clients,
     /// Open connections of nodes.
     peers,
-    /// Connections that were closed before their greeting to make room for others.
+    /// Connections that were closed before their handshake to make room for others.
     evicted,
-    /// Connections that did not greet in time.
+    /// Connections that did not complete their handshake in time.
     silent,
     /// Connections that used another protocol.
     foreign,
     /// Connections refused because of a limit, or because the node is stopping.
     refused,
-    /// Connections with an invalid greeting.
+    /// Connections with an invalid handshake.
     malformed,
     /// Connections without a valid certificate or token.
     strangers,

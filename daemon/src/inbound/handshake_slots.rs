@@ -1,6 +1,7 @@
 //! A limited number of slots for connections that may stay silent. If all are taken, the oldest
-//! connection is closed. There is one set for connections that have not greeted yet, and one for
-//! HTTP.
+//! connection is closed.
+//!
+//! The server uses them for pending handshakes, and the metrics endpoint for its HTTP connections.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
@@ -11,8 +12,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// How long a connection is protected from others with the same address, which many clients may
-/// share: enough for all of them to do a handshake.
+/// How long a connection cannot be evicted by others from the same address. Many clients may share
+/// an address, so this is long enough for all their handshakes.
 const OWN_GRACE: Duration = Duration::from_secs(1);
 
 /// A set of slots.
@@ -47,20 +48,21 @@ impl SlotsState {
     fn evict(&mut self, at: usize, grace: Duration) -> bool {
         let over = self.slots.get(at).is_some_and(|one| one.since.elapsed() >= grace);
         let Some(one) = over.then(|| self.slots.remove(at)).flatten() else { return false };
-        self.left(one.address);
+        self.release_address(one.address);
         one.leave.cancel();
         true
     }
 
-    /// The index of the connection that has to go: the oldest one, of the address that has most of
-    /// the slots if there is one. So one address cannot displace the others.
-    fn next_to_go(&self) -> usize {
+    /// Returns the index of the connection to evict: the oldest one from an address that holds more
+    /// than half of the slots, or else the oldest of all. So one address cannot displace the
+    /// others.
+    fn eviction_candidate(&self) -> usize {
         let most = self.by_address.iter().find(|(_, count)| **count > self.slots.len() / 2);
         let oldest = |(address, _)| self.slots.iter().position(|one| &one.address == address);
         most.and_then(oldest).unwrap_or(0)
     }
 
-    fn left(&mut self, address: IpAddr) {
+    fn release_address(&mut self, address: IpAddr) {
         if let Some(from_there) = self.by_address.get_mut(&address) {
             *from_there -= 1;
             if *from_there == 0 {
@@ -97,7 +99,7 @@ impl HandshakeSlots {
         self.make_slot_with(|| 0).await
     }
 
-    /// The same, with as many more slots as `borrowed` returns at the moment.
+    /// Like `make_slot`, but raises the limit by the current result of `borrowed`.
     pub(crate) async fn make_slot_with(&self, borrowed: impl Fn() -> usize) -> bool {
         loop {
             let freed = self.freed.notified();
@@ -106,7 +108,7 @@ impl HandshakeSlots {
                 if inside.slots.len() < self.limit + borrowed() {
                     return false;
                 }
-                let at = inside.next_to_go();
+                let at = inside.eviction_candidate();
                 if inside.evict(at, self.grace) {
                     return true;
                 }
@@ -120,9 +122,11 @@ impl HandshakeSlots {
         }
     }
 
-    /// False if this address has the maximum number of slots, all within their grace period.
-    /// Otherwise its oldest connection is closed: many clients may share one address, and only one
-    /// of them may be silent.
+    /// Returns whether `address` may open another connection.
+    ///
+    /// If the address has its maximum number of slots, its oldest connection is closed once its
+    /// grace period is over, because many clients may share the address while only one of them is
+    /// silent.
     pub(crate) fn is_open_to(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         let mut inside = self.inside.lock();
@@ -165,11 +169,11 @@ impl Slot {
 impl Drop for Slot {
     fn drop(&mut self) {
         let mut inside = self.handshake_slots.inside.lock();
-        // They are sorted by number, because they enter in that order.
+        // The slots are sorted by number, because they are added in that order.
         if let Ok(at) = inside.slots.binary_search_by_key(&self.number, |one| one.number)
             && let Some(one) = inside.slots.remove(at)
         {
-            inside.left(one.address);
+            inside.release_address(one.address);
         }
         drop(inside);
         self.handshake_slots.freed.notify_one();
@@ -184,7 +188,7 @@ mod tests {
     const THERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
 
     #[tokio::test]
-    async fn the_longest_silent_makes_place() {
+    async fn oldest_connection_is_evicted_after_its_grace_period() {
         let handshake_slots = HandshakeSlots::new(2, 1, Duration::from_millis(50));
         let first = handshake_slots.enter(HERE).unwrap();
         let second = handshake_slots.enter(HERE).unwrap();
@@ -198,7 +202,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_place_given_back_is_used_at_once() {
+    async fn released_slot_is_reused_without_eviction() {
         let handshake_slots = HandshakeSlots::new(1, 1, Duration::from_secs(3_600));
         let only = handshake_slots.enter(HERE).unwrap();
         let (evicted, ()) = tokio::join!(handshake_slots.make_slot(), async {
@@ -209,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_oldest_of_an_address_makes_place_for_another_of_it() {
+    async fn address_at_its_limit_evicts_its_own_oldest_connection() {
         let handshake_slots = HandshakeSlots::new(10, 2, Duration::ZERO);
         let [first, second] = [THERE; 2].map(|from| handshake_slots.enter(from).unwrap());
         assert!(!handshake_slots.is_open_to(THERE), "both have just come");
@@ -224,7 +228,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_address_with_most_slots_makes_place() {
+    async fn eviction_prefers_the_address_that_holds_most_slots() {
         let handshake_slots = HandshakeSlots::new(3, 3, Duration::ZERO);
         let [oldest, second, third] =
             [HERE, THERE, THERE].map(|from| handshake_slots.enter(from).unwrap());
@@ -234,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn one_address_cannot_fill_it() {
+    fn per_address_limit_applies_except_to_loopback() {
         let handshake_slots = HandshakeSlots::new(10, 1, Duration::from_secs(60));
         let there = handshake_slots.enter(THERE).unwrap();
         assert!(!handshake_slots.is_open_to(THERE) && handshake_slots.is_open_to(HERE));

@@ -24,10 +24,11 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Checks that the greeting fits the maximum line length, which a very long NODE_ID may exceed.
+    /// Checks that the handshake message fits the maximum line length, which a very long NODE_ID
+    /// may exceed.
     ///
     /// # Errors
-    /// Returns why the greeting is invalid. A node that starts anyway cannot accept connections.
+    /// Returns why the message is invalid. A node that starts anyway cannot accept connections.
     pub fn check(&self) -> Result<(), Malformed> {
         self.greeting().encode().map(drop)
     }

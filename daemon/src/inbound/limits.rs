@@ -18,42 +18,43 @@ const UNGREETED_RESERVED: usize = 256;
 /// Limits of the server. The defaults apply if there are enough file descriptors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Maximum number of connections that have not greeted yet.
+    /// Maximum number of connections that have not completed their handshake yet.
     pub ungreeted: usize,
-    /// How many more there may be, as long as that many slots of clients are free.
+    /// Number of additional pending handshakes that are allowed while that many client slots are
+    /// free.
     pub ungreeted_borrowed: usize,
-    /// Maximum number of them from one address, except loopback.
+    /// Maximum number of pending handshakes from one address, except loopback.
     pub ungreeted_per_address: usize,
     /// How long a silent connection cannot be closed to make room for another one.
     pub ungreeted_grace: Duration,
-    /// Maximum number of client connections after their greeting.
+    /// Maximum number of client connections after their handshake.
     pub clients: usize,
-    /// The setting that this number comes from, for messages.
+    /// The setting that determines `clients`, for messages.
     pub clients_set_by: &'static str,
     /// Maximum number of connections from nodes: for Raft, and for requests that they forward.
     /// Clients cannot use them.
     pub nodes: usize,
-    /// Timeout of each step until a connection has greeted: its first bytes, TLS, the greeting.
+    /// Timeout for each step of a handshake: the first bytes, TLS, and the handshake message.
     pub greet: Duration,
     /// Pause after a failed accept.
     pub accept_pause: Duration,
     /// Maximum time without a request on a client connection. Connections of nodes may be idle
     /// forever.
     pub idle: Duration,
-    /// Maximum time in which a peer receives almost nothing of its replies.
+    /// How long a peer may read almost none of its replies before it is disconnected.
     pub write_stall: Duration,
     /// Maximum number of requests in flight on a client connection. Further ones are not read.
     pub in_flight_client: usize,
-    /// The same on a connection from a node.
+    /// Maximum number of requests in flight on a connection from a node.
     pub in_flight_peer: usize,
     /// Maximum total bytes of long messages that are being received from clients that may write.
     /// Read-only clients have a separate budget of a quarter of this size.
     pub arriving: usize,
-    /// HTTP is answered.
+    /// Whether the node serves HTTP.
     pub http: bool,
-    /// SQS is answered.
+    /// Whether the node serves SQS.
     pub sqs: bool,
-    /// The Redis protocol is answered.
+    /// Whether the node serves the Redis protocol.
     pub resp: bool,
     /// How long requests may take to finish when the server stops.
     pub drain: Duration,
@@ -84,8 +85,9 @@ impl Limits {
         }
     }
 
-    /// The limits for a process with this maximum number of open files and sockets. They leave
-    /// enough for the node's own files: if the log cannot open its next file, the node stops.
+    /// Reduces the limits to fit a process that may open `descriptors` files and sockets. Enough
+    /// are left for the node's own files, because the node stops if the log cannot open its next
+    /// file.
     #[must_use]
     pub fn within(self, descriptors: usize) -> Self {
         let left = descriptors.saturating_sub(OWN_DESCRIPTORS).max(DESCRIPTORS_MIN);

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_has_names_that_strangers_cannot_have() {
+    fn host_check_accepts_only_private_or_configured_names() {
         let own = ["locks.example.org:8001".to_owned()];
         for host in [
             "127.0.0.1:8001",
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn no_page_of_another_site_gets_in() {
+    fn requests_with_a_foreign_origin_are_rejected() {
         let from = |origin| {
             check_cross_site(&headers(&[("host", "localhost:8001"), ("origin", origin)]), true)
         };
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn another_site_may_only_link_to_what_is_public() {
+    fn cross_site_navigation_is_allowed_only_to_public_routes() {
         let is_let_in = |site, target, is_public| {
             let all = [("sec-fetch-site", site), ("sec-fetch-dest", target)];
             check_cross_site(&headers(&all), is_public).is_ok()

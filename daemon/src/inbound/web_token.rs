@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_shown_in_two_ways() {
+    fn token_is_read_from_bearer_or_basic_authorization() {
         let shown = |value: &str| {
             let value = HeaderValue::from_str(value).unwrap();
             token(&HeaderMap::from_iter([(header::AUTHORIZATION, value)]))
