@@ -31,27 +31,27 @@ use crate::security::Security;
 pub struct Server {
     /// The source of connections.
     pub listener: Box<dyn Listener>,
-    /// The identity of the node, for greetings.
+    /// The identity of the node, for handshakes.
     pub identity: Identity,
-    /// Limits.
+    /// Connection limits and timeouts.
     pub limits: Limits,
     /// Counters for metrics.
     pub counters: Arc<Counters>,
-    /// Who may connect; `None`: everybody.
+    /// Authentication of callers. With `None`, anyone may connect.
     pub security: Option<Arc<Security>>,
     /// One entry per role if the process has all roles; otherwise empty.
     pub roles: Vec<RoleThread>,
     /// The runtime for the connections that the queue's or the cache's thread has no room for. With
     /// `None`, they stay on the runtime that accepted them.
     pub overflow: Option<Handle>,
-    /// The same for the connections that use several roles.
+    /// The runtime for the connections that use several roles.
     pub mixed: Option<Handle>,
 }
 
 /// The runtime and identity of one role in a process with all roles.
 #[derive(Debug)]
 pub struct RoleThread {
-    /// The identity that the role presents in greetings.
+    /// The identity that the role presents in handshakes.
     pub identity: Arc<Identity>,
     /// The runtime on which the role runs.
     pub runtime: Handle,
@@ -72,16 +72,16 @@ impl fmt::Debug for Server {
     }
 }
 
-/// Slots for connections after their greeting. Clients, and requests that nodes forward for them,
+/// Slots for connections after their handshake. Clients, and requests that nodes forward for them,
 /// cannot take the slots of nodes: a cluster whose nodes cannot reach each other has no leader.
 #[derive(Debug)]
 pub(super) struct ConnectionSlots {
     pub(super) clients: Arc<Semaphore>,
-    /// For admins, once all slots of clients are taken.
+    /// Slots for admins, used once all client slots are taken.
     pub(super) admins: Arc<Semaphore>,
-    /// Half of the slots for nodes.
+    /// Slots for nodes that forward client requests: half of the slots for nodes.
     pub(super) forwards: Arc<Semaphore>,
-    /// The other half: Raft, the cache, and greetings.
+    /// Slots for Raft, the cache and discovery: the other half of the slots for nodes.
     pub(super) peers: Arc<Semaphore>,
     /// HTTP requests that wait for something to happen: at most half of the clients' slots.
     pub(super) waits: Arc<Semaphore>,
@@ -98,7 +98,7 @@ fn message_budget(
         let log_throttle = Arc::clone(log_throttle);
         InboundBudget::new(bytes, move || {
             count(&counters.waited);
-            if log_throttle.now("arriving") {
+            if log_throttle.should_log("arriving") {
                 tracing::warn!(
                     "{bytes} bytes of long messages are being received (MAX_ARRIVING_BYTES): \
                      further long messages wait"
@@ -111,7 +111,7 @@ fn message_budget(
 fn memory_budgets(log_throttle: &Arc<LogThrottle>) -> Budgets {
     let log_throttle = Arc::clone(log_throttle);
     Budgets::new(move |what| {
-        if log_throttle.now(what) {
+        if log_throttle.should_log(what) {
             tracing::warn!(
                 "the memory budget for client {what} is exhausted: new ones wait or are refused"
             );
@@ -119,7 +119,7 @@ fn memory_budgets(log_throttle: &Arc<LogThrottle>) -> Budgets {
     })
 }
 
-/// Access control.
+/// The TLS and authentication state of a server that has a cluster secret.
 pub(super) struct AccessControl {
     pub(super) acceptor: Acceptor,
     pub(super) turns: Turns,
@@ -153,7 +153,7 @@ pub(super) struct Shared<N, P> {
     pub(super) log_throttle: Arc<LogThrottle>,
     /// Cancelled when the server should stop.
     pub(super) stop: CancellationToken,
-    /// Cancelled when the time for stopping is over.
+    /// Cancelled when the drain period is over, which closes all remaining connections.
     pub(super) kill: CancellationToken,
 }
 
@@ -180,7 +180,7 @@ impl Server {
         handlers: Handlers<N, P>,
         stop: CancellationToken,
     ) {
-        warn_of(&self.identity);
+        log_if_identity_invalid(&self.identity);
         let limits = self.limits;
         let kill = CancellationToken::new();
         let _killed_on_drop = kill.clone().drop_guard();
@@ -235,7 +235,7 @@ impl Server {
     }
 }
 
-fn warn_of(identity: &Identity) {
+fn log_if_identity_invalid(identity: &Identity) {
     if let Err(error) = identity.check() {
         tracing::error!(%error, "this node cannot accept connections: choose a shorter NODE_ID");
     }
@@ -250,14 +250,14 @@ async fn accept<N: NodeHandler, P: PeerHandler>(
     let mut failing = false;
     loop {
         let accepted = listener.accept().await;
-        note(&mut failing, &accepted);
+        log_accept_state_change(&mut failing, &accepted);
         let Ok((stream, from)) = accepted else {
             count(&shared.counters.accept_errors);
             tokio::time::sleep(shared.limits.accept_pause).await;
             continue;
         };
         count(&shared.counters.accepted);
-        let Some(slot) = find_place(shared, from).await else { continue };
+        let Some(slot) = reserve_handshake_slot(shared, from).await else { continue };
         number += 1;
         let shared = Arc::clone(shared);
         let connection = number;
@@ -272,7 +272,7 @@ async fn accept<N: NodeHandler, P: PeerHandler>(
 }
 
 /// Logs the first of several consecutive failures, and when they end.
-fn note(failing: &mut bool, accepted: &io::Result<(Stream, SocketAddr)>) {
+fn log_accept_state_change(failing: &mut bool, accepted: &io::Result<(Stream, SocketAddr)>) {
     match accepted {
         Err(error) if !*failing => tracing::warn!(%error, "cannot accept connections; retrying"),
         Ok(_) if *failing => tracing::info!("accepting connections again"),
@@ -281,7 +281,7 @@ fn note(failing: &mut bool, accepted: &io::Result<(Stream, SocketAddr)>) {
     *failing = accepted.is_err();
 }
 
-async fn find_place<N, P>(shared: &Shared<N, P>, from: SocketAddr) -> Option<Slot> {
+async fn reserve_handshake_slot<N, P>(shared: &Shared<N, P>, from: SocketAddr) -> Option<Slot> {
     // An address with too many connections must not displace others.
     if !shared.handshake_slots.is_open_to(from.ip()) {
         count(&shared.counters.refused);
@@ -290,10 +290,11 @@ async fn find_place<N, P>(shared: &Shared<N, P>, from: SocketAddr) -> Option<Slo
             "refusing connections from an address: {most} of its connections have not greeted \
              yet (MAX_UNGREETED_PER_ADDRESS)"
         );
-        warn_seldom(shared, from, "address", &why);
+        warn_throttled(shared, from, "address", &why);
         return None;
     }
-    // So a burst is served up to the limit of clients. Each that greets keeps its descriptor, so the sum stays the same.
+    // Let handshakes borrow free client slots, so that a burst is served up to the client limit. A
+    // connection keeps its descriptor when it becomes a client, so the total stays the same.
     let clients = &shared.connection_slots.clients;
     let borrowed = || shared.limits.ungreeted_borrowed.min(clients.available_permits());
     if shared.handshake_slots.make_slot_with(borrowed).await {
@@ -302,15 +303,15 @@ async fn find_place<N, P>(shared: &Shared<N, P>, from: SocketAddr) -> Option<Slo
         let why = format!(
             "{most} connections have not greeted yet (MAX_UNGREETED): closing the oldest ones"
         );
-        warn_seldom(shared, from, "evicted", &why);
-        // Its descriptor is closed when its task has run.
+        warn_throttled(shared, from, "evicted", &why);
+        // Yield, so that the evicted connection's task runs and closes its descriptor.
         tokio::task::yield_now().await;
     }
     shared.handshake_slots.enter(from.ip()).ok()
 }
 
-fn warn_seldom<N, P>(shared: &Shared<N, P>, from: SocketAddr, kind: &'static str, why: &str) {
-    if shared.log_throttle.now(kind) {
+fn warn_throttled<N, P>(shared: &Shared<N, P>, from: SocketAddr, kind: &'static str, why: &str) {
+    if shared.log_throttle.should_log(kind) {
         tracing::warn!(%from, "{why}");
     }
 }

@@ -1,4 +1,4 @@
-//! The node as one caller may use it, for callers that do not speak dsync's own protocol.
+//! Authenticates HTTP and Redis callers, and passes their requests to the node with their rights.
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
@@ -14,7 +14,7 @@ use dsync_core::work::refusals::Refused;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::connect::note_refusal;
+use super::connect::record_connection_refusal;
 use super::handler::NodeHandler;
 use super::log_throttle::LogThrottle;
 use super::placement::Placement;
@@ -111,22 +111,22 @@ impl<N: NodeHandler> AuthorizedHandler for ClientService<N> {
     }
 }
 
-/// The entrance to a node with this handler.
+/// Authenticates the callers on one HTTP or Redis connection, and gives them access to `handler`.
 pub(super) struct NodeAuthenticator<N> {
     pub(super) handler: N,
-    /// What callers are called in logs.
+    /// The name of the protocol, which identifies callers in logs.
     pub(super) protocol: &'static str,
     pub(super) identity: Arc<Identity>,
     pub(super) counters: Arc<Counters>,
     pub(super) log_throttle: Arc<LogThrottle>,
-    /// `None`: everybody is let in.
+    /// Authentication of callers. With `None`, anyone may connect.
     pub(super) security: Option<Arc<Security>>,
     pub(super) address: SocketAddr,
     /// Number of the connection.
     pub(super) connection: u64,
     pub(super) memory: Accounts,
     pub(super) placement: Placement,
-    /// What everybody gets, if everybody is let in.
+    /// The handler that all callers share if authentication is disabled.
     pub(super) open: OnceLock<Arc<dyn AuthorizedHandler>>,
     /// Records the connection's token once, because HTTP sends it with every request.
     pub(super) first_token: Once,
@@ -182,7 +182,7 @@ impl<N: NodeHandler> Authenticator for NodeAuthenticator<N> {
 
     fn record_auth_failure(&self, refusal: &Refusal) {
         let _entered = self.placement.node_span().entered();
-        note_refusal(&self.counters, &self.log_throttle, self.address, refusal);
+        record_connection_refusal(&self.counters, &self.log_throttle, self.address, refusal);
     }
 
     fn record_permission_denied(&self) {

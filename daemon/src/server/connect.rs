@@ -36,7 +36,7 @@ use crate::inbound::handshake_slots::Slot;
 use crate::inbound::{Caller, Counters, Gauge, count};
 use crate::security::Admission;
 
-/// Greets and serves one connection.
+/// Performs the handshake of a connection, and then serves it.
 pub(super) async fn connect<N: NodeHandler, P: PeerHandler>(
     shared: &Arc<Shared<N, P>>,
     stream: Stream,
@@ -47,19 +47,19 @@ pub(super) async fn connect<N: NodeHandler, P: PeerHandler>(
     let began = {
         let _ungreeted = Gauge::up(&shared.counters.ungreeted);
         tokio::select! {
-            began = greet(shared, stream, from) => began,
+            began = perform_handshake(shared, stream, from) => began,
             () = slot.must_leave() => return,
         }
     };
     let Some(began) = began else { return };
     // An HTTP health probe that got no client slot keeps its handshake slot instead.
     let slot = matches!(&began, Accepted::Http(http) if http.slot_permit.is_none()).then_some(slot);
-    let names_role = matches!(&began, Accepted::Greeted(rpc) if rpc.hail.role.is_some());
+    let names_role = matches!(&began, Accepted::Rpc(rpc) if rpc.hail.role.is_some());
     let placement = Placement::new(shared);
     let server = Arc::clone(shared);
     let placed = placement.clone();
     let serving = match began {
-        Accepted::Greeted(mut rpc) => {
+        Accepted::Rpc(mut rpc) => {
             rpc.stream = placed.wrap(rpc.stream);
             // A connection that names its role stays on that role's thread, so its requests need
             // not be counted for placement.
@@ -67,7 +67,7 @@ pub(super) async fn connect<N: NodeHandler, P: PeerHandler>(
                 placement.count(role);
                 Placement::default()
             });
-            async move { stay(&server, *rpc, from, connection, placed).await }.boxed()
+            async move { serve_rpc_connection(&server, *rpc, from, connection, placed).await }.boxed()
         }
         Accepted::Resp(resp) => {
             placed.count(Role::Cache);
@@ -84,8 +84,8 @@ pub(super) async fn connect<N: NodeHandler, P: PeerHandler>(
     }
 }
 
-/// Serves a connection after its greeting, until it ends.
-async fn stay<N: NodeHandler, P: PeerHandler>(
+/// Serves a connection after its handshake, until it ends.
+async fn serve_rpc_connection<N: NodeHandler, P: PeerHandler>(
     shared: &Shared<N, P>,
     welcome: RpcConnection,
     from: SocketAddr,
@@ -126,7 +126,7 @@ async fn stay<N: NodeHandler, P: PeerHandler>(
         tokio::select! {
             biased;
             () = token_invalidated(shared, &caller) => {}
-            ended = talk(shared, link, &scope) => return ended,
+            ended = wait_and_serve_requests(shared, link, &scope) => return ended,
         }
         let service = ClientService { handler: shared.handlers.node.clone(), scope: scope.clone() };
         Box::pin(service.cancel_lock_conversions()).await;
@@ -136,11 +136,11 @@ async fn stay<N: NodeHandler, P: PeerHandler>(
         Plane::Client => shared.costly_connections.throttle_if_costly(talking, &scope.memory).await,
         Plane::Forward | Plane::Peer | Plane::Bulk => talking.await,
     };
-    note_end(&shared.counters, &caller, ended);
+    record_connection_end(&shared.counters, &caller, ended);
     drop(slot_permit);
 }
 
-async fn talk<N: NodeHandler, P: PeerHandler>(
+async fn wait_and_serve_requests<N: NodeHandler, P: PeerHandler>(
     shared: &Shared<N, P>,
     mut link: Link,
     scope: &Scope,
@@ -162,15 +162,15 @@ async fn token_invalidated<N, P>(shared: &Shared<N, P>, caller: &Caller) {
 
 /// How an accepted connection continues.
 enum Accepted {
-    /// With dsync's own protocol.
-    Greeted(Box<RpcConnection>),
-    /// With HTTP.
+    /// The connection uses dsync's own protocol.
+    Rpc(Box<RpcConnection>),
+    /// The connection uses HTTP.
     Http(HttpConnection),
-    /// With the Redis protocol.
+    /// The connection uses the Redis protocol.
     Resp(RespConnection),
 }
 
-/// A connection that was accepted.
+/// A connection in dsync's own protocol that has completed its handshake.
 struct RpcConnection {
     stream: Stream,
     hail: Hail,
@@ -179,9 +179,9 @@ struct RpcConnection {
     slot_permit: OwnedSemaphorePermit,
 }
 
-/// Reads the greeting, and accepts the connection if it is valid, the caller is authorised, and
+/// Reads the handshake, and accepts the connection if it is valid, the caller is authorised, and
 /// there is a free slot.
-async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) -> Option<Accepted> {
+async fn perform_handshake<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) -> Option<Accepted> {
     let local = local_address(&stream);
     let handshake = tokio::select! {
         handshake = receive(shared, stream) => handshake,
@@ -193,7 +193,7 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
                 Ok((admission, slot_permit)) => {
                     handshake::welcome(&mut stream, shared.identity_of(hail.role)).await.ok()?;
                     let rpc = RpcConnection { stream, hail, admission, leftover, slot_permit };
-                    return Some(Accepted::Greeted(Box::new(rpc)));
+                    return Some(Accepted::Rpc(Box::new(rpc)));
                 }
                 Err(refusal) => {
                     handshake::refuse_busy(&mut stream, refusal.encode().as_bytes()).await;
@@ -208,7 +208,8 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
         }
         Ok((Some(mut stream), HandshakeResult::Http(head))) => {
             match reserve_slot(shared, Plane::Client) {
-                // If its probes failed, a full node would be restarted, or lose the clients that it has.
+                // Answer health probes even without a slot. Otherwise a full node would be
+                // restarted, or lose its existing clients.
                 Err(refusal) if shared.stop.is_cancelled() || !http::is_probe(&head) => {
                     handshake::refuse_busy(&mut stream, &http::refuse(&refusal, true)).await;
                     refusal
@@ -243,25 +244,25 @@ async fn greet<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) ->
         }
         Ok((None, _) | (_, HandshakeResult::Gone)) => return None,
         Err(_) => {
-            note_silence(shared, from);
+            record_handshake_timeout(shared, from);
             return None;
         }
     };
-    note_refusal(&shared.counters, &shared.log_throttle, from, &refused);
-    rejected_connections::record_refused_greeting(&shared.counters, from, &refused);
+    record_connection_refusal(&shared.counters, &shared.log_throttle, from, &refused);
+    rejected_connections::record_refused_handshake(&shared.counters, from, &refused);
     None
 }
 
-fn note_silence<N, P>(shared: &Shared<N, P>, from: SocketAddr) {
+fn record_handshake_timeout<N, P>(shared: &Shared<N, P>, from: SocketAddr) {
     count(&shared.counters.silent);
-    if shared.log_throttle.now("silent") {
+    if shared.log_throttle.should_log("silent") {
         let limit = shared.limits.greet;
         tracing::info!(%from, "clients do not greet within {limit:?} (GREET_TIMEOUT_MS)");
     }
 }
 
-/// Does the TLS handshake if the cluster is closed, then reads the greeting. Each step has its own
-/// time limit: in a burst of handshakes, every one of them waits for all the others.
+/// Does the TLS handshake if the cluster has a secret, then reads the client's first message. Each
+/// step has its own timeout, because in a burst every handshake waits for all the others.
 async fn receive<N, P>(
     shared: &Shared<N, P>,
     mut stream: Stream,
@@ -272,7 +273,7 @@ async fn receive<N, P>(
         let Some(head) = timeout(limit, handshake::first_bytes(&mut stream)).await? else {
             return Ok((None, HandshakeResult::Gone));
         };
-        let handshake = Box::pin(lock.turns.run(handshake::unlock(&lock.acceptor, head, stream)));
+        let handshake = Box::pin(lock.turns.run(handshake::accept_tls(&lock.acceptor, head, stream)));
         stream = match timeout(limit, handshake).await? {
             Ok(stream) => stream,
             Err(handshake) => return Ok((None, handshake)),
@@ -368,7 +369,7 @@ fn reserve_admin_slot<N, P>(
     Arc::clone(slots).try_acquire_owned().ok()
 }
 
-/// Waits for the first bytes after the greeting; false if the server stops before.
+/// Waits for the first bytes after the handshake. Returns false if the server stops first.
 ///
 /// Until then a connection needs little more than its socket: its buffers and tasks are created for
 /// the first request.
@@ -413,7 +414,7 @@ async fn serve_plane<N: NodeHandler, P: PeerHandler>(
     let handshake_slots = ConnectionLimits { frame_max, in_flight, drain: limits.drain };
     let busy = || {
         if caller.plane == Plane::Client {
-            note_busy(shared, caller);
+            record_in_flight_limit(shared, caller);
         }
     };
     match caller.plane {
@@ -430,9 +431,9 @@ async fn serve_plane<N: NodeHandler, P: PeerHandler>(
 }
 
 /// Notes that a client has the maximum number of requests in flight, so that further ones wait.
-fn note_busy<N, P>(shared: &Shared<N, P>, caller: &Caller) {
+fn record_in_flight_limit<N, P>(shared: &Shared<N, P>, caller: &Caller) {
     count(&shared.counters.full);
-    if shared.log_throttle.now("in flight") {
+    if shared.log_throttle.should_log("in flight") {
         let most = shared.limits.in_flight_client;
         tracing::info!(
             from = %caller.address,
@@ -443,7 +444,7 @@ fn note_busy<N, P>(shared: &Shared<N, P>, caller: &Caller) {
     }
 }
 
-pub(super) fn note_refusal(
+pub(super) fn record_connection_refusal(
     counters: &Counters,
     log_throttle: &LogThrottle,
     from: SocketAddr,
@@ -459,14 +460,14 @@ pub(super) fn note_refusal(
     };
     count(counter);
     // Thousands of attempts must not fill the log.
-    if worth_a_line.is_some_and(|kind| log_throttle.now(kind)) {
+    if worth_a_line.is_some_and(|kind| log_throttle.should_log(kind)) {
         tracing::warn!(%from, %refusal, "refusing connections");
     } else {
         tracing::debug!(%from, %refusal, "refused a connection");
     }
 }
 
-fn note_end(counters: &Counters, caller: &Caller, ended: io::Result<()>) {
+fn record_connection_end(counters: &Counters, caller: &Caller, ended: io::Result<()>) {
     let Err(error) = ended else { return };
     let of = if error.kind() == io::ErrorKind::InvalidData {
         rejected_connections::record_unreadable_message(

@@ -46,7 +46,7 @@ impl Call {
 /// or times out. So send a message to the task that owns the state, and await its answer. The
 /// handler runs in the connection's task, so it must never block.
 pub trait NodeHandler: Clone + Send + Sync + 'static {
-    /// The lock service.
+    /// Handles a lock request.
     fn lock(
         &self,
         call: Call,
@@ -54,7 +54,7 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
         request: LockRequest,
     ) -> impl Future<Output = NodeAnswer<LockReply>> + Send;
 
-    /// Nodes, Raft and membership.
+    /// Handles a request about nodes, Raft or membership.
     fn admin(
         &self,
         call: Call,
@@ -62,7 +62,7 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
         request: AdminRequest,
     ) -> impl Future<Output = NodeAnswer<AdminReply>> + Send;
 
-    /// The queue service.
+    /// Handles a queue request.
     fn queue(
         &self,
         call: Call,
@@ -70,7 +70,7 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
         request: QueueRequest,
     ) -> impl Future<Output = NodeAnswer<QueueReply>> + Send;
 
-    /// The cache service.
+    /// Handles a cache request.
     fn cache(
         &self,
         call: Call,
@@ -78,7 +78,7 @@ pub trait NodeHandler: Clone + Send + Sync + 'static {
         request: CacheRequest,
     ) -> impl Future<Output = NodeAnswer<CacheReply>> + Send;
 
-    /// The answer of the cache service, if this node can give it without waiting.
+    /// Answers a cache request if this node can do so without waiting.
     fn cache_at_once(
         &self,
         _head: &RequestHeader,
@@ -122,14 +122,14 @@ impl LocalCache for () {}
 
 /// Answers requests of nodes. The rules of [`NodeHandler`] apply here too.
 pub trait PeerHandler: Clone + Send + Sync + 'static {
-    /// Exchanges greetings.
+    /// Handles another node's hello, and returns this node's hello.
     fn hello(
         &self,
         call: Call,
         from: Hello,
     ) -> impl Future<Output = Result<Hello, CausedFault>> + Send;
 
-    /// A Raft call.
+    /// Handles a Raft call.
     fn raft(
         &self,
         call: Call,
@@ -137,7 +137,7 @@ pub trait PeerHandler: Clone + Send + Sync + 'static {
         request: RaftCall,
     ) -> impl Future<Output = Result<RaftReply, CausedFault>> + Send;
 
-    /// A call between cache nodes.
+    /// Handles a call between cache nodes.
     fn cache(
         &self,
         call: Call,
@@ -153,7 +153,7 @@ pub trait PeerHandler: Clone + Send + Sync + 'static {
         Ok(TokenNews { list: String::new(), ..news })
     }
 
-    /// Another node stops, and reports why.
+    /// Handles another node's report that it is exiting.
     fn ends(
         &self,
         call: Call,
@@ -164,9 +164,9 @@ pub trait PeerHandler: Clone + Send + Sync + 'static {
 /// The handlers for all kinds of connections.
 #[derive(Clone)]
 pub struct Handlers<N, P> {
-    /// For the planes `client` and `forward`.
+    /// The handler for the planes `client` and `forward`.
     pub node: N,
-    /// For the planes `peer` and `bulk`.
+    /// The handler for the planes `peer` and `bulk`.
     pub peer: P,
 }
 

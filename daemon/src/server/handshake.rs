@@ -1,4 +1,4 @@
-//! The greeting of a new connection.
+//! The handshake of a new connection.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::gateways::http::HEAD_MAX;
 use crate::gateways::resp;
 use crate::inbound::Identity;
 
-/// The greeting of a caller.
+/// The parsed handshake message of a caller.
 pub(super) struct Hail {
     pub(super) hello: ClientHello,
     /// The data format version that the caller announced.
@@ -27,9 +27,10 @@ pub(super) struct Hail {
     pub(super) role: Option<Role>,
 }
 
-/// The result of reading the greeting.
+/// The result of reading a connection's first message.
 pub(super) enum HandshakeResult {
-    /// A valid greeting, and the bytes that were read after it. The client waits for [`welcome`].
+    /// A valid handshake message, and the bytes that were read after it. The client waits for
+    /// [`welcome`].
     Hail(Hail, BytesMut),
     /// The head of an HTTP request, and what was read after it.
     Http(BytesMut),
@@ -37,7 +38,7 @@ pub(super) enum HandshakeResult {
     Resp(BytesMut),
     /// Another protocol. The client got an answer.
     Foreign(Protocol),
-    /// A greeting that this node refuses. The client got an answer.
+    /// A handshake that this node refuses. The client got an answer.
     Refused(Refusal),
     /// The connection was closed, or broke.
     Gone,
@@ -46,7 +47,7 @@ pub(super) enum HandshakeResult {
 /// The answer to clients that do not use TLS although the cluster requires it.
 const CLOSED: &str = "this cluster requires TLS and a token";
 
-/// The first bytes of a connection; `None`: it was closed.
+/// Reads the first bytes of a connection. Returns `None` if it was closed.
 pub(super) async fn first_bytes(stream: &mut Stream) -> Option<BytesMut> {
     let mut head = BytesMut::with_capacity(1_024);
     (stream.read_buf(&mut head).await.ok()? > 0).then_some(head)
@@ -57,7 +58,7 @@ pub(super) async fn first_bytes(stream: &mut Stream) -> Option<BytesMut> {
 ///
 /// # Cancel safety
 /// The connection is closed.
-pub(super) async fn unlock(
+pub(super) async fn accept_tls(
     acceptor: &Acceptor,
     head: BytesMut,
     mut stream: Stream,
@@ -83,14 +84,14 @@ pub(super) async fn unlock(
     } else {
         protocol_sniff::answer(protocol, "")
     };
-    say_and_close(&mut stream, &answer).await;
+    send_and_close(&mut stream, &answer).await;
     Err(HandshakeResult::Foreign(protocol))
 }
 
 /// Maximum length of the empty lines before the first request.
 const BLANKS_MAX: usize = 8;
 
-/// Reads on while this may be the head of an HTTP request; false: it is none.
+/// Returns whether the connection begins with an HTTP request head, reading more bytes as needed.
 async fn is_http(stream: &mut Stream, buffer: &mut BytesMut) -> std::io::Result<bool> {
     loop {
         // Empty lines before a request are allowed (RFC 9112, section 2.2).
@@ -105,7 +106,7 @@ async fn is_http(stream: &mut Stream, buffer: &mut BytesMut) -> std::io::Result<
     }
 }
 
-/// Reads on while this may be a Redis command; false: it is none.
+/// Returns whether the connection begins with a Redis command, reading more bytes as needed.
 async fn is_resp(stream: &mut Stream, buffer: &mut BytesMut) -> std::io::Result<bool> {
     loop {
         match is_redis(buffer) {
@@ -118,8 +119,9 @@ async fn is_resp(stream: &mut Stream, buffer: &mut BytesMut) -> std::io::Result<
     }
 }
 
-/// Tells HTTP from the Redis protocol, and answers anything else.
-async fn other_protocol(
+/// Detects HTTP and the Redis protocol. Clients of any other protocol get an error and are
+/// disconnected.
+async fn detect_other_protocol(
     stream: &mut Stream,
     mut buffer: BytesMut,
     node: &str,
@@ -135,14 +137,15 @@ async fn other_protocol(
         }
         protocol = Protocol::Redis;
     }
-    say_and_close(stream, &protocol_sniff::answer(protocol, node)).await;
+    send_and_close(stream, &protocol_sniff::answer(protocol, node)).await;
     Ok(HandshakeResult::Foreign(protocol))
 }
 
-/// Reads on after `buffer`: the greeting, or the beginning of another protocol.
+/// Reads the handshake message, or the beginning of another protocol. `buffer` holds the bytes that
+/// were already read.
 ///
 /// # Cancel safety
-/// Drop the stream too.
+/// Not cancel safe: if the future is dropped, the stream must be dropped too.
 pub(super) async fn receive(
     stream: &mut Stream,
     mut buffer: BytesMut,
@@ -154,7 +157,7 @@ pub(super) async fn receive(
         Err(_) => HandshakeResult::Gone,
         Ok(Line::Closed) if buffer.is_empty() => HandshakeResult::Gone,
         Ok(Line::Closed | Line::Foreign) => {
-            let told = other_protocol(stream, buffer, node, answers_resp).await;
+            let told = detect_other_protocol(stream, buffer, node, answers_resp).await;
             told.unwrap_or(HandshakeResult::Gone)
         }
         Ok(Line::Ours(line)) => match parse(&line) {
@@ -174,16 +177,16 @@ fn parse(line: &[u8]) -> Result<Hail, Malformed> {
     Ok(Hail { hello: ClientHello::parse(line)?, format: format_of(line)?, role: role_of(line)? })
 }
 
-/// Accepts the greeting.
+/// Accepts the handshake by sending this node's identity.
 pub(super) async fn welcome(stream: &mut Stream, identity: &Identity) -> std::io::Result<()> {
     let line = identity.greeting().encode().map_err(std::io::Error::other)?;
     stream.write_all(line.as_bytes()).await?;
     stream.flush().await
 }
 
-/// Refuses the client with a greeting line.
+/// Sends a refusal as the handshake response, and closes the connection.
 pub(super) async fn refuse(stream: &mut Stream, refusal: &Refusal) {
-    say_and_close(stream, refusal.encode().as_bytes()).await;
+    send_and_close(stream, refusal.encode().as_bytes()).await;
 }
 
 /// Refuses a client over the connection limit, without waiting until it has read that: such clients
@@ -200,17 +203,18 @@ pub(super) async fn refuse_busy(stream: &mut Stream, answer: &[u8]) {
 
 /// How long a client has to read a refusal.
 const REFUSAL_LINGER: Duration = Duration::from_millis(500);
-/// Maximum number of bytes from the client that are read and ignored meanwhile.
-const LAST_BYTES: usize = 64 * 1024;
+/// Maximum number of bytes that are read and discarded from a refused client before its connection
+/// is closed.
+const DISCARD_BYTES_MAX: usize = 64 * 1024;
 
 /// Sends a last message, then closes the connection so that it arrives: closing a socket with
 /// unread data resets the connection, and the client would lose the message.
-async fn say_and_close(stream: &mut Stream, bytes: &[u8]) {
+async fn send_and_close(stream: &mut Stream, bytes: &[u8]) {
     let talk = async {
         stream.write_all(bytes).await?;
         stream.shutdown().await?;
         let mut sink = vec![0; 4_096];
-        let mut left = LAST_BYTES;
+        let mut left = DISCARD_BYTES_MAX;
         while left > 0 {
             match stream.read(&mut sink).await? {
                 0 => break,

@@ -14,8 +14,9 @@ const PAUSE: Duration = Duration::from_secs(10);
 pub(super) struct LogThrottle(Mutex<VecMap<&'static str, Instant>>);
 
 impl LogThrottle {
-    /// True for the first event of this kind, and for the first one after each pause.
-    pub(super) fn now(&self, kind: &'static str) -> bool {
+    /// Returns whether to log an event of this kind, which is true for the first one and then once
+    /// per pause.
+    pub(super) fn should_log(&self, kind: &'static str) -> bool {
         let mut last = self.0.lock();
         let due = last.get(kind).is_none_or(|last| last.elapsed() >= PAUSE);
         if due {
@@ -30,11 +31,11 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn one_line_in_ten_seconds() {
+    async fn each_kind_of_event_is_logged_once_per_pause() {
         let log_throttle = LogThrottle::default();
-        assert!(log_throttle.now("a") && log_throttle.now("b"));
-        assert!(!log_throttle.now("a"));
+        assert!(log_throttle.should_log("a") && log_throttle.should_log("b"));
+        assert!(!log_throttle.should_log("a"));
         tokio::time::advance(PAUSE).await;
-        assert!(log_throttle.now("a"));
+        assert!(log_throttle.should_log("a"));
     }
 }

@@ -1,4 +1,4 @@
-//! The server: accepts connections, reads their greetings, and passes their requests to the
+//! The server: accepts connections, performs their handshakes, and passes their requests to the
 //! handlers.
 //!
 //! ```text
@@ -6,10 +6,11 @@
 //!                                       └─ node slots ────▶ serve
 //! ```
 //! Rules, each with a limit in [`Limits`]:
-//! - S1 A connection that has not greeted yet occupies a handshake slot for at most
+//! - S1 A connection that has not completed its handshake occupies a handshake slot for at most
 //!   `greet` per step. If all are taken, the connection that has been silent for the longest time
-//!   is closed. So silent connections, however many, never keep out a client that greets.
-//!   At an open cache node the first bytes may take any time, because Redis clients connect in advance.
+//!   is closed. So silent connections, however many, never keep out a client that sends its
+//!   handshake. At a cache node without a secret, the first bytes may take any time, because Redis
+//!   clients connect in advance.
 //! - S2 After a failed `accept` (too many open files) the server pauses and continues. It neither
 //!   spins nor exits.
 //! - S3 HTTP and the Redis protocol are answered by `gateways`, within the same limits. Clients of
@@ -20,9 +21,10 @@
 //! - S5 If a handler panics, the request is answered with `Internal` immediately, and the
 //!   connection continues.
 //! - S6 A stopping server refuses new connections and requests, and gives requests in flight
-//!   `drain` to finish. A connection that was just greeted may still send its first one.
-//! - S7 Clients and nodes have separate slots; the greeting names the plane. Without a free slot, a
-//!   connection is refused immediately, unless it is an HTTP probe. During a flood of clients,
+//!   `drain` to finish. A connection that has just completed its handshake may still send its
+//!   first request.
+//! - S7 Clients and nodes have separate slots; the handshake names the plane. Without a free slot,
+//!   a connection is refused immediately, unless it is an HTTP probe. During a flood of clients,
 //!   connections wait in handshake slots, where silent ones are evicted first, or are refused.
 //!   Either way nodes can connect.
 //! - S8 In a process with all roles, a connection between nodes names its role, and runs on the

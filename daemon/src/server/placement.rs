@@ -82,7 +82,7 @@ impl Placement {
         self.0.as_ref().map_or_else(Span::none, |state| state.node_span.clone())
     }
 
-    /// Serves a connection, and moves it whenever its role changes. If the greeting named a role
+    /// Serves a connection, and moves it whenever its role changes. If the handshake named a role
     /// (`names_role`), as those of nodes do, [`CLIENTS_PER_ROLE`] does not apply.
     ///
     /// # Cancel safety

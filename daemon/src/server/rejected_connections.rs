@@ -25,8 +25,8 @@ fn record_refusal(
     );
 }
 
-/// Records a connection that was refused during its handshake or greeting.
-pub(super) fn record_refused_greeting(counters: &Counters, from: SocketAddr, refusal: &Refusal) {
+/// Records a connection that was refused during its TLS or protocol handshake.
+pub(super) fn record_refused_handshake(counters: &Counters, from: SocketAddr, refusal: &Refusal) {
     let new_token = any_token_hint();
     let (code, asked, fix) = match refusal.code.as_str() {
         "busy" => (

@@ -48,7 +48,7 @@ const CONVERSIONS_KEPT: usize = 8;
 /// Timeout for cancelling one lock conversion.
 const CANCEL_CONVERSION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the requests of one connection share.
+/// The state shared by the requests of one connection.
 #[derive(Clone)]
 pub(super) struct Scope {
     /// The connection's protocol: `dsync`, `http` or `resp`.
@@ -143,7 +143,8 @@ impl Scope {
         }
     }
 
-    /// Runs a handler: counts it, and answers the request if it panics. It is pinned, or each layer would copy it.
+    /// Runs a handler, counts it, and answers the request if it panics. The future is passed
+    /// pinned, so that each layer does not copy it.
     async fn guard<T>(
         &self,
         what: &str,
@@ -343,7 +344,7 @@ impl<N: NodeHandler> Service<NodeRequest, NodeResponse> for ClientService<N> {
 
     fn answer_at_once(&self, request: &NodeRequest) -> Option<Box<NodeResponse>> {
         let NodeRequest::Cache { head, request } = request else { return None };
-        // Refusals and panics are left to the usual way, which reports them.
+        // Refusals and panics are left to the normal request path, which reports them.
         if self.scope.caller.admission.right < request.rules().needs {
             return None;
         }
@@ -370,8 +371,7 @@ impl<P: PeerHandler> Service<PeerRequest, PeerResponse> for PeerService<P> {
     ) -> BoxFuture<'_, Answered<PeerResponse>> {
         let Self { handler, resp, scope } = self;
         let call = scope.call(until);
-        // A separate future for each kind, so that frequent requests are not as large as a
-        // greeting.
+        // A separate future for each kind, so that frequent requests are not as large as a hello.
         match *request {
             PeerRequest::Hello { from } => Box::pin(async move {
                 let handled = pin!(handler.hello(call, from));

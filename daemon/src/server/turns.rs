@@ -21,7 +21,7 @@ const COSTLY_POLL_TIME: Duration = Duration::from_millis(2);
 /// request takes many cheap polls.
 const THROTTLED_POLLS: u32 = 32;
 
-/// The turns of one server.
+/// A semaphore that limits how many throttled futures are polled at the same time.
 #[derive(Debug)]
 pub(super) struct Turns(Semaphore);
 
@@ -30,8 +30,8 @@ impl Turns {
         Self(Semaphore::const_new(AT_ONCE))
     }
 
-    /// Runs `work`, and waits for a turn before each of its steps. It has none while it waits for the network, so a
-    /// silent client holds up nobody.
+    /// Runs `work`, and waits for a turn before each poll. No turn is held while `work` waits for
+    /// the network, so a silent client delays nobody.
     pub(super) async fn run<F: Future>(&self, work: F) -> F::Output {
         self.poll_throttled(pin!(work), u32::MAX, None).await
     }
@@ -70,7 +70,7 @@ impl Turns {
                 in_turn = in_turn.max(THROTTLED_POLLS);
             }
             drop(turn);
-            // Until `work` wakes this task.
+            // Sleep until `work` wakes this task.
             futures::pending!();
         }
     }
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn other_tasks_do_not_wait_for_a_burst_nor_a_burst_for_silent_clients() {
+    async fn bursts_do_not_starve_other_tasks_and_silent_clients_hold_no_turn() {
         let turns = Arc::new(Turns::new());
         let done = Arc::new(AtomicUsize::new(0));
         let start = |is_silent: bool| {

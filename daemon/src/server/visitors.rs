@@ -21,7 +21,7 @@ use crate::inbound::{Authenticator, Gauge, count};
 pub(super) struct HttpConnection {
     pub(super) stream: Stream,
     pub(super) head: BytesMut,
-    /// `None`: the node is full, and answers only this probe.
+    /// The client slot, or `None` if the node is full and answers only this health probe.
     pub(super) slot_permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -29,7 +29,7 @@ pub(super) struct HttpConnection {
 pub(super) struct RespConnection {
     pub(super) stream: Stream,
     pub(super) head: BytesMut,
-    /// Where it has arrived.
+    /// The local address of the connection.
     pub(super) local: Option<SocketAddr>,
     pub(super) slot_permit: OwnedSemaphorePermit,
 }
@@ -132,7 +132,8 @@ pub(super) async fn resp<N: NodeHandler, P>(
         connection,
         from,
         local,
-        // Its own, or all connections would share one lock for each wait.
+        // Use a child token. Otherwise all connections would contend on one lock whenever they wait
+        // for it.
         stop: shared.stop.child_token(),
     };
     let mut serving = Box::pin(resp::serve(placement.wrap(stream), head, state));
