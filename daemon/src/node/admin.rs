@@ -1,4 +1,4 @@
-//! Requests about nodes: answered here, by the node that they name, or by the leader.
+//! Handles admin requests, or forwards them to the node that they name or to the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +41,7 @@ impl RoleService {
             };
         }
         if needs_leader(&request) {
-            if let Some(leader) = self.leader_elsewhere(&request) {
+            if let Some(leader) = self.remote_leader_for(&request) {
                 // With the target set, the leader would send the request back.
                 let head = RequestHeader { target: None, ..head.clone() };
                 let known = forwarder.address_of(&leader);
@@ -55,12 +55,12 @@ impl RoleService {
                 }
                 return sent.unwrap_or_else(|fault| forwarder.answer(Err(fault)));
             }
-            // This request also works without a leader.
+            // `Formats` is answered even without a leader.
             if !self.parts.storage.is_available() && request != AdminRequest::Formats {
                 return forwarder.answer(Err(no_leader(self.parts.me.config.role)));
             }
         }
-        forwarder.answer(self.admin_here(request, until).await)
+        forwarder.answer(self.handle_admin_locally(request, until).await)
     }
 
     pub(super) async fn ask_node(
@@ -84,19 +84,20 @@ impl RoleService {
             || same_node(target, &config.node_id) && !is_another()
     }
 
-    /// The NODE_ID of a node, in whichever way it was spelt.
-    fn named(&self, node: String) -> String {
+    /// Resolves an address or a variant spelling of a name to the node's NODE_ID.
+    fn resolve_node_name(&self, node: String) -> String {
         self.parts.nodes.find(&node).map_or(node, |entry| entry.node.to_string())
     }
 
-    /// Only nodes that this one knows: a request must not make it connect to other addresses.
+    /// Returns the address of `target`. Only known nodes are accepted, so that a request cannot
+    /// make this node connect to arbitrary addresses.
     pub(super) fn address_of_target(&self, target: &str) -> Result<String, CausedFault> {
         if let Some(entry) = self.parts.nodes.find(target) {
             return Ok(entry.address);
         }
         let config = &self.parts.me.config;
         let configured = config.peers.iter().chain(&config.cluster).any(|a| a == target);
-        (configured || self.parts.discovery.has_attempted_greeting(target))
+        (configured || self.parts.discovery.has_attempted_hello(target))
             .then(|| target.to_owned())
             .ok_or_else(|| {
                 let known = self.parts.nodes.list();
@@ -112,8 +113,8 @@ impl RoleService {
             })
     }
 
-    /// The leader, if it is another node that can read the request.
-    fn leader_elsewhere(&self, request: &AdminRequest) -> Option<RaftNode> {
+    /// Returns the leader, if it is another node and supports the request's format.
+    fn remote_leader_for(&self, request: &AdminRequest) -> Option<RaftNode> {
         let parts = &*self.parts;
         let (id, node) = parts.storage.raft().filter(|raft| !raft.leads())?.leader()?;
         // A leader of an earlier version would take its own format for the end of the upgrade.
@@ -142,9 +143,9 @@ impl RoleService {
 
     async fn replace(&self, node: String) -> Result<String, CausedFault> {
         let raft = self.parts.storage.require_raft()?;
-        // Greet again, because the node's last greeting may predate the loss of its data.
-        let (me, answers) = self.greet().await;
-        raft.replace(&self.named(node), &me, &answers).await
+        // Run discovery again, because the node's last hello may predate the loss of its data.
+        let (me, answers) = self.send_hellos().await;
+        raft.replace(&self.resolve_node_name(node), &me, &answers).await
     }
 
     pub(super) fn security(&self) -> Result<&Arc<Security>, CausedFault> {
@@ -179,7 +180,7 @@ impl RoleService {
     }
 
     #[expect(clippy::cognitive_complexity, reason = "a table with one arm for each request")]
-    async fn admin_here(
+    async fn handle_admin_locally(
         &self,
         request: AdminRequest,
         until: Instant,
@@ -194,12 +195,12 @@ impl RoleService {
                 Ok(AdminReply::Directory(parts.nodes.list_preferring_voter_addresses()))
             }
             AdminRequest::RaftStatus => {
-                let me = self.hello_of_mine().await;
+                let me = self.own_hello().await;
                 Ok(AdminReply::Raft(Box::new(raft()?.status(&me))))
             }
             AdminRequest::RaftProbe => Box::pin(raft()?.probe(within)).await.map(AdminReply::Probe),
             AdminRequest::RaftTransfer { to } => {
-                Box::pin(raft()?.transfer(&self.named(to), within)).await.map(AdminReply::Done)
+                Box::pin(raft()?.transfer(&self.resolve_node_name(to), within)).await.map(AdminReply::Done)
             }
             AdminRequest::RaftReplace { node } => {
                 Box::pin(self.replace(node)).await.map(AdminReply::Done)
@@ -257,7 +258,8 @@ fn needs_leader(request: &AdminRequest) -> bool {
         AdminRequest::RaftProbe
             | AdminRequest::RaftTransfer { .. }
             | AdminRequest::RaftReplace { .. }
-            // The rest of a backup is where its beginning was.
+            // Only the first piece needs the leader. The others are read from the node that served
+            // it.
             | AdminRequest::SnapshotRead { id: 0, .. }
             | AdminRequest::SnapshotWrite { .. }
             | AdminRequest::CheckRestore(_)

@@ -1,4 +1,4 @@
-//! Rounds of greetings: chooses the nodes to greet, and processes their answers.
+//! Discovery rounds: chooses the nodes to send hellos to, and processes their answers.
 
 use std::collections::BTreeSet;
 
@@ -8,18 +8,18 @@ use dsync_core::raft::formation::PeerAnswer;
 use super::{RoleService, info};
 use crate::raft::RaftGroup;
 
-/// Maximum number of nodes per role that are greeted only because other nodes reported them.
+/// Maximum number of nodes per role that get a hello only because other nodes reported them.
 const REPORTED_NODES_MAX: usize = 16;
-/// Maximum number of consecutive extra rounds for greeting newly reported nodes.
+/// Maximum number of consecutive extra rounds for contacting newly reported nodes.
 const EXTRA_ROUNDS_MAX: usize = 2;
 
 impl RoleService {
-    /// Greets all nodes, and then acts on their answers.
+    /// Runs a discovery round: sends hellos to all nodes, and then acts on their answers.
     pub async fn greet_round(&self) {
         let parts = &*self.parts;
-        let first = self.greet().await;
+        let first = self.send_hellos().await;
         self.exchange_tokens().await;
-        let (me, mut answers) = self.greet_untried_addresses().await.unwrap_or(first);
+        let (me, mut answers) = self.contact_untried_addresses().await.unwrap_or(first);
         if info::guesses_address(&parts.me.settings) {
             let config = &parts.me.config;
             let listed = if config.has_join_addresses() {
@@ -29,7 +29,7 @@ impl RoleService {
             };
             parts.discovery.learn_address(&me, &listed).await;
         }
-        parts.nodes.merge([self.entry_of_mine()]);
+        parts.nodes.merge([self.own_directory_entry()]);
         let before = self.other_role_voter_addresses();
         if let Err(error) = self.update_forwarding_targets() {
             tracing::debug!(%error, "cannot save in DATA_DIR which clusters this node serves");
@@ -42,14 +42,14 @@ impl RoleService {
         {
             parts.nodes.leave(gone.node.as_str(), &gone.address);
         }
-        // If the leader's own address has changed, it greets itself there. A member's new address
-        // is only recorded after the member has answered at it.
+        // If the leader's own address has changed, it sends itself a hello there. A member's new
+        // address is only recorded after the member has answered at it.
         let has_moved =
             parts.storage.voters().get(&me.raft_id).is_some_and(|it| it.address != me.address);
         if has_moved && parts.storage.raft().is_some_and(RaftGroup::leads) {
             answers.push(Box::pin(parts.discovery.meet(&me.address, &me)).await);
         }
-        parts.storage.process_greetings(&me, &answers).await;
+        parts.storage.process_discovery_answers(&me, &answers).await;
         parts.storage.advance_redis_format_upgrade(&parts.discovery).await;
     }
 
@@ -64,31 +64,32 @@ impl RoleService {
         }
     }
 
-    /// Runs up to [`EXTRA_ROUNDS_MAX`] more rounds of greetings while some known addresses have not
-    /// been tried, because those nodes must be asked before a cluster is founded or chosen. Returns
-    /// the last round's result, or `None` if no round was needed.
-    pub(super) async fn greet_untried_addresses(&self) -> Option<(Hello, Vec<PeerAnswer>)> {
+    /// Runs up to [`EXTRA_ROUNDS_MAX`] more discovery rounds while some known addresses have not
+    /// been tried, because those nodes must be asked before a cluster is founded or chosen.
+    ///
+    /// Returns the last round's result, or `None` if no round was needed.
+    pub(super) async fn contact_untried_addresses(&self) -> Option<(Hello, Vec<PeerAnswer>)> {
         let mut last = None;
         for _ in 0..EXTRA_ROUNDS_MAX {
-            let me = self.hello_of_mine().await;
+            let me = self.own_hello().await;
             let cluster = self.parts.me.config.cluster.iter().cloned();
             if self
-                .extra_addresses_to_greet(&me)
+                .extra_discovery_addresses(&me)
                 .into_iter()
                 .chain(cluster)
-                .all(|address| self.parts.discovery.has_attempted_greeting(&address))
+                .all(|address| self.parts.discovery.has_attempted_hello(&address))
             {
                 break;
             }
-            last = Some(self.greet().await);
+            last = Some(self.send_hellos().await);
         }
         last
     }
 
-    /// Greets all nodes once. Returns this node's greeting, and the answers relevant to its role.
-    pub(super) async fn greet(&self) -> (Hello, Vec<PeerAnswer>) {
+    /// Sends a hello to all nodes. Returns this node's hello, and the answers relevant to its role.
+    pub(super) async fn send_hellos(&self) -> (Hello, Vec<PeerAnswer>) {
         let parts = &*self.parts;
-        let me = self.hello_of_mine().await;
+        let me = self.own_hello().await;
         let members: BTreeSet<String> = parts.storage.member_names().into_iter().collect();
         if let Some((peers, raft)) = self.peers_in_force().zip(parts.storage.raft()) {
             let mut gone = parts.discovery.follow(peers);
@@ -102,7 +103,7 @@ impl RoleService {
         }
         parts
             .discovery
-            .round(&me, &members, self.beside(), self.extra_addresses_to_greet(&me))
+            .round(&me, &members, self.discovered_addresses(), self.extra_discovery_addresses(&me))
             .await;
         // Of the additional nodes, consider only those with this node's role. While this node has
         // no cluster, also ignore those that have none either.
@@ -117,9 +118,9 @@ impl RoleService {
         (me, answers)
     }
 
-    /// Returns the addresses to greet in addition to the peers. Unlike peers, these nodes are not
+    /// Returns the addresses to contact in addition to the peers. Unlike peers, these nodes are not
     /// reported as missing if they do not answer.
-    fn extra_addresses_to_greet(&self, me: &Hello) -> BTreeSet<String> {
+    fn extra_discovery_addresses(&self, me: &Hello) -> BTreeSet<String> {
         let parts = &*self.parts;
         let members = self.parts.storage.member_names();
         let mut seeds: BTreeSet<String> =
@@ -127,7 +128,7 @@ impl RoleService {
         for role in self.other_roles().chain([me.role]) {
             let reported = parts.nodes.of_role(role).into_iter().take(REPORTED_NODES_MAX);
             parts.nodes.with_clusters(|all, now| {
-                // Skip nodes of another cluster. Greeting them would keep the two clusters in
+                // Skip nodes of another cluster. Sending them hellos would keep the two clusters in
                 // contact after the misconfiguration was fixed.
                 let is_foreign = |address: &str| {
                     all.at(address)
@@ -153,8 +154,9 @@ impl RoleService {
         seeds
     }
 
-    /// Returns the entries of PEER_ADDRESSES that are not a member's recorded address. They are
-    /// still greeted for two reasons. If all members move at the same time, only their
+    /// Returns the entries of PEER_ADDRESSES that are not a member's recorded address.
+    ///
+    /// They are still contacted for two reasons. If all members move at the same time, only their
     /// configuration has the new addresses. And a removed node that restarts with no data and its
     /// old configuration must learn of this cluster before it founds another.
     pub(crate) fn former_peers(&self) -> Vec<String> {

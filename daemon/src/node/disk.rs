@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_is_looked_at_before_its_folder_is_there() {
+    fn disk_space_is_reported_for_a_directory_that_does_not_exist_yet() {
         let folder = tempfile::TempDir::new().unwrap();
         let disk = RealFs.space(&folder.path().join("not/yet/there")).unwrap();
         assert!(disk.free > 0 && disk.total >= disk.free);

@@ -15,33 +15,33 @@ use crate::store::redis::inspect;
 use crate::telemetry::wall_ms;
 
 /// Timeout for examining Redis, because the caller waits for about a second.
-const REDIS: Duration = Duration::from_millis(800);
+const REDIS_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// How long the last result for Redis is reused, because each examination opens new connections.
-const FRESH: Duration = Duration::from_millis(300);
+const REDIS_RESULT_TTL: Duration = Duration::from_millis(300);
 
-/// The last result for Redis, and whether a write was tested.
+/// The last Redis observation, with its time and whether a write was tested.
 #[derive(Debug, Default)]
 pub struct RedisProbeCache(tokio::sync::Mutex<Option<(Instant, bool, RedisObservation)>>);
 
 impl RedisProbeCache {
-    /// One examination at a time.
+    /// Examines Redis, or reuses a recent result. Only one examination runs at a time.
     async fn redis(&self, redis: &Redis, servers: &[String], writes: bool) -> RedisObservation {
         let mut last = self.0.lock().await;
         if let Some((at, wrote, observed)) = &*last
-            && at.elapsed() < FRESH
+            && at.elapsed() < REDIS_RESULT_TTL
             && (*wrote || !writes)
         {
             return observed.clone();
         }
-        let observed = inspect(redis, servers, writes, REDIS).await;
+        let observed = inspect(redis, servers, writes, REDIS_TIMEOUT).await;
         *last = Some((Instant::now(), writes, observed.clone()));
         observed
     }
 }
 
-/// Examines the environment. `writes`: whether a write to Redis may be tested. `servers`: those of a
-/// Redis Cluster that the node has learned of.
+/// Examines the node's environment. `writes` says whether a write to Redis may be tested. `servers`
+/// lists the known servers of a Redis Cluster.
 ///
 /// # Cancel safety
 /// Cancel safe: the test key expires by itself.
@@ -89,7 +89,8 @@ pub(super) fn supervisor() -> Option<Supervisor> {
         .then_some(Supervisor::Kubernetes { pod })
 }
 
-/// Docker and Podman create a marker file in each container.
+/// Returns whether this process runs in a container, judging by the marker files of Docker and
+/// Podman.
 pub(crate) fn is_container() -> bool {
     let marked = |path: &str| Path::new(path).exists();
     marked("/.dockerenv") || marked("/run/.containerenv")

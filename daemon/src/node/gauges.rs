@@ -12,8 +12,8 @@ use crate::node::{Parts, RoleService, RunningRole};
 use crate::raft::{EngineStats, Leadership};
 use crate::telemetry::{HeldBack, Plane, RaftState, TurnedAway, wall_ms};
 
-/// Interval of updates.
-const EVERY: Duration = Duration::from_secs(1);
+/// Interval between updates of the metrics and readiness.
+const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for collecting the metrics of all queues.
 const QUEUE_METRICS_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -28,7 +28,7 @@ impl RoleService {
     }
 }
 
-/// Watches a node until it stops.
+/// Updates the node's metrics and readiness until it stops.
 pub async fn watch(
     service: RoleService,
     mut leadership: watch::Receiver<Leadership>,
@@ -40,7 +40,7 @@ pub async fn watch(
         let now = leadership.borrow_and_update().clone();
         let id = now.leader.as_ref().map(|(id, _)| *id);
         if id.is_some() && id != leader {
-            // Only the new leader counts it, so the sum over all nodes is correct.
+            // Only the new leader counts the leader change, so the sum over all nodes is correct.
             service.parts().telemetry.metrics.raft_leader_changes.inc_by(u64::from(now.mine));
             leader = id;
         }
@@ -48,7 +48,7 @@ pub async fn watch(
         tokio::select! {
             // After Raft has ended, there are no more changes, but metrics are still needed.
             changed = leadership.changed(), if follows => follows = changed.is_ok(),
-            () = tokio::time::sleep(EVERY) => {}
+            () = tokio::time::sleep(UPDATE_INTERVAL) => {}
             () = stop.cancelled() => {}
         }
     }
@@ -124,7 +124,7 @@ fn update_connection_metrics(parts: &Parts) {
 async fn refresh(service: &RoleService, now: &Leadership) {
     let parts = service.parts();
     let metrics = &parts.telemetry.metrics;
-    drop(service.lasting_problems());
+    drop(service.problems_with_ages());
     if parts.me.config.runs_process_wide_tasks() {
         update_connection_metrics(parts);
     }

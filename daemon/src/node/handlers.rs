@@ -16,7 +16,7 @@ use futures::future::BoxFuture;
 use futures::future::join;
 use tokio::time::Instant;
 
-use super::hidden::{Listing as _, reserved, reserved_key, without_probes};
+use super::hidden::{Listing as _, reserved_name_fault, reserved_key_fault, without_probes};
 use super::refused::Reply;
 use super::{RoleService, RunningRole};
 use crate::roles::cache::{CacheRole, CacheState, Hit};
@@ -33,7 +33,7 @@ impl RoleService {
         let begun = Instant::now();
         let kind = request.spec().kind;
         let answer = if let (Some(queue), 0) = (request.changed_queue(), head.hops)
-            && let Some(fault) = reserved(std::iter::once(queue))
+            && let Some(fault) = reserved_name_fault(std::iter::once(queue))
         {
             self.parts.forwarder.answer(Err(fault))
         } else if request.is_listing() {
@@ -42,14 +42,14 @@ impl RoleService {
         } else {
             Box::pin(self.serve_queue(head, request, call.deadline)).await
         };
-        warn_of_unknown(head, call, &answer);
-        self.account(head, kind, begun, &answer);
+        warn_if_outcome_unknown(head, call, &answer);
+        self.record_request_metrics(head, kind, begun, &answer);
         answer
     }
 
     /// Counts each key of the Redis commands in one request as a request, as the directory does.
     /// `keys` has the number of reads and of changes for each command.
-    fn account_for_redis_keys(&self, kind: RequestKind, keys: &[[u64; 2]], begun: Instant) {
+    fn record_redis_key_metrics(&self, kind: RequestKind, keys: &[[u64; 2]], begun: Instant) {
         let metrics = &self.parts.telemetry.metrics;
         for (at, of) in [RequestKind::Get, RequestKind::Change].into_iter().enumerate() {
             let mut count: u64 = keys.iter().filter_map(|counts| counts.get(at)).sum();
@@ -63,8 +63,9 @@ impl RoleService {
         }
     }
 
-    /// Forwarded requests are counted by the node that received them from the client.
-    fn account<T: Reply>(
+    /// Records a request in the metrics. Forwarded requests are skipped, because the node that
+    /// received them from the client counts them.
+    fn record_request_metrics<T: Reply>(
         &self,
         head: &RequestHeader,
         kind: RequestKind,
@@ -96,8 +97,8 @@ impl NodeHandler for RoleService {
         } else {
             Box::pin(self.serve_lock(&head, request, call.deadline)).await
         };
-        warn_of_unknown(&head, &call, &answer);
-        self.account(&head, kind, begun, &answer);
+        warn_if_outcome_unknown(&head, &call, &answer);
+        self.record_request_metrics(&head, kind, begun, &answer);
         answer
     }
 
@@ -137,7 +138,7 @@ impl NodeHandler for RoleService {
         let request = request.widened();
         let keys = count_redis_keys(&request);
         let answer = if head.hops == 0
-            && let Some(fault) = reserved_key(&request)
+            && let Some(fault) = reserved_key_fault(&request)
         {
             self.parts.forwarder.answer(Err(fault))
         } else if request.is_listing() {
@@ -149,11 +150,11 @@ impl NodeHandler for RoleService {
         if head.hops == 0
             && let Ok(CacheReply::Ran(results)) = &answer.result
         {
-            self.account_for_redis_keys(kind, keys.get(..results.len()).unwrap_or(&keys), begun);
+            self.record_redis_key_metrics(kind, keys.get(..results.len()).unwrap_or(&keys), begun);
             return answer;
         }
-        warn_of_unknown(&head, &call, &answer);
-        self.account(&head, kind, begun, &answer);
+        warn_if_outcome_unknown(&head, &call, &answer);
+        self.record_request_metrics(&head, kind, begun, &answer);
         answer
     }
 
@@ -167,7 +168,7 @@ impl NodeHandler for RoleService {
         };
         let begun = Instant::now();
         let answer = role.call_at_once(request)?;
-        self.account(head, request.spec().kind, begun, &answer);
+        self.record_request_metrics(head, request.spec().kind, begun, &answer);
         Some(answer)
     }
 
@@ -190,7 +191,7 @@ impl NodeHandler for RoleService {
         } else {
             Box::pin(self.serve_admin(&head, request, until)).await
         };
-        self.account(&head, kind, begun, &answer);
+        self.record_request_metrics(&head, kind, begun, &answer);
         answer
     }
 }
@@ -208,7 +209,7 @@ fn count_redis_keys(request: &CacheRequest) -> Vec<[u64; 2]> {
     transactions.iter().map(count).collect()
 }
 
-fn warn_of_unknown<T>(head: &RequestHeader, call: &Call, answer: &NodeAnswer<T>) {
+fn warn_if_outcome_unknown<T>(head: &RequestHeader, call: &Call, answer: &NodeAnswer<T>) {
     if let Err(fault) = &answer.result
         && fault.effect == Effect::Unknown
     {
@@ -221,8 +222,8 @@ fn warn_of_unknown<T>(head: &RequestHeader, call: &Call, answer: &NodeAnswer<T>)
     }
 }
 
-/// A node with a certificate can only make requests in its own name and role.
-fn vouch(call: &Call, node: &str, role: Role) -> Result<(), CausedFault> {
+/// Checks that a caller with a node certificate acts only in its own name and role.
+fn check_certificate_identity(call: &Call, node: &str, role: Role) -> Result<(), CausedFault> {
     let Some(member) = &call.caller.admission.member else { return Ok(()) };
     if member.node == node && member.role == role {
         return Ok(());
@@ -258,9 +259,9 @@ impl LocalCache for RoleService {
 impl PeerHandler for RoleService {
     async fn hello(&self, call: Call, from: Hello) -> Result<Hello, CausedFault> {
         from.check()?;
-        vouch(&call, from.node.as_str(), from.role)?;
+        check_certificate_identity(&call, from.node.as_str(), from.role)?;
         self.parts.discovery.heard(&from);
-        let me = self.hello_of_mine().await;
+        let me = self.own_hello().await;
         if let Some(link) = self.parts.storage.redis()
             && me.other_store(&from, "").is_some()
         {
@@ -270,7 +271,7 @@ impl PeerHandler for RoleService {
     }
 
     async fn ends(&self, call: Call, exit: ExitReport) -> Result<(), CausedFault> {
-        vouch(
+        check_certificate_identity(
             &call,
             dsync_core::protocol::name::Name::parse("NODE_ID", &exit.node)?.as_str(),
             exit.role,
@@ -285,7 +286,7 @@ impl PeerHandler for RoleService {
         to: Destination,
         request: RaftCall,
     ) -> Result<RaftReply, CausedFault> {
-        vouch(&call, &call.caller.id, self.parts.me.config.role)?;
+        check_certificate_identity(&call, &call.caller.id, self.parts.me.config.role)?;
         let by = call.caller.admission.member.as_ref().map(|member| member.node.as_str());
         Box::pin(self.parts.storage.require_raft()?.call(by, to, request)).await
     }
@@ -296,7 +297,7 @@ impl PeerHandler for RoleService {
         from: CacheSender,
         request: CacheCall,
     ) -> Result<CacheAnswer, CausedFault> {
-        vouch(&call, from.node.as_str(), Role::Cache)?;
+        check_certificate_identity(&call, from.node.as_str(), Role::Cache)?;
         if let RunningRole::Cache(role) = &self.parts.role {
             return Box::pin(role.asked(from, request, call.deadline)).await;
         }

@@ -1,4 +1,5 @@
-//! Keeps the doctor's probes and the users apart: leaves them out of listings and events, and reserves their names.
+//! Hides the doctor's probes from users: omits them from listings and events, and reserves their
+//! names.
 
 use dsync::api::{
     CacheReply, CacheRequest, KeyRequest, LockReply, LockRequest, NodeAnswer, QueueReply,
@@ -10,49 +11,52 @@ use dsync_core::lock::EventKind;
 use dsync_core::protocol::error::CausedFault;
 use dsync_core::queue::{Query, QueryResult};
 
-/// The error for a client that changes a queue or a key of the probes: they would take its jobs and overwrite its values.
-pub(super) fn reserved(mut names: impl Iterator<Item = impl AsRef<str>>) -> Option<CausedFault> {
+/// Returns an error if one of `names` is reserved for the doctor's probes, which would take the
+/// client's jobs or overwrite its values.
+pub(super) fn reserved_name_fault(mut names: impl Iterator<Item = impl AsRef<str>>) -> Option<CausedFault> {
     let name = names.find(|name| is_probe(name.as_ref()))?;
     let name = name.as_ref();
     let text = format!("the name {name} is reserved for `dsctl doctor`");
     Some(CausedFault::new(Code::InvalidArgument, text).hint("use another name"))
 }
 
-/// Applies [`reserved`] to the keys that a cache request changes.
-pub(super) fn reserved_key(request: &CacheRequest) -> Option<CausedFault> {
+/// Applies [`reserved_name_fault`] to the keys that a cache request changes.
+pub(super) fn reserved_key_fault(request: &CacheRequest) -> Option<CausedFault> {
     if let CacheRequest::Key(KeyRequest::Run { transactions, .. }) = request {
         let steps = transactions.iter().flat_map(|transaction| &transaction.steps);
-        return reserved(steps.filter(|(_, step)| !step.is_read()).map(|(key, _)| key));
+        return reserved_name_fault(steps.filter(|(_, step)| !step.is_read()).map(|(key, _)| key));
     }
     let CacheRequest::Key(KeyRequest::Do { changes }) = request else { return None };
-    reserved(changes.iter().map(|(key, _)| key))
+    reserved_name_fault(changes.iter().map(|(key, _)| key))
 }
 
 /// A request whose reply may show probes.
 pub(super) trait Listing: ServiceRequest {
-    /// True if its reply may show probes.
+    /// Returns whether the reply to this request may show probes.
     fn is_listing(&self) -> bool;
 
-    /// Removes them. Returns true if that has emptied a page that is not the last one, and moves the request
-    /// on to the next page: a caller could not tell where to go on.
-    fn hide(&mut self, reply: &mut Self::Reply) -> bool;
+    /// Removes the probes from `reply`.
+    ///
+    /// If that empties a page other than the last, advances the request to the next page and
+    /// returns true, because a caller could not continue from an empty page.
+    fn hide_probes(&mut self, reply: &mut Self::Reply) -> bool;
 }
 
-/// The answer to a listing, without probes.
+/// Executes a listing request, and removes the probes from its answer.
 pub(super) async fn without_probes<R: Listing, F: Future<Output = NodeAnswer<R::Reply>>>(
     mut request: R,
     ask: impl Fn(R) -> F,
 ) -> NodeAnswer<R::Reply> {
     loop {
         let mut answer = ask(request.clone()).await;
-        if !answer.result.as_mut().is_ok_and(|reply| request.hide(reply)) {
+        if !answer.result.as_mut().is_ok_and(|reply| request.hide_probes(reply)) {
             return answer;
         }
     }
 }
 
 /// Removes the probes from a page; returns its last item if nothing is left.
-fn emptied<T: Clone>(items: &mut Vec<T>, more: bool, name: impl Fn(&T) -> &str) -> Option<T> {
+fn remove_probes_from_page<T: Clone>(items: &mut Vec<T>, more: bool, name: impl Fn(&T) -> &str) -> Option<T> {
     let last = items.last().filter(|last| more && is_probe(name(last))).cloned();
     items.retain(|item| !is_probe(name(item)));
     last.filter(|_| items.is_empty())
@@ -75,14 +79,14 @@ impl Listing for LockRequest {
         )
     }
 
-    fn hide(&mut self, reply: &mut LockReply) -> bool {
+    fn hide_probes(&mut self, reply: &mut LockReply) -> bool {
         match (self, reply) {
             (Self::List { after, .. }, LockReply::Locks { items, more }) => {
-                let last = emptied(items, *more, |lock| lock.name.as_str());
+                let last = remove_probes_from_page(items, *more, |lock| lock.name.as_str());
                 last.map(|last| *after = Some(last.name)).is_some()
             }
             (Self::Sessions { after, .. }, LockReply::Sessions { items, more }) => {
-                let last = emptied(items, *more, |session| session.owner.as_str());
+                let last = remove_probes_from_page(items, *more, |session| session.owner.as_str());
                 last.map(|last| *after = last.session).is_some()
             }
             (_, LockReply::Events { items, .. }) => {
@@ -103,7 +107,7 @@ impl Listing for QueueRequest {
         matches!(self, Self::Read(Query::Queues { .. }))
     }
 
-    fn hide(&mut self, reply: &mut QueueReply) -> bool {
+    fn hide_probes(&mut self, reply: &mut QueueReply) -> bool {
         let (
             Self::Read(Query::Queues { after, .. }),
             QueueReply::Seen { seen: QueryResult::Queues { items, more }, .. },
@@ -111,7 +115,7 @@ impl Listing for QueueRequest {
         else {
             return false;
         };
-        let last = emptied(items, *more, |stats| stats.queue.as_str());
+        let last = remove_probes_from_page(items, *more, |stats| stats.queue.as_str());
         last.map(|last| *after = Some(last.queue)).is_some()
     }
 }
@@ -121,8 +125,8 @@ impl Listing for CacheRequest {
         matches!(self, Self::Keys { .. } | Self::Key(KeyRequest::Keys { .. }))
     }
 
-    fn hide(&mut self, reply: &mut CacheReply) -> bool {
-        // A node of an earlier version has answered.
+    fn hide_probes(&mut self, reply: &mut CacheReply) -> bool {
+        // Convert the reply of a node that runs an earlier version.
         if matches!((&*self, &*reply), (Self::Key(_), CacheReply::Keys { .. }))
             && let Some((items, more)) = reply.clone().into_page()
         {
@@ -130,11 +134,11 @@ impl Listing for CacheRequest {
         }
         match (self, reply) {
             (Self::Keys { after, .. }, CacheReply::Keys { items, more }) => {
-                let last = emptied(items, *more, |view| view.key.as_str());
+                let last = remove_probes_from_page(items, *more, |view| view.key.as_str());
                 last.map(|last| *after = Some(last.key)).is_some()
             }
             (Self::Key(KeyRequest::Keys { after, .. }), CacheReply::LongKeys { items, more }) => {
-                let last = emptied(items, *more, |view| view.key.as_str());
+                let last = remove_probes_from_page(items, *more, |view| view.key.as_str());
                 last.map(|last| *after = Some(last.key)).is_some()
             }
             _ => false,

@@ -14,8 +14,8 @@ use crate::security;
 /// Timeout of a requested connection check.
 const DIAL_CHECK: Duration = Duration::from_secs(1);
 
-/// The state of a node that is alive and hears its leader, but still lacks a part of the log: another node must not
-/// be stopped yet.
+/// The state of a node that hears its leader but still lacks part of the log. While a node is in
+/// this state, no other node should be stopped.
 pub const CATCHING_UP: &str = "catching-up";
 
 /// True if NODE_ADVERTISE is not set, so that the advertised address is only a guess.
@@ -37,13 +37,13 @@ impl RoleService {
         report
     }
 
-    /// The state of this node.
+    /// Returns the state of this node.
     pub(super) async fn info(&self) -> NodeInfo {
         let parts = &*self.parts;
         let me = &parts.me;
-        let hello = self.hello_of_mine().await;
+        let hello = self.own_hello().await;
         let mut problems: Vec<String> =
-            self.lasting_problems().into_iter().map(|one| one.what.message).collect();
+            self.problems_with_ages().into_iter().map(|one| one.what.message).collect();
         if let Some(raft) = parts.storage.raft() {
             problems.extend(raft.pending_format().await.map(pending_upgrade_message));
         }

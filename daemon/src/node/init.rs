@@ -91,7 +91,7 @@ impl RoleService {
 
     async fn choose_founding_members(&self) -> Result<(Hello, Vec<Founders>), CausedFault> {
         let parts = &*self.parts;
-        let me = self.hello_of_mine().await;
+        let me = self.own_hello().await;
         if !parts.me.config.has_join_addresses() {
             let text = format!(
                 "{} has no JOIN: its cluster forms automatically from PEER_ADDRESSES",
@@ -103,8 +103,8 @@ impl RoleService {
         let answers =
             join_few(parts.me.config.join.iter().map(|address| parts.discovery.meet(address, &me)))
                 .await;
-        // The nodes in `JOIN` may know of members that are not listed, so greet those too.
-        self.greet_untried_addresses().await;
+        // The nodes in `JOIN` may know of members that are not listed, so contact those too.
+        self.contact_untried_addresses().await;
         let member = |role| {
             let (voter, _) = parts
                 .nodes

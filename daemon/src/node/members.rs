@@ -1,4 +1,5 @@
-//! The other nodes of this node's Raft group, where they differ from its PEER_ADDRESSES.
+//! Changes the members of this node's Raft group, and handles members that differ from
+//! PEER_ADDRESSES.
 
 use dsync::api::{AdminReply, Setting};
 use dsync_core::Code;
@@ -29,10 +30,10 @@ impl RoleService {
         let storage = &self.parts.storage;
         let discovery = &self.parts.discovery;
         let (me, peers) = match &request {
-            // A newcomer may have greeted only a follower so far.
-            MemberRequest::Add(_) => self.greet().await,
+            // Run discovery first, because a new node may have contacted only a follower so far.
+            MemberRequest::Add(_) => self.send_hellos().await,
             MemberRequest::Show | MemberRequest::Remove(_) => {
-                (self.hello_of_mine().await, discovery.answers())
+                (self.own_hello().await, discovery.answers())
             }
         };
         let list = match request {
@@ -52,7 +53,7 @@ impl RoleService {
             }
             MemberRequest::Add(nodes) => {
                 let answers =
-                    join_few(nodes.iter().map(|node| self.greet_new_member(node, &me))).await;
+                    join_few(nodes.iter().map(|node| self.contact_new_member(node, &me))).await;
                 let answers = answers.into_iter().collect::<Result<Vec<_>, _>>()?;
                 self.replace_same_name_voters(&me, &answers).await;
                 storage.require_raft()?.change(Wanted::Added(&answers), &me, &peers).await
@@ -72,10 +73,12 @@ impl RoleService {
         }
     }
 
-    /// Greets a node that is to be added. Normally the node must already be known to this one. If
-    /// this node uses `JOIN`, an unknown address is tried too, because all nodes listed in `JOIN`
-    /// may be gone. The error then does not reveal whether something else listens at that address.
-    async fn greet_new_member(&self, given: &str, me: &Hello) -> Result<PeerAnswer, CausedFault> {
+    /// Sends a hello to a node that is to be added.
+    ///
+    /// Normally the node must already be known to this one. If this node uses `JOIN`, an unknown
+    /// address is tried too, because all nodes listed in `JOIN` may be gone. The error then does
+    /// not reveal whether something else listens at that address.
+    async fn contact_new_member(&self, given: &str, me: &Hello) -> Result<PeerAnswer, CausedFault> {
         let parts = &*self.parts;
         let config = &self.parts.me.config;
         if let Some(entry) = parts.nodes.find(given) {
@@ -139,15 +142,16 @@ impl RoleService {
         Some(founders.map(|answer| answer.address).collect())
     }
 
-    /// The same for the doctor, which compares the nodes' lists.
+    /// Returns the effective peers as a setting, so that the doctor can compare the nodes' lists.
     pub(super) fn peers_as_setting(&self) -> Option<Setting> {
         let key = PEERS_IN_FORCE.to_owned();
         let source = "Raft log".to_owned();
         Some(Setting { key, value: self.peers_in_force()?.join(","), source })
     }
 
-    /// This node's file is from the time when it was alone.
-    pub(super) fn outdated_file(&self) -> Option<Problem> {
+    /// Returns a warning if this node has peers, but its configuration lists none because it was
+    /// written for a single node.
+    pub(super) fn outdated_config_problem(&self) -> Option<Problem> {
         let config = &self.parts.me.config;
         let peers = self.peers_in_force().filter(|peers| !peers.is_empty())?;
         let fix = Fix::restart(if config.has_all_roles {

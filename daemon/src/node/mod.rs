@@ -56,22 +56,22 @@ pub use self::other_roles::ServedFile;
 pub use self::roles::RoleDispatcher;
 pub use self::storage::Storage;
 
-/// The data of this process about itself.
+/// The configuration and identity of this node.
 #[derive(Debug)]
 pub struct LocalNode {
-    /// Its configuration.
+    /// The node's configuration.
     pub config: NodeConfig,
-    /// Its validated NODE_ID.
+    /// The validated NODE_ID.
     pub name: Name,
     /// All settings with their sources.
     pub settings: Vec<Setting>,
-    /// Number of this start.
+    /// The number that distinguishes this run of the node from earlier ones.
     pub incarnation: u64,
     /// Raft id.
     pub raft_id: u64,
-    /// When it started.
+    /// When the node started.
     pub started: Instant,
-    /// Whether it runs in a container.
+    /// Whether the node runs in a container.
     pub is_container: bool,
 }
 
@@ -87,7 +87,7 @@ pub enum RunningRole {
 }
 
 impl RunningRole {
-    /// Why it does not serve requests yet, although its store is available.
+    /// Returns why the role does not serve requests yet, although its store is available.
     pub fn not_ready_reason(&self) -> Option<&'static str> {
         match self {
             Self::Lock(_) | Self::Queue(_) => None,
@@ -112,35 +112,35 @@ impl RunningRole {
 /// The components of a node.
 #[derive(Debug)]
 pub struct Parts {
-    /// Its own data.
+    /// The node's configuration and identity.
     pub me: LocalNode,
-    /// Its network.
+    /// The network, which the simulation replaces.
     pub net: Net,
-    /// Its disk.
+    /// The file system, which the simulation replaces.
     pub fs: Arc<dyn Fs>,
-    /// The nodes that it knows.
+    /// The directory of known nodes.
     pub nodes: Arc<Nodes>,
     /// The file that records which clusters of the other roles this node forwards to.
     pub served: ServedFile,
-    /// Greets other nodes.
+    /// Exchanges hellos with other nodes.
     pub discovery: Discovery,
     /// Forwards requests.
     pub forwarder: Arc<Forwarder>,
     /// The store that holds the role's state: a Raft group or Redis.
     pub storage: Storage,
-    /// Its role.
+    /// The running role.
     pub role: RunningRole,
     /// Logs and metrics.
     pub telemetry: Telemetry,
-    /// Its connections.
+    /// The counters of the node's connections.
     pub counters: Arc<Counters>,
-    /// The last checks of its Redis.
+    /// The cached result of the last Redis check.
     pub redis_probes: RedisProbeCache,
-    /// How many clients it accepts.
+    /// Maximum number of client connections.
     pub clients_max: usize,
-    /// Since when it has its problems.
+    /// When each of the node's current problems began.
     pub problem_ages: self_report::ProblemAges,
-    /// Who may connect; `None`: everybody.
+    /// Authentication of callers. With `None`, anyone may connect.
     pub security: Option<Arc<Security>>,
     /// Cancelled when the node stops accepting requests. Long polls end then.
     pub stop: CancellationToken,
@@ -158,13 +158,13 @@ impl RoleService {
         Self { parts: Arc::new(parts) }
     }
 
-    /// The components.
+    /// Returns the components of the node.
     pub fn parts(&self) -> &Parts {
         &self.parts
     }
 
-    /// The greeting for another node.
-    pub async fn hello_of_mine(&self) -> Hello {
+    /// Builds the hello that this node sends to other nodes.
+    pub async fn own_hello(&self) -> Hello {
         let parts = &*self.parts;
         let me = &parts.me;
         let members = me.config.members();
@@ -187,7 +187,7 @@ impl RoleService {
     }
 
     /// This node's entry in the directory.
-    pub fn entry_of_mine(&self) -> DirectoryEntry {
+    pub fn own_directory_entry(&self) -> DirectoryEntry {
         let me = &self.parts.me;
         DirectoryEntry {
             node: me.name.clone(),
@@ -231,7 +231,8 @@ impl RoleService {
             )));
         }
         let request = request.into_current();
-        // The first node names such a request itself, for the repetitions of the nodes.
+        // A client may use this id for several requests, so the first node assigns a unique one for
+        // retries between nodes.
         let named = (head.hops == 0 && request.may_share_its_id())
             .then(|| RequestHeader { request_id: rand::random(), ..RequestHeader::default() });
         let head = named.as_ref().unwrap_or(head);

@@ -91,9 +91,9 @@ impl RoleService {
         let mut found = way();
         if supports_cluster_pinning && matches!(found, (None, Route::Voters(_))) {
             let _turn = self.parts.served.choosing.lock().await;
-            Box::pin(self.greet_untried_addresses()).await;
+            Box::pin(self.contact_untried_addresses()).await;
             // Save the chosen cluster before sending it the first request. If saving fails, the
-            // next round of greetings retries.
+            // next discovery round retries.
             drop(self.update_forwarding_targets());
             found = way();
         }
@@ -182,12 +182,12 @@ impl RoleService {
                 format!("{} is a {role} node itself, and never changes its cluster", parts.me.name);
             return Err(CausedFault::new(Code::WrongRole, text));
         }
-        // Greet the nodes again, so that one that has just stopped does not count as running.
-        let me = self.hello_of_mine().await;
+        // Contact the nodes again, so that one that has just stopped does not count as running.
+        let me = self.own_hello().await;
         let heard = parts.nodes.running(role);
         let again = join_few(heard.iter().map(|(one, _)| parts.discovery.meet(&one.address, &me)));
-        let (answers, _) = tokio::join!(again, self.greet());
-        self.greet_untried_addresses().await;
+        let (answers, _) = tokio::join!(again, self.send_hellos());
+        self.contact_untried_addresses().await;
         let (cluster, is_new) = parts.nodes.with_clusters(|all, now| {
             answers
                 .iter()
@@ -228,7 +228,7 @@ impl RoleService {
                 .nodes
                 .with_clusters(|all, _| all.chosen_cluster_voters(role).cloned().collect());
             let was_tried =
-                voters.iter().all(|address| parts.discovery.has_attempted_greeting(address));
+                voters.iter().all(|address| parts.discovery.has_attempted_hello(address));
             (!voters.is_empty() && was_tried && parts.nodes.running(role).is_empty()).then(|| {
                 let what = format!(
                     "no {role} node answers this node; the voters were last seen at {}",

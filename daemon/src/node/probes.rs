@@ -1,4 +1,5 @@
-//! Does what clients do, for the doctor: the same requests on the same path, under a reserved name.
+//! The doctor's probes, which send the same requests as a client on the same path, under a reserved
+//! name.
 #![expect(
     clippy::wildcard_enum_match_arm,
     reason = "a step hopes for one answer; every other one fails it"
@@ -24,17 +25,18 @@ use super::RoleService;
 use crate::roles::cache::CacheRole;
 
 /// Maximum time of a probe.
-const LONGEST: Duration = Duration::from_secs(5);
-/// For how long a request is repeated, as by a client: a refusal during an election is no failure.
-const PATIENCE: Duration = Duration::from_millis(1_200);
-/// Pause before a repetition.
+const PROBE_TIMEOUT_MAX: Duration = Duration::from_secs(5);
+/// How long a request is retried, as a client would, so that an election does not count as a
+/// failure.
+const RETRY_WINDOW: Duration = Duration::from_millis(1_200);
+/// Pause before a retry.
 const PAUSE: Duration = Duration::from_millis(100);
-/// After this time, nothing is left of a probe that did not finish.
-const LIFE_MS: u64 = 5_000;
-/// A pop also takes the jobs of earlier probes that did not finish.
-const LEFTOVERS: u32 = 64;
+/// The TTL of a probe's sessions, leases and keys, so that an unfinished probe leaves none behind.
+const PROBE_TTL_MS: u64 = 5_000;
+/// Maximum number of jobs that a probe pops, which includes those left by unfinished probes.
+const POP_BATCH_MAX: u32 = 64;
 
-/// One probe.
+/// The context of one running probe.
 struct Probe<'a> {
     node: &'a RoleService,
     name: Name,
@@ -43,10 +45,10 @@ struct Probe<'a> {
 }
 
 impl RoleService {
-    /// Uses a role through this node.
+    /// Checks that `role` works through this node, by sending it client requests.
     pub(super) async fn probe(&self, role: Role, within: Duration) -> Result<(), CausedFault> {
         let begun = Instant::now();
-        let within = within.min(LONGEST);
+        let within = within.min(PROBE_TIMEOUT_MAX);
         let name = Name::parse("name", PROBE_NAME)?;
         let probe = Probe { node: self, name, begun, until: begun + within };
         let done = async {
@@ -57,24 +59,24 @@ impl RoleService {
                 Role::Cache => probe.cache().await,
             }
         };
-        // A little later than the requests themselves, whose own errors tell more.
+        // Time out slightly later than the requests do, because their errors are more specific.
         let late = |_| CausedFault::unknown(format!("no answer within {} ms", within.as_millis()));
         tokio::time::timeout(within + PAUSE, done).await.map_err(late)?
     }
 }
 
-fn refused(what: impl std::fmt::Debug) -> CausedFault {
+fn unexpected_answer(what: impl std::fmt::Debug) -> CausedFault {
     CausedFault::new(Code::Internal, format!("unexpected answer: {what:?}"))
 }
 
 impl Probe<'_> {
-    /// Sends a request, and repeats it under its id while that may help.
+    /// Sends a request, and retries it with the same id after retryable errors.
     async fn ask<T, F: Future<Output = NodeAnswer<T>>>(
         &self,
         send: impl Fn(RequestHeader) -> F,
     ) -> Result<T, CausedFault> {
         let head = RequestHeader { request_id: rand::random(), ..RequestHeader::default() };
-        let last = self.until.min(self.begun + PATIENCE);
+        let last = self.until.min(self.begun + RETRY_WINDOW);
         loop {
             match Box::pin(send(head.clone())).await.result {
                 Err(fault) if fault.retryable && Instant::now() + 2 * PAUSE < last => {
@@ -85,7 +87,8 @@ impl Probe<'_> {
         }
     }
 
-    /// Sends a read to the nodes of another role. Whatever they answer, they were reached: their own probes tell more.
+    /// Checks that the nodes of another role can be reached, by sending them a read. Any answer
+    /// from them counts as success, because they run their own probes.
     async fn forward(&self, role: Role) -> Result<(), CausedFault> {
         fn reached<T>(answer: NodeAnswer<T>, me: &Name) -> NodeAnswer<()> {
             let NodeAnswer { served_by, address, result, .. } = answer;
@@ -124,22 +127,22 @@ impl Probe<'_> {
                 Err(CausedFault::new(Code::LimitReached, why))
             }
             LockReply::Outcome(outcome) => Ok(outcome),
-            other => Err(refused(other)),
+            other => Err(unexpected_answer(other)),
         }
     }
 
     async fn lock(&self) -> Result<(), CausedFault> {
-        // Shared, because the probes of all nodes run at once.
+        // Take the lock in shared mode, because the probes of all nodes run at once.
         let wants = vec![LockSpec { lock: self.name.clone(), mode: Mode::Shared }];
-        let session = NewSession { owner: self.name.clone(), meta: String::new(), ttl_ms: LIFE_MS };
+        let session = NewSession { owner: self.name.clone(), meta: String::new(), ttl_ms: PROBE_TTL_MS };
         let requester =
             Requester::Take { session: Some(session), line: Vec::new(), self_renewing: false };
-        let take = Acquire { waiting_ttl_ms: LIFE_MS, ..Acquire::new(wants, requester) }.into();
+        let take = Acquire { waiting_ttl_ms: PROBE_TTL_MS, ..Acquire::new(wants, requester) }.into();
         let token = match self.lock_command(take).await? {
             lock::Outcome::Taken { grants, .. } => grants.first().map(|grant| grant.token),
             // The lease of an earlier probe has just run out.
             lock::Outcome::WouldBlock { .. } => return Ok(()),
-            other => return Err(refused(other)),
+            other => return Err(unexpected_answer(other)),
         };
         let lock = self.name.clone();
         self.lock_command(lock::Command::Release { lock, token, owner: None, all: false }).await?;
@@ -156,7 +159,7 @@ impl Probe<'_> {
                 Err(CausedFault::new(Code::LimitReached, why))
             }
             QueueReply::Outcome { outcome, .. } => Ok(outcome),
-            other => Err(refused(other)),
+            other => Err(unexpected_answer(other)),
         }
     }
 
@@ -177,14 +180,14 @@ impl Probe<'_> {
                     return Err(CausedFault::new(Code::LimitReached, why));
                 }
             }
-            other => return Err(refused(other)),
+            other => return Err(unexpected_answer(other)),
         }
         let request = rand::random();
         let consumer = self.name.clone();
         let pop = queue::Command::Pop {
             request,
-            max: LEFTOVERS,
-            lease_ms: LIFE_MS,
+            max: POP_BATCH_MAX,
+            lease_ms: PROBE_TTL_MS,
             ack: false,
             consumer,
         };
@@ -192,9 +195,9 @@ impl Probe<'_> {
             queue::Outcome::Popped(popped) => {
                 popped.jobs.into_iter().map(|job| job.receipt).collect()
             }
-            other => return Err(refused(other)),
+            other => return Err(unexpected_answer(other)),
         };
-        // Else the probe of another node has taken the job.
+        // If the pop is empty, the probe of another node has taken the job.
         if !receipts.is_empty() {
             self.queue_command(queue::Command::ack(receipts)).await?;
         }
@@ -224,12 +227,13 @@ impl Probe<'_> {
         Ok(())
     }
 
-    /// One key for each node: on a common one they would wait for each other, and new ones would push out those of users.
+    /// Writes and reads a key. Each node reuses its own key: probes would contend on a shared key,
+    /// and new keys would evict those of users.
     async fn cache(&self) -> Result<(), CausedFault> {
         let key = Name::parse("key", &format!("{PROBE_NAME}/{}", self.node.parts().me.name))?;
         let value = Value::default();
         let condition = Condition::Always;
-        let set = Action::Set { value, condition, ttl_ms: Some(LIFE_MS) };
+        let set = Action::Set { value, condition, ttl_ms: Some(PROBE_TTL_MS) };
         self.cache_request(&CacheRequest::Do { changes: vec![(key.clone(), set)] }).await?;
         let keys = vec![key];
         self.cache_request(&CacheRequest::Get { keys, max_stale_ms: None }).await

@@ -1,4 +1,4 @@
-//! Which replies refuse what was asked for: the metrics count them under their reason.
+//! Classifies the replies that refuse a request, so that the metrics count them by reason.
 
 use dsync::api::{AdminReply, CacheReply, LockReply, QueueReply};
 use dsync_core::Code;
@@ -7,7 +7,7 @@ use dsync_core::lock::{Lookup, Outcome};
 
 /// A reply to a request.
 pub(super) trait Reply {
-    /// The reason, if it refuses the request or a part of it.
+    /// Returns the reason if this reply refuses the request or a part of it.
     fn refusal(&self) -> Option<Code>;
 }
 
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_not_done_has_a_reason() {
+    fn refusing_replies_report_an_error_code() {
         let lock = |outcome| LockReply::Outcome(outcome).refusal();
         let held = Outcome::WouldBlock { holders: Vec::new(), delay: None };
         assert_eq!(lock(held.clone()), Some(Code::WouldBlock));

@@ -50,7 +50,7 @@ impl RoleDispatcher {
         info
     }
 
-    /// Founds the cluster of each role that uses Raft. RoleDispatcher that already have one are ignored if
+    /// Founds the cluster of each role that uses Raft. Roles that already have one are ignored if
     /// another role succeeds, so that a second run can complete a partial one.
     async fn init(&self, until: Instant) -> Result<AdminReply, CausedFault> {
         let on_raft = self.all().filter(|one| one.parts.storage.raft().is_some());
@@ -91,7 +91,7 @@ impl RoleDispatcher {
             // Earlier versions of `dsctl` send no role, and would mistake the first role's answers
             // for those of the other roles. So list all roles only if the request names one.
             AdminRequest::Directory if role.is_some() => {
-                self.all().for_each(|one| one.parts.nodes.merge([one.entry_of_mine()]));
+                self.all().for_each(|one| one.parts.nodes.merge([one.own_directory_entry()]));
                 let entries =
                     self.all().flat_map(|one| one.parts.nodes.list_preferring_voter_addresses());
                 Ok(AdminReply::Directory(entries.collect()))
@@ -132,8 +132,8 @@ impl NodeHandler for RoleDispatcher {
     ) -> NodeAnswer<CacheReply> {
         let service = self.service_for(Role::Cache);
         let Parts { me, storage, forwarder, .. } = &*service.parts;
-        // Clients avoid a node whose greeting names no cluster. In a process with all roles, the
-        // greeting does not show whether the cache role has one, so check that here.
+        // Clients avoid a node whose handshake names no cluster. In a process with all roles, the
+        // handshake does not show whether the cache role has one, so check that here.
         if me.config.has_all_roles
             && storage.raft().is_some()
             && storage.cluster().borrow().is_none()

@@ -22,19 +22,20 @@ const FEWER_CLIENTS: &str = "stop the program that holds the connections (`ss -t
 /// With fewer open files than this, a node has room for only a few hundred clients.
 const OPEN_FILES_MIN: u64 = 1_024;
 /// Timeout for rechecking Redis or DNS while a report is built.
-const LOOK: Duration = Duration::from_millis(400);
+const RECHECK_TIMEOUT: Duration = Duration::from_millis(400);
 /// Percentage of a limit from which its use is reported.
-const NEAR: u64 = 90;
+const NEAR_LIMIT_PERCENT: u64 = 90;
 const MORE_FILES: &str = "raise its limit of open files (ulimit -Hn, LimitNOFILE=65536 in a unit, \
                           ulimits in a compose file)";
 
-/// Since when a node has failed each check.
+/// The time at which each failing check began to fail.
 #[derive(Debug, Default)]
 pub struct ProblemAges(Mutex<VecMap<String, Instant>>);
 
 impl RoleService {
-    /// The problems of its group and its store, with their ages. Call it regularly, so that these are right.
-    pub(super) fn lasting_problems(&self) -> Vec<Problem> {
+    /// Returns the problems of the node's group and store, with their ages. It must be called
+    /// regularly to keep the ages accurate.
+    pub(super) fn problems_with_ages(&self) -> Vec<Problem> {
         let parts = self.parts();
         let mut problems = parts.storage.problems();
         problems.extend(
@@ -57,21 +58,23 @@ impl RoleService {
     pub(super) async fn self_report(&self) -> NodeReport {
         let parts = self.parts();
         if let Some(link) = parts.storage.redis() {
-            // The regular check may be two seconds away. A slow Redis keeps its last result.
-            drop(tokio::time::timeout(LOOK, link.check_now()).await);
+            // Check Redis now, because the periodic check may be two seconds away. If Redis is
+            // slow, the last result is used.
+            drop(tokio::time::timeout(RECHECK_TIMEOUT, link.check_now()).await);
         }
         let disk = self.disk_facts().await;
         let since_ms = millis(parts.me.started.elapsed());
-        // Data that was left behind is not missed if the node has copied it from the same cluster.
+        // Do not warn about data that was left behind if the node has since copied it from the same
+        // cluster.
         let back =
             parts.storage.cluster().borrow().map(|cluster| Condition::DataLeftBehind { cluster });
         let mut mistakes = parts.telemetry.recent.mistakes();
         mistakes.retain(|what| Some(&what.condition) != back.as_ref());
         let at_start = |what| Problem { since_ms, ..Problem::warning("DS-CONF-002", what) };
         let mut local_problems: Vec<Problem> = mistakes.into_iter().map(at_start).collect();
-        local_problems.extend(self.lost_files(&disk).into_iter().chain(self.near_limits(&disk)));
+        local_problems.extend(self.missing_log_problem(&disk).into_iter().chain(self.resource_limit_warnings(&disk)));
         local_problems
-            .extend(self.outdated_file().into_iter().chain(self.unreachable_role_problems()));
+            .extend(self.outdated_config_problem().into_iter().chain(self.unreachable_role_problems()));
         let of_certificates = parts.security.iter().flat_map(|it| [it.problem(), it.expiry()]);
         local_problems.extend(of_certificates.flatten());
         local_problems.extend(parts.counters.refusals.problems());
@@ -84,7 +87,7 @@ impl RoleService {
             );
             Problem { since_ms: millis(lasting), ..Problem::warning("DS-HOST-006", what) }
         }));
-        let problems = self.lasting_problems();
+        let problems = self.problems_with_ages();
         let exits = parts.discovery.exit_reports();
         NodeReport {
             problems,
@@ -114,7 +117,7 @@ impl RoleService {
     /// Returns the DNS lookup status and the last connection failure for each peer.
     pub(super) async fn peer_reports(&self) -> Vec<PeerReport> {
         let parts = self.parts();
-        let until = Instant::now() + LOOK;
+        let until = Instant::now() + RECHECK_TIMEOUT;
         let reports = parts.discovery.view().into_iter().map(|peer| async move {
             let address = peer.address;
             // Resolve the address again, because the last lookup may be as old as the connection.
@@ -131,8 +134,9 @@ impl RoleService {
         join_few(reports).await
     }
 
-    /// Open files can be written although they were deleted, so nothing else fails until the next start.
-    fn lost_files(&self, disk: &DiskFacts) -> Option<Problem> {
+    /// Returns a failure if the Raft log was deleted or moved. Open files stay writable after
+    /// deletion, so nothing else fails until the next start.
+    fn missing_log_problem(&self, disk: &DiskFacts) -> Option<Problem> {
         let config = &self.parts().me.config;
         let dir = &config.data_dir;
         let fix = "if it was moved, move it back; else save the state (dsctl raft snapshot save \
@@ -145,7 +149,7 @@ impl RoleService {
         })
     }
 
-    fn near_limits(&self, disk: &DiskFacts) -> Vec<Problem> {
+    fn resource_limit_warnings(&self, disk: &DiskFacts) -> Vec<Problem> {
         let parts = self.parts();
         let clients = parts.counters.read().clients;
         let most = parts.clients_max;
@@ -159,7 +163,7 @@ impl RoleService {
             let cause = format!("the node may open only {files} files, and each client needs one");
             found.push(Problem::warning("DS-HOST-002", cause).fix(Fix::restart(MORE_FILES)));
         }
-        if clients.saturating_mul(100) >= u64::try_from(most).unwrap_or(0).saturating_mul(NEAR) {
+        if clients.saturating_mul(100) >= u64::try_from(most).unwrap_or(0).saturating_mul(NEAR_LIMIT_PERCENT) {
             let (limit, fix) = if most < parts.me.config.limits.clients {
                 ("its limit of open files", Fix::restart(MORE_FILES))
             } else {

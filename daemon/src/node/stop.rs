@@ -7,8 +7,8 @@ use tokio::time::Instant;
 
 use super::RoleService;
 
-/// A stop waits this long for the entry that carries the time.
-const NOTED_WITHIN: Duration = Duration::from_millis(500);
+/// How long a shutdown waits for the log entry that records the cluster time.
+const RECORD_TIME_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl RoleService {
     /// Asks the leader to log the cluster time, so that leases are not extended by the idle time if
@@ -23,7 +23,7 @@ impl RoleService {
         }
         // A probe is an empty entry, and leaders of every version write one.
         let head = RequestHeader::default();
-        let until = Instant::now() + NOTED_WITHIN;
+        let until = Instant::now() + RECORD_TIME_TIMEOUT;
         let probe = Box::pin(self.serve_admin(&head, AdminRequest::RaftProbe, until));
         if !tokio::time::timeout_at(until, probe).await.is_ok_and(|answer| answer.result.is_ok()) {
             tracing::debug!("the shutdown time may not have been recorded in the Raft log");

@@ -128,15 +128,15 @@ impl Storage {
         }
     }
 
-    /// Acts on the answers to a round of greetings.
-    pub async fn process_greetings(&self, me: &Hello, peers: &[PeerAnswer]) {
+    /// Acts on the answers to a discovery round.
+    pub async fn process_discovery_answers(&self, me: &Hello, peers: &[PeerAnswer]) {
         match self {
             Self::Raft(group) => Box::pin(group.step(me, peers)).await,
             Self::Redis(store) => store.check_peers_use_same_store(me, peers),
         }
     }
 
-    /// Passes the formats of other nodes to the store, after a round of greetings.
+    /// Passes the formats of other nodes to the store, after a discovery round.
     pub async fn advance_redis_format_upgrade(&self, heard: &Discovery) {
         match self {
             Self::Raft(_) => {}

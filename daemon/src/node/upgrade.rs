@@ -10,11 +10,11 @@ use dsync_core::protocol::error::{Cause, CausedFault};
 use super::RoleService;
 use crate::raft::RaftNode;
 
-/// How long a request for the upgrade status waits for a fresh round of greetings.
+/// How long a request for the upgrade status waits for a fresh discovery round.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(400);
 
 impl RoleService {
-    /// True if that member of this node's role has announced the format or a later one.
+    /// Returns whether `member`, which has this node's role, has announced `format` or a later one.
     pub(super) fn has_announced(&self, member: &RaftNode, format: Format) -> bool {
         let parts = self.parts();
         let role = parts.me.config.role;
@@ -22,14 +22,14 @@ impl RoleService {
         heard.format.is_some_and(|its| its >= format)
     }
 
-    /// The formats that the nodes of this role support.
+    /// Returns the upgrade status, with the formats that the nodes of this role support.
     pub(super) async fn upgrade(&self) -> Result<AdminReply, CausedFault> {
         let parts = self.parts();
         let mut upgrade = parts.storage.upgrade(&parts.discovery).await?;
         if upgrade.check().is_err() {
-            // A member may have been upgraded since its last greeting. The timeout keeps an
+            // A member may have been upgraded since its last hello. The timeout keeps an
             // unresponsive member from delaying the answer.
-            drop(tokio::time::timeout(REFRESH_TIMEOUT, self.greet()).await);
+            drop(tokio::time::timeout(REFRESH_TIMEOUT, self.send_hellos()).await);
             upgrade = parts.storage.upgrade(&parts.discovery).await?;
         }
         Ok(AdminReply::Formats(Box::new(upgrade)))
@@ -42,7 +42,7 @@ impl RoleService {
     pub(super) async fn finish_upgrade(&self, within: Duration) -> Result<AdminReply, CausedFault> {
         // An old announcement may be wrong, because the node may have gone back to the earlier
         // version.
-        self.greet().await;
+        self.send_hellos().await;
         let parts = self.parts();
         parts.storage.advance_redis_format_upgrade(&parts.discovery).await;
         let upgrade = parts.storage.upgrade(&parts.discovery).await?;
