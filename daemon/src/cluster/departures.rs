@@ -1,4 +1,4 @@
-//! The last words of other nodes, until they are back.
+//! The exit reports of other nodes, kept until those nodes come back.
 
 use dsync_core::compat::released_texts::doctor::format_exit_notice;
 use dsync_core::doctor::ExitReport;
@@ -7,17 +7,17 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Maximum length of a reason, in characters.
-const WORDS_MAX: usize = 1_000;
-/// Maximum number of reasons.
-const KEPT: usize = 32;
+const REASON_CHARS_MAX: usize = 1_000;
+/// Maximum number of exit reports that are kept.
+const REPORTS_MAX: usize = 32;
 
-/// What a process that has ended had in common with a node that runs.
+/// What an exited process had in common with a node that is still running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shared {
     Nothing,
-    /// Its NODE_ID: the greetings under that name are not its own.
+    /// The NODE_ID. A hello with that name comes from the running node, not the exited one.
     Name,
-    /// Its address: the greetings from there are not its own.
+    /// The address. A hello from that address comes from the running node, not the exited one.
     Address,
 }
 
@@ -29,7 +29,8 @@ struct Entry {
 }
 
 impl Entry {
-    fn is_of(&self, node: &str, address: &str) -> bool {
+    /// Returns whether this report is about the node with this name or address.
+    fn is_about(&self, node: &str, address: &str) -> bool {
         self.shared != Shared::Name && self.exit.node == node
             || self.shared != Shared::Address && self.exit.address == address
     }
@@ -40,26 +41,26 @@ pub(super) struct Departures(Mutex<Vec<Entry>>);
 
 impl Departures {
     pub(super) fn add(&self, exit: ExitReport, shared: Shared) {
-        let short = |text: &str| text.chars().take(WORDS_MAX).collect();
+        let short = |text: &str| text.chars().take(REASON_CHARS_MAX).collect();
         let address = short(&exit.address);
         let reason = exit.reason.map_texts(short);
         let exit = ExitReport { address, reason, ..exit };
         let new = Entry { at: Instant::now(), exit, shared };
         let mut all = self.0.lock();
-        all.retain(|old| !new.is_of(&old.exit.node, &old.exit.address));
+        all.retain(|old| !new.is_about(&old.exit.node, &old.exit.address));
         all.insert(0, new);
-        all.truncate(KEPT);
+        all.truncate(REPORTS_MAX);
     }
 
-    /// Forgets the words of a node that greets again.
+    /// Discards the exit report of a node that has sent a hello again.
     pub(super) fn heard(&self, hello: &Hello) {
-        self.0.lock().retain(|old| !old.is_of(hello.node.as_str(), &hello.address));
+        self.0.lock().retain(|old| !old.is_about(hello.node.as_str(), &hello.address));
     }
 
-    /// Why the node with that name or address has ended, for a message.
+    /// Returns a message that says why the node with this name or address exited.
     pub(super) fn reason(&self, node: &str, address: &str) -> Option<String> {
         let all = self.0.lock();
-        let Entry { at, exit, .. } = all.iter().find(|entry| entry.is_of(node, address))?;
+        let Entry { at, exit, .. } = all.iter().find(|entry| entry.is_about(node, address))?;
         Some(format_exit_notice(at.elapsed().as_secs(), &exit.reason.message))
     }
 

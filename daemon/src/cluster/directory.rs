@@ -12,10 +12,10 @@ use dsync_core::raft::roster::Roster;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// How long a node must be silent to count as stopped: it has then missed two rounds of greetings.
+/// How long a node must be silent to count as stopped: it has then missed two discovery rounds.
 const GONE_MS: u64 = 5_000;
 
-/// The directory with the clock of this process.
+/// The directory of known nodes, with timestamps from the clock of this process.
 #[derive(Debug)]
 pub struct Nodes {
     started: Instant,
@@ -44,7 +44,7 @@ impl Nodes {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Calls `work` with the cluster information from other nodes' greetings, and the current time.
+    /// Calls `work` with the cluster information from other nodes' hellos, and the current time.
     pub fn with_clusters<T>(&self, work: impl FnOnce(&mut Clusters, u64) -> T) -> T {
         work(&mut self.clusters.lock(), self.now_ms())
     }
@@ -68,7 +68,7 @@ impl Nodes {
         self.own.get().copied()
     }
 
-    /// Adds the entries of another node.
+    /// Merges the directory entries received from another node.
     pub fn merge(&self, entries: impl IntoIterator<Item = DirectoryEntry>) {
         let now = self.now_ms();
         let mut directory = self.directory.lock();
@@ -82,12 +82,12 @@ impl Nodes {
         self.directory.lock().keep(self.now_ms(), names_and_addresses);
     }
 
-    /// Forgets a node that has stopped in order, unless it is one to keep.
+    /// Forgets a node that has shut down cleanly, unless [`Self::keep`] has listed it.
     pub fn leave(&self, node: &str, address: &str) {
         self.directory.lock().leave(self.now_ms(), node, address);
     }
 
-    /// Forgets the processes that gave these greetings, unless they are ones to keep.
+    /// Forgets the processes that sent these hellos, except those on the list of nodes to keep.
     pub fn forget(&self, gone: &[Hello]) {
         let mut directory = self.directory.lock();
         for Hello { node, address, incarnation, .. } in gone {
@@ -97,7 +97,7 @@ impl Nodes {
         }
     }
 
-    /// Whether the last node at that address has stopped in order.
+    /// Returns whether the last node at `address` has shut down cleanly.
     pub fn has_left(&self, address: &str) -> bool {
         self.directory.lock().has_left(address)
     }
@@ -147,7 +147,8 @@ impl Nodes {
         self.directory.lock().of_role(role)
     }
 
-    /// The node with that name or address, or else the only one whose name is spelt like it.
+    /// Returns the node whose name or address is `target`, or else the only node whose name is a
+    /// variant spelling of `target`.
     pub fn find(&self, target: &str) -> Option<DirectoryEntry> {
         let at_address = self.list().into_iter().filter(|e| e.address == target);
         let (exact, others): (Vec<_>, Vec<_>) = self
@@ -159,7 +160,7 @@ impl Nodes {
     }
 }
 
-/// The greeting that this node sends on new connections.
+/// The name and version that this node sends in the handshake of outgoing connections.
 #[derive(Debug, Clone)]
 pub struct OwnHello {
     node: String,
@@ -167,7 +168,7 @@ pub struct OwnHello {
 }
 
 impl OwnHello {
-    /// Creates the greeting of that node.
+    /// Creates the handshake data for the node with this NODE_ID.
     pub fn new(node: &str) -> Self {
         Self { node: node.to_owned(), version: crate::version::get().to_owned() }
     }
@@ -177,7 +178,7 @@ impl OwnHello {
         &self.node
     }
 
-    /// The first line of a connection.
+    /// Returns the handshake message that opens a connection on `plane`.
     pub fn hail(&self, plane: Plane) -> ClientHello {
         let id = self.node.clone();
         let version = self.version.clone();

@@ -1,4 +1,4 @@
-//! Sends greetings to all configured nodes: forms the cluster, fills the directory, and detects
+//! Sends hellos to all configured nodes: forms the cluster, fills the directory, and detects
 //! missing nodes.
 
 use std::collections::BTreeSet;
@@ -26,24 +26,24 @@ use crate::cluster::departures::{Departures, Shared};
 use crate::cluster::directory::{Nodes, OwnHello};
 use crate::task::join_few;
 
-/// Timeout of one greeting.
+/// Timeout for one exchange of hellos.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// State of one configured node.
 #[derive(Debug, Default)]
 struct Slot {
-    /// When the last answered greeting was sent.
+    /// When the hello was sent whose result this slot holds.
     asked: Option<Instant>,
     connection: Option<PeerConnection>,
     hello: Option<(Instant, Hello)>,
-    /// The format announced in that answer.
+    /// The format that the node announced with its last answer.
     format: Option<Format>,
-    error: Option<GreetingError>,
+    error: Option<HelloError>,
 }
 
-/// Why a greeting has failed.
+/// Why an exchange of hellos failed.
 #[derive(Debug)]
-struct GreetingError {
+struct HelloError {
     /// The kind of connection failure, or `None` if the error has no such class.
     class: Option<DialClass>,
     detail: String,
@@ -69,7 +69,8 @@ struct Inner {
     slots: Mutex<VecMap<String, Slot>>,
     /// Current addresses of members that have moved and are in no list.
     moved: Mutex<BTreeSet<String>>,
-    /// Additional addresses to greet. No node is reported as missing if they do not answer.
+    /// Additional addresses to send hellos to. No node is reported as missing if they do not
+    /// answer.
     seeds: Mutex<BTreeSet<String>>,
     ended: Departures,
     /// The address that the others use for this node, once it was verified.
@@ -95,8 +96,8 @@ impl Discovery {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Greets these nodes in parallel: all configured nodes, `members` that have moved, the
-    /// discovered nodes in `beside`, and the `seeds`.
+    /// Sends hellos in parallel to all configured nodes, `members` that have moved, the discovered
+    /// nodes in `beside`, and the `seeds`.
     ///
     /// # Cancel safety
     /// Cancel safe: answers so far are kept.
@@ -107,29 +108,30 @@ impl Discovery {
         beside: BTreeSet<String>,
         seeds: BTreeSet<String>,
     ) {
-        let mut all = self.look_for(me, members, beside);
+        let mut all = self.find_moved_members(me, members, beside);
         all.extend(self.listed().into_iter().chain(self.inner.others.iter().cloned()));
         let seeds: BTreeSet<String> = seeds.difference(&all).cloned().collect();
         all.extend(seeds.iter().cloned());
         *self.inner.seeds.lock() = seeds;
         self.inner.slots.lock().retain(|address, _| all.contains(address));
-        join_few(all.iter().map(|address| self.greet(address, me))).await;
+        join_few(all.iter().map(|address| self.send_hello(address, me))).await;
     }
 
-    /// Returns the connections to the nodes that answered their last greeting.
+    /// Returns the connections to the nodes that answered their last hello.
     pub fn connections(&self) -> Vec<PeerConnection> {
         self.inner.slots.lock().values().filter_map(|slot| slot.connection.clone()).collect()
     }
 
-    /// Returns the connection that greetings use for this address, or a temporary one if none is open.
+    /// Returns the connection that discovery uses for this address, or a temporary one if none is
+    /// open.
     pub async fn connect(&self, address: &str) -> Option<PeerConnection> {
         let open = self.inner.slots.lock().get(address).and_then(|slot| slot.connection.clone());
         self.reuse_or_dial(address, open).await.ok()
     }
 
-    /// Returns whether `address` is still being greeted and at least one greeting to it has
-    /// finished, successfully or not.
-    pub fn has_attempted_greeting(&self, address: &str) -> bool {
+    /// Returns whether discovery still contacts `address`, and at least one hello to it has been
+    /// answered or has failed.
+    pub fn has_attempted_hello(&self, address: &str) -> bool {
         self.inner.slots.lock().contains_key(address)
     }
 
@@ -137,7 +139,7 @@ impl Discovery {
         self.inner.peers.lock().clone()
     }
 
-    /// Takes these for the peers from now on. Returns the last greetings of those that no longer are.
+    /// Replaces the list of peers. Returns the last hellos of the nodes that are no longer peers.
     pub fn follow(&self, peers: Vec<String>) -> Vec<Hello> {
         let mut gone = self.listed();
         gone.retain(|address| !peers.contains(address) && !self.inner.others.contains(address));
@@ -148,20 +150,20 @@ impl Discovery {
         gone.iter().filter_map(|address| Some(slots.get(address)?.hello.clone()?.1)).collect()
     }
 
-    /// Greets any node once.
+    /// Exchanges hellos once with the node at `address`, which need not be configured.
     ///
     /// # Cancel safety
     /// Cancel safe.
     pub async fn meet(&self, address: &str, me: &Hello) -> PeerAnswer {
-        let answer = self.ask(address, None, me).await.inspect(|(_, hello)| self.heard(hello));
+        let answer = self.exchange_hellos(address, None, me).await.inspect(|(_, hello)| self.heard(hello));
         let format = answer.as_ref().map_or(Format::FIRST, |(connection, _)| connection.format());
         let hello = answer.map(|(_, hello)| hello).map_err(|error| error.detail);
         PeerAnswer { address: address.to_owned(), hello, format }
     }
 
     /// Looks up members in the directory that do not answer at their configured address: they have
-    /// sent greetings from another address.
-    fn look_for(
+    /// sent hellos from another address.
+    fn find_moved_members(
         &self,
         me: &Hello,
         members: &BTreeSet<String>,
@@ -185,13 +187,13 @@ impl Discovery {
         moved
     }
 
-    async fn greet(&self, address: &str, me: &Hello) {
+    async fn send_hello(&self, address: &str, me: &Hello) {
         let asked = Some(Instant::now());
         let open = self.inner.slots.lock().get(address).and_then(|slot| slot.connection.clone());
-        let answer = self.ask(address, open, me).await;
+        let answer = self.exchange_hellos(address, open, me).await;
         let mut slots = self.inner.slots.lock();
         let slot = slots.get_or_default(address.to_owned());
-        // A later greeting may already have been answered by another run of the node.
+        // A later hello may already have been answered by another run of the node.
         if slot.asked > asked {
             return;
         }
@@ -218,7 +220,7 @@ impl Discovery {
         &self,
         address: &str,
         open: Option<PeerConnection>,
-    ) -> Result<PeerConnection, GreetingError> {
+    ) -> Result<PeerConnection, HelloError> {
         if let Some(connection) = open.filter(|open| !open.is_closed()) {
             return Ok(connection);
         }
@@ -226,16 +228,16 @@ impl Discovery {
         PeerConnection::open(&self.inner.net, address, &hail, HELLO_TIMEOUT)
             .await
             // Callers add the address to the message.
-            .map_err(|error| GreetingError { class: Some(error.class), detail: error.detail })
+            .map_err(|error| HelloError { class: Some(error.class), detail: error.detail })
     }
 
-    async fn ask(
+    async fn exchange_hellos(
         &self,
         address: &str,
         open: Option<PeerConnection>,
         me: &Hello,
-    ) -> Result<(PeerConnection, Hello), GreetingError> {
-        let failed = |class, detail| GreetingError { class, detail };
+    ) -> Result<(PeerConnection, Hello), HelloError> {
+        let failed = |class, detail| HelloError { class, detail };
         let asked = async {
             let client = self.reuse_or_dial(address, open).await?;
             let hello = client
@@ -262,13 +264,14 @@ impl Discovery {
     /// Cancel safe.
     pub async fn learn_address(&self, me: &Hello, answers: &[PeerAnswer]) {
         let Some(address) = observed_address(me, answers) else { return };
-        let found = self.ask(&address, None, me).await;
+        let found = self.exchange_hellos(&address, None, me).await;
         if found.is_ok_and(|(_, hello)| is_itself(me, &hello)) {
             self.inner.called.send_replace(Some(address));
         }
     }
 
-    /// Waits until such an address is found, and returns it.
+    /// Waits until `learn_address` has verified the address that other nodes use for this node, and
+    /// returns it.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -282,7 +285,7 @@ impl Discovery {
         }
     }
 
-    /// Processes a validated greeting in either direction.
+    /// Records a validated hello, whether it arrived as a request or as an answer.
     pub fn heard(&self, hello: &Hello) {
         self.inner.ended.heard(hello);
         self.inner.nodes.with_clusters(|all, now| all.record_greeting(now, hello));
@@ -324,11 +327,12 @@ impl Discovery {
         if is_known && shared != Shared::Name {
             tracing::warn!(node, why = exit.reason.message, "a node has exited");
         }
-        // Also of an unknown one: its name and its port may be the mistake.
+        // Keep the report of an unknown node too, because a wrong name or port may be why it
+        // exited.
         inner.ended.add(exit, shared);
     }
 
-    /// Names and addresses of this node, and of those that answered the last greeting.
+    /// Returns the names and addresses of this node and of the nodes that answered the last hello.
     fn running(&self) -> Vec<(String, String)> {
         let slots = self.inner.slots.lock();
         let answered = slots.values().filter(|slot| slot.error.is_none());
@@ -346,7 +350,7 @@ impl Discovery {
         self.inner.ended.reason(met.as_ref().map_or("", |met| met.node.as_str()), address)
     }
 
-    /// Returns the kind of connection failure if the last greeting to `address` failed.
+    /// Returns the kind of connection failure if the last hello to `address` failed.
     pub fn last_dial_failure(&self, address: &str) -> Option<DialClass> {
         self.inner.slots.lock().get(address)?.error.as_ref()?.class
     }
@@ -356,7 +360,7 @@ impl Discovery {
         self.inner.ended.list()
     }
 
-    /// The last answer of each peer, or why there is none.
+    /// Returns the last answer or error from each peer.
     pub fn answers(&self) -> Vec<PeerAnswer> {
         let moved = self.inner.moved.lock().clone();
         self.answers_from(self.listed().iter().chain(&moved))
@@ -396,8 +400,8 @@ impl Discovery {
         self.listed().iter().map(|address| self.announced(role, address, address)).collect()
     }
 
-    /// The last announcement of a member, whether it is up or not; this also works for this node.
-    /// `node` is its NODE_ID, or its address if the name is unknown.
+    /// Returns the version and format that a member last announced, whether it is up or not. The
+    /// member may be this node. `node` is its NODE_ID, or its address if the name is unknown.
     pub fn announced(&self, role: Role, node: &str, address: &str) -> Member {
         let (my_role, my_address) = &self.inner.me;
         if role == *my_role && node == self.inner.own_hello.node() {
@@ -426,7 +430,7 @@ impl Discovery {
         }
     }
 
-    /// The nodes that get greetings, for display.
+    /// Returns the state of each configured or moved node, for display.
     pub fn view(&self) -> Vec<PeerView> {
         let moved = self.inner.moved.lock();
         let slots = self.inner.slots.lock();
@@ -458,9 +462,9 @@ mod tests {
 
     use super::*;
 
-    /// Both the log of a node that waits and the operator's view name the address themselves.
+    /// The log of a waiting node and the operator's view both print the address already.
     #[tokio::test]
-    async fn a_reason_does_not_repeat_the_address() {
+    async fn dial_failure_reason_does_not_repeat_the_address() {
         let listener = TcpNetwork.listen("127.0.0.1:0").await.unwrap();
         let free = listener.local_addr().unwrap().port();
         drop(listener);

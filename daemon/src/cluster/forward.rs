@@ -23,10 +23,10 @@ use crate::cluster::shared_connection::SharedConnection;
 use crate::raft::RaftNode;
 
 /// Maximum time for one connection attempt.
-const DIAL: Duration = Duration::from_secs(1);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// If a node had less time than this to answer, a missing answer says nothing about the connection.
-const SILENCE: Duration = Duration::from_secs(1);
+const SILENCE_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// The kind of a forwarded request. Each kind uses a separate connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,7 +42,8 @@ enum Kind {
 #[derive(Debug, Default)]
 struct Route {
     connection: SharedConnection<NodeClient>,
-    /// An answer has arrived since the last check, which then needs no ping.
+    /// Whether an answer has arrived since the last liveness check. If so, the next check needs no
+    /// ping.
     answered: AtomicBool,
 }
 
@@ -59,7 +60,7 @@ pub struct Forwarder {
 }
 
 impl Forwarder {
-    /// Forwards requests in the name of this node.
+    /// Creates a forwarder that identifies itself as this node.
     pub fn new(net: Net, own_hello: OwnHello, config: &NodeConfig, nodes: Arc<Nodes>) -> Self {
         let node = config.node_id.clone();
         let address = config.advertise.clone();
@@ -100,12 +101,12 @@ impl Forwarder {
         until: Instant,
     ) -> Result<NodeAnswer<R::Reply>, CausedFault> {
         let route = self.route_for_request(address, &request);
-        let mut ready = self.prepare(address, &route, head, until).await?;
+        let mut ready = self.prepare_request(address, &route, head, until).await?;
         if let Some(wanted) = self.expected_cluster(ready.0.greeting().role) {
             // The node may have joined its cluster after this connection was opened, so reconnect.
             if ready.0.greeting().cluster.is_none() {
                 route.connection.discard(&ready.0);
-                ready = self.prepare(address, &route, head, until).await?;
+                ready = self.prepare_request(address, &route, head, until).await?;
             }
             let Greeting { id, role, cluster, .. } = ready.0.greeting();
             if *cluster != Some(wanted) {
@@ -130,7 +131,7 @@ impl Forwarder {
         until: Instant,
     ) -> Result<NodeAnswer<R::Reply>, CausedFault> {
         let route = self.route_for_request(address, &request);
-        let (client, head, left) = self.prepare(address, &route, head, until).await?;
+        let (client, head, left) = self.prepare_request(address, &route, head, until).await?;
         self.send(address, &route, client, head, left, request).await
     }
 
@@ -157,19 +158,22 @@ impl Forwarder {
         }
         let broken = match &sent {
             Err(CallError::NotSent | CallError::Lost(_)) => true,
-            Err(CallError::TimedOut(limit)) => *limit >= SILENCE,
+            Err(CallError::TimedOut(limit)) => *limit >= SILENCE_THRESHOLD,
             Ok(_) | Err(CallError::TooLarge(_) | CallError::Unreadable(_)) => false,
         };
         if broken {
             // Do not reuse a connection on which an answer was lost.
             route.connection.discard(&client);
         }
-        self.finish(address, sent)
+        self.convert_call_result(address, sent)
     }
 
-    /// Whether that node answers on both connections to this address. Opens them if needed, and
-    /// sends a ping on one that was idle since the last call. If one fails, both are opened anew by
-    /// the next request, so that a ping of another node through this one speaks for both.
+    /// Returns whether `node` answers at `address` on both the connection for calls and the one for
+    /// long polls.
+    ///
+    /// Opens the connections if needed, and pings those that were idle since the last check. If
+    /// either fails, the next requests reopen both, so that a ping that another node sends through
+    /// this one is representative of both.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -177,8 +181,8 @@ impl Forwarder {
         let until = Instant::now() + within;
         let (calls, waits) = tokio::join!(
             biased;
-            self.answers(address, node, Kind::Calls, until),
-            self.answers(address, node, Kind::Waits, until),
+            self.check_connection(address, node, Kind::Calls, until),
+            self.check_connection(address, node, Kind::Waits, until),
         );
         if !(calls && waits) {
             self.reconnect(address);
@@ -186,22 +190,23 @@ impl Forwarder {
         calls && waits
     }
 
-    /// The same for a node that is not checked regularly: earlier answers do not count.
+    /// Like `keep_open`, but ignores earlier answers. Use it for a node that is not checked
+    /// regularly.
     ///
     /// # Cancel safety
     /// Cancel safe.
     pub async fn is_up(&self, address: &str, node: &str, within: Duration) -> bool {
         for kind in [Kind::Calls, Kind::Waits] {
-            self.way(address, kind).answered.store(false, Ordering::Relaxed);
+            self.route_to(address, kind).answered.store(false, Ordering::Relaxed);
         }
         self.keep_open(address, node, within).await
     }
 
-    async fn answers(&self, address: &str, node: &str, kind: Kind, until: Instant) -> bool {
-        let route = self.way(address, kind);
+    async fn check_connection(&self, address: &str, node: &str, kind: Kind, until: Instant) -> bool {
+        let route = self.route_to(address, kind);
         let was_used =
             route.answered.swap(false, Ordering::Relaxed) && route.connection.usable().is_some();
-        let ready = self.prepare(address, &route, &RequestHeader::default(), until).await;
+        let ready = self.prepare_request(address, &route, &RequestHeader::default(), until).await;
         let Ok((client, head, left)) = ready else { return false };
         if client.greeting().id != node {
             return false;
@@ -216,25 +221,26 @@ impl Forwarder {
         route.answered.load(Ordering::Relaxed)
     }
 
-    /// Makes the next requests to this address open new connections. Running ones go on.
+    /// Makes the next requests to this address open new connections. Requests in flight are not
+    /// affected.
     pub fn reconnect(&self, address: &str) {
         for kind in [Kind::Calls, Kind::Waits, Kind::Urgent] {
-            self.way(address, kind).connection.renew();
+            self.route_to(address, kind).connection.renew();
         }
     }
 
     fn route_for_request(&self, address: &str, request: &impl ServiceRequest) -> Arc<Route> {
         let kind = if request.wait().is_zero() { Kind::Calls } else { Kind::Waits };
-        let usual = self.way(address, kind);
+        let usual = self.route_to(address, kind);
         // Each request in flight holds a reference to the route, so the count measures its load.
         let is_crowded = Arc::strong_count(&usual) > IN_FLIGHT_PEER / 2;
         if is_crowded && request.spec().priority < Priority::Work {
-            return self.way(address, Kind::Urgent);
+            return self.route_to(address, Kind::Urgent);
         }
         usual
     }
 
-    fn way(&self, address: &str, kind: Kind) -> Arc<Route> {
+    fn route_to(&self, address: &str, kind: Kind) -> Arc<Route> {
         let mut routes = self.routes.lock();
         Arc::clone(routes.get_or_default((address.to_owned(), kind)))
     }
@@ -245,7 +251,7 @@ impl Forwarder {
         self.routes.lock().retain(|(known, _), _| known != address);
     }
 
-    async fn prepare(
+    async fn prepare_request(
         &self,
         address: &str,
         route: &Route,
@@ -267,7 +273,7 @@ impl Forwarder {
         Ok((client, RequestHeader { hops: head.hops + 1, ..head.clone() }, left))
     }
 
-    /// Opens a connection, unless another request already does.
+    /// Opens a connection, or waits for the request that is already opening one.
     async fn dial(
         &self,
         address: &str,
@@ -279,13 +285,13 @@ impl Forwarder {
             let opened = NodeConnection::open(&self.net, address, &hail, within).await;
             opened.map_err(|error| error.detail)
         };
-        let dialed = route.connection.dial(DIAL, until, open).await;
+        let dialed = route.connection.dial(DIAL_TIMEOUT, until, open).await;
         dialed.map_err(|why| {
             CausedFault::unavailable(format!("{} cannot reach {address}: {why}", self.node))
         })
     }
 
-    fn finish<T>(
+    fn convert_call_result<T>(
         &self,
         address: &str,
         sent: Result<NodeAnswer<T>, CallError>,

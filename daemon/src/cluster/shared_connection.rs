@@ -6,8 +6,8 @@ use dsync::Connection;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The connection, if there is one. However many requests miss it, only one of them connects at a time: the other node
-/// has few slots for nodes, and Raft needs them too.
+/// A connection that is opened on demand. Only one request connects at a time, because the other
+/// node has few connection slots for nodes, and Raft needs them too.
 #[derive(Debug)]
 pub(crate) struct SharedConnection<C> {
     open: Mutex<Option<Connection<C>>>,
@@ -26,10 +26,11 @@ impl<C: Clone> SharedConnection<C> {
         self.open.lock().as_ref().filter(|open| !open.is_closed()).cloned()
     }
 
-    /// Opens a connection, unless another request does. Waiting for that one, and `open`, have `most` each.
+    /// Opens a connection, or waits for the request that is already opening one. The wait and
+    /// `open` are each limited to `most`.
     ///
     /// # Errors
-    /// Why there is none.
+    /// Returns the reason why no connection could be opened.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -55,12 +56,12 @@ impl<C: Clone> SharedConnection<C> {
         Ok(opened)
     }
 
-    /// Uses this connection no more. Another request may already have replaced it.
+    /// Stops using the connection `broken`, unless another request has already replaced it.
     pub(crate) fn discard(&self, broken: &Connection<C>) {
         self.open.lock().take_if(|open| open.is_same(broken));
     }
 
-    /// Makes the next request open a new connection. Running ones go on.
+    /// Makes the next request open a new connection. Requests in flight are not affected.
     pub(crate) fn renew(&self) {
         *self.open.lock() = None;
     }
