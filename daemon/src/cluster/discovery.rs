@@ -122,8 +122,7 @@ impl Discovery {
         self.inner.slots.lock().values().filter_map(|slot| slot.connection.clone()).collect()
     }
 
-    /// Returns the connection that discovery uses for this address, or a temporary one if none is
-    /// open.
+    /// Returns the open discovery connection to this address, or else a temporary one.
     pub async fn connect(&self, address: &str) -> Option<PeerConnection> {
         let open = self.inner.slots.lock().get(address).and_then(|slot| slot.connection.clone());
         self.reuse_or_dial(address, open).await.ok()
@@ -270,8 +269,7 @@ impl Discovery {
         }
     }
 
-    /// Waits until `learn_address` has verified the address that other nodes use for this node, and
-    /// returns it.
+    /// Waits until `learn_address` has verified another address for this node, and returns it.
     ///
     /// # Cancel safety
     /// Cancel safe.
