@@ -46,7 +46,8 @@ impl LockMachine {
         age: u64,
     ) -> Outcome {
         let RequestKey::Session { session, seq } = key else { return Outcome::SessionExpired };
-        // So each level of a grant that commands share is one session.
+        // A nested `Take` may make no other request, so that each level of a shared grant
+        // corresponds to exactly one session.
         if self.format.has(Rule::Levels) && self.has_ancestors(session) {
             let text = "a Take with ids makes no other request in its session: send another Take";
             return Outcome::Invalid(text.to_owned());
@@ -64,14 +65,14 @@ impl LockMachine {
 
     /// Grants the locks, starts to wait, or returns why neither is possible.
     pub(super) fn acquire(&mut self, step: &mut Step, request: &AcquireRequest<'_>) -> Outcome {
-        if let Some(refusal) = self.already_waits(request.session, request.owner) {
+        if let Some(refusal) = self.refuse_if_already_waiting(request.session, request.owner) {
             return refusal;
         }
-        let wants = match self.stand(request) {
+        let wants = match self.resolve_lock_statuses(request) {
             Ok(wants) => wants,
             Err(outcome) => return outcome,
         };
-        if let Some(limit) = self.over_limit(request, &wants) {
+        if let Some(limit) = self.exceeded_limit(request, &wants) {
             return Outcome::LimitReached(limit);
         }
         if wants.iter().all(|w| w.status == TicketStatus::Held || self.is_open(&w.want)) {
@@ -108,13 +109,13 @@ impl LockMachine {
     }
 
     /// Finds the locks that the owner already holds, and those that it must queue for.
-    fn stand(&self, request: &AcquireRequest<'_>) -> Result<Vec<TicketLock>, Outcome> {
+    fn resolve_lock_statuses(&self, request: &AcquireRequest<'_>) -> Result<Vec<TicketLock>, Outcome> {
         if !self.state.sessions.contains_key(&request.session) {
             return Err(Outcome::SessionExpired);
         }
         let mut wants = Vec::with_capacity(request.ask.wants.len());
         for want in &request.ask.wants {
-            let held = self.entry(request.session, request.owner, &want.lock);
+            let held = self.held_token(request.session, request.owner, &want.lock);
             let held = held.and_then(|token| Some((token, self.held(&want.lock, token)?)));
             let status = match held {
                 None => TicketStatus::Queued,
@@ -125,9 +126,9 @@ impl LockMachine {
                          convert the grant, release it first, or use another owner label",
                         request.owner,
                         want.lock.as_str(),
-                        words(held.mode),
+                        describe_mode(held.mode),
                         token.0,
-                        words(want.mode),
+                        describe_mode(want.mode),
                     )));
                 }
             };
@@ -144,8 +145,8 @@ impl LockMachine {
         Ok(wants)
     }
 
-    /// The limit that this request would exceed, as a message.
-    fn over_limit(&self, request: &AcquireRequest<'_>, wants: &[TicketLock]) -> Option<String> {
+    /// Returns an error message if this request would exceed a limit.
+    fn exceeded_limit(&self, request: &AcquireRequest<'_>, wants: &[TicketLock]) -> Option<String> {
         let session = self.state.sessions.get(&request.session)?;
         let new = wants.iter().filter(|w| w.status.is_ordinary()).count();
         if session.held + session.positions + new > GRANTS_MAX {
@@ -166,7 +167,7 @@ impl LockMachine {
         None
     }
 
-    /// True if a new request need not wait for this lock.
+    /// Returns whether a new request can be granted this lock without waiting.
     pub(super) fn is_open(&self, want: &LockSpec) -> bool {
         self.state.locks.get(&want.lock).is_none_or(|lock| lock.open_to(want.mode))
     }
@@ -181,7 +182,7 @@ impl LockMachine {
         let mut grants = Vec::with_capacity(wants.len());
         for TicketLock { want, status } in wants {
             let held = (*status == TicketStatus::Held)
-                .then(|| self.entry(to.session, to.owner, &want.lock))
+                .then(|| self.held_token(to.session, to.owner, &want.lock))
                 .flatten()
                 .and_then(|token| self.enter(to.session, &want.lock, token));
             grants.push(held.unwrap_or_else(|| self.grant(step, want, to)));
@@ -191,8 +192,8 @@ impl LockMachine {
     }
 }
 
-/// A mode as text.
-pub(super) fn words(mode: Mode) -> String {
+/// Formats a mode for error messages.
+pub(super) fn describe_mode(mode: Mode) -> String {
     match mode {
         Mode::Exclusive => "exclusive".to_owned(),
         Mode::Shared => "shared".to_owned(),

@@ -21,13 +21,16 @@ pub struct Acquire {
     /// Maximum time that the grant can be held, regardless of renewals. 0 means no limit.
     pub max_hold_ms: u64,
     /// The lease that applies while the request is queued, and until the first keep-alive after the
-    /// grant. It bounds how long a dead waiter can block the lock. 0 selects the session's lease,
-    /// and is only allowed for [`Requester::Owner`].
+    /// grant.
+    ///
+    /// It bounds how long a dead waiter can block the lock. 0 selects the session's lease, and is
+    /// only allowed for [`Requester::Owner`].
     pub waiting_ttl_ms: u64,
     /// Free-form text shown with the grant, at most [`NOTE_MAX`](super::NOTE_MAX) bytes.
     #[record(tag = 1, since = 3)]
     pub note: String,
     /// Restricts wound-wait to holders whose session has the same description as the requester's.
+    ///
     /// The request waits for all other holders, because wounding a holder ends all its waiting
     /// requests, including those for locks that the caller may not access.
     #[record(tag = 2, since = 4)]
@@ -52,8 +55,10 @@ pub enum Requester {
         session: Option<NewSession>,
         /// For nested commands, such as one `dsctl lock run` inside another: the ids of the
         /// enclosing commands, outermost first, then this command's id; at most
-        /// [`LINE_MAX`](super::LINE_MAX). The request can re-enter the locks of the enclosing
-        /// commands, and they count as waiting while it waits.
+        /// [`LINE_MAX`](super::LINE_MAX).
+        ///
+        /// The request can re-enter the locks of the enclosing commands, and they count as waiting
+        /// while it waits.
         line: Vec<u128>,
         /// Whether the client renews and closes the session itself. If so, and nested commands
         /// share the grant, the fencing token alone cannot release or renew this session's hold.

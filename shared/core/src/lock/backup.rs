@@ -1,4 +1,4 @@
-//! The beginning of a cluster, and restoring a backup into a running one.
+//! Initializes the counters of a new cluster, and restores a backup into a running cluster.
 
 use std::collections::BTreeMap;
 
@@ -23,9 +23,9 @@ impl Snapshot {
     /// `merge.rs`), or replacing it by the rules of format 1.
     ///
     /// - The backup does not know the tokens and sessions issued after it was taken. So both
-    ///   counters continue above `floor`, the [clock](crate::protocol::unique_numbers): another cluster may have
-    ///   continued from that backup, and be lost. They skip at least 2^32 where that is
-    ///   [not enough](Restore), and are never below those of `running`, which may have been
+    ///   counters continue above `floor`, the [clock](crate::protocol::unique_numbers): another
+    ///   cluster may have continued from that backup, and be lost. They skip at least 2^32 where
+    ///   that is [not enough](Restore), and are never below those of `running`, which may have been
     ///   restored from the same backup before (L1).
     /// - Cluster time continues from `running`, and all times of the backup are shifted
     ///   accordingly. Every session of the backup gets a full lease, because its client may be
@@ -64,24 +64,24 @@ impl Snapshot {
         let session = session.max(running.state.last_session);
         if running.format.has(Rule::RestoreMergesLocks) {
             let merged = std::mem::take(state).merge_with(running, (token, session));
-            return Ok(Self::of(running.format, State { index: 0, term: 0, ..merged }));
+            return Ok(Self::from_state(running.format, State { index: 0, term: 0, ..merged }));
         }
         (state.last_token, state.last_session) = (token, session);
         state.index = 0;
         state.term = 0;
-        state.move_to(running.state.now_ms);
+        state.shift_time_to(running.state.now_ms);
         for session in state.sessions.values_mut() {
             let full = state.now_ms.saturating_add(session.ttl_ms);
             session.expires_at_ms = session.expires_at_ms.max(full);
         }
-        state.keep_out(running);
+        state.block_running_grants(running);
         Ok(self)
     }
 }
 
 impl LockMachine {
-    /// Continues tokens and sessions above the base of the origin, and names the cluster, so that it
-    /// can tell its own backups from those of others. Repeating this changes nothing.
+    /// Raises the token and session counters to the base of `origin`, and names the cluster so that
+    /// it can distinguish its own backups from those of other clusters. This is idempotent.
     pub fn begin(&mut self, origin: Origin) {
         let state = &mut self.state;
         state.last_token = state.last_token.max(Token(origin.base));
@@ -90,12 +90,13 @@ impl LockMachine {
             state.history.name = origin.cluster.0;
         }
         if origin.cluster.format().has(Rule::LockHistory) {
-            // All sessions that it has opened were opened under its name.
+            // This cluster had a name before its first session, so an unnamed backup cannot be its
+            // own.
             state.history.taken_in.entry(NAMELESS).or_default();
         }
     }
 
-    /// The machine after the log entry `at`, which restores a backup into this one; see
+    /// Returns the machine that results from restoring `backup` at the log entry `at`. See
     /// [`restored_from_backup`](Snapshot::restored_from_backup).
     ///
     /// # Errors
@@ -108,21 +109,21 @@ impl LockMachine {
     ) -> Result<Self, Fault> {
         let mut running = self.outline();
         if self.format.has(Rule::RestoreAgesLeases) {
-            // The time since the last entry has passed for the leases that run here. So there is
-            // nothing left for `begin_at` to move.
+            // The time since the last entry counts against the leases of the running cluster.
+            // Advancing the clock here also leaves nothing for `start_clock_at` to shift.
             running.state.now_ms = running.state.now_ms.max(at.t_ms);
         }
         let mut machine = Self::restore(backup.restored_from_backup(&running, floor)?)?;
         machine.set_format(self.format);
         if self.format.has(Rule::RestoreMergesLocks) {
-            // The first entry after a backup may move all times, which takes long for a large
-            // state: this is the first one.
+            // The first entry after a restore may shift all times, which is slow for a large state.
+            // Apply that entry now, as part of the restore.
             machine.apply(at, &Batch::default());
         }
         Ok(machine)
     }
 
-    /// Number of locks with a grant that they do not have in `before`.
+    /// Counts the locks that have a grant which does not exist in `before`.
     pub fn locks_granted_since(&self, before: &Self) -> usize {
         let is_new = |(name, lock): &(&Name, &Lock)| {
             let known = before.state.locks.get(*name);
@@ -132,21 +133,21 @@ impl LockMachine {
         self.state.locks.iter().filter(is_new).count()
     }
 
-    /// A copy without indexes, which is cheap even for a large state: all that
-    /// [`restored_from_backup`](Snapshot::restored_from_backup) needs.
+    /// Returns a copy without indexes, which is cheap even for a large state. It contains
+    /// everything that [`restored_from_backup`](Snapshot::restored_from_backup) needs.
     #[must_use]
     pub fn outline(&self) -> Self {
         Self { state: self.state.frozen(), format: self.format, ..Self::default() }
     }
 
-    /// Starts the time of a restored backup with the first entry after it: the previous entry may
-    /// be old, and nothing in the backup may expire immediately.
-    pub(super) fn begin_at(&mut self, now_ms: u64) {
+    /// Shifts the clock of a restored backup to the time of the first entry after the restore. The
+    /// previous entry may be old, and nothing in the backup may expire immediately.
+    pub(super) fn start_clock_at(&mut self, now_ms: u64) {
         if now_ms <= self.state.now_ms || self.state.sessions.len() + self.state.locks.len() == 0 {
             return;
         }
         let mut state = self.state.canonical();
-        state.move_to(now_ms);
+        state.shift_time_to(now_ms);
         *self = Self { state, format: self.format, ..Self::default() };
         self.reindex();
     }
@@ -154,7 +155,7 @@ impl LockMachine {
 
 impl State {
     /// Sets the cluster time to `now_ms`, and shifts all times by the same difference.
-    pub(super) fn move_to(&mut self, now_ms: u64) {
+    pub(super) fn shift_time_to(&mut self, now_ms: u64) {
         let before_ms = self.now_ms;
         let moved = moved(self.now_ms, now_ms);
         self.now_ms = now_ms;
@@ -184,16 +185,16 @@ impl State {
         self.remembered.move_times(moved);
     }
 
-    /// Blocks the locks that `running` holds or has just lost for a while. Both states have the
-    /// same cluster time.
-    fn keep_out(&mut self, running: &LockMachine) {
+    /// Temporarily blocks the locks that are held or in their lock delay in `running`. Both states
+    /// must have the same cluster time.
+    fn block_running_grants(&mut self, running: &LockMachine) {
         let permits = self.permits_waited_for();
         for (name, lock) in &running.state.locks {
             let mut out = Vec::new();
             let here = self.locks.get(name);
             for (token, held) in &lock.holders {
                 let same = here.and_then(|here| here.holders.get(token));
-                if same.is_some_and(|same| same.who() == held.who() && same.mode == held.mode) {
+                if same.is_some_and(|same| same.owner_key() == held.owner_key() && same.mode == held.mode) {
                     continue;
                 }
                 let lease = running.lease_left(held.session).max(DEFAULT_LOCK_DELAY_MS);
@@ -203,19 +204,19 @@ impl State {
             }
             out.extend(lock.lost.iter().map(|(token, lost)| (*token, lost.clone())));
             for (token, lost) in out {
-                self.lose(name, token, lost, permits.get(name).copied());
+                self.add_lost_grant(name, token, lost, permits.get(name).copied());
             }
         }
     }
 
-    /// The number of permits on which the waiters of a lock agree.
+    /// Returns, for each semaphore with waiters, the total number of permits that they agree on.
     pub(super) fn permits_waited_for(&self) -> BTreeMap<Name, u32> {
         let wants = self.tickets.values().flat_map(|ticket| &ticket.wants);
         wants.filter_map(|w| Some((w.want.lock.clone(), w.want.mode.permits_of()?))).collect()
     }
 
     /// Adds a lost grant, with a new token if another cluster issued the same one.
-    fn lose(
+    fn add_lost_grant(
         &mut self,
         name: &Name,
         mut token: Token,

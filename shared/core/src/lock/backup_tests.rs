@@ -1,6 +1,7 @@
-//! Restoring by the rules of format 1, where a backup replaces the running state: no lease ends
-//! early, and no lock is granted while another client may still use it. At the end, what format 3
-//! adds to a merge.
+//! Tests restores under the rules of format 1, where a backup replaces the running state: no lease
+//! ends early, and no lock is granted while another client may still use it.
+//!
+//! The last tests cover the rules that format 3 adds to merging a backup.
 
 use super::*;
 use crate::compat::format::{Format, Rule};
@@ -15,7 +16,7 @@ fn name(text: &str) -> Name {
     Name::parse("name", text).unwrap()
 }
 
-/// A machine that starts at a cluster time.
+/// A lock machine whose clock is controlled by the test.
 struct Cluster {
     machine: LockMachine,
     index: u64,
@@ -23,7 +24,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn at(t_ms: u64) -> Self {
+    fn starting_at(t_ms: u64) -> Self {
         let mut machine = LockMachine::new();
         machine.set_format(Format::FIRST);
         Self { machine, index: 0, t_ms }
@@ -71,7 +72,7 @@ impl Cluster {
         self.acquire(who, lock, mode, (0, 0))
     }
 
-    /// Restores a backup; checks that the state can be and is canonical.
+    /// Restores a backup, and asserts that the resulting state is valid and canonical.
     fn restore(&mut self, backup: Snapshot) {
         let restored = backup.restored_from_backup(&self.machine, 0).unwrap();
         self.machine = LockMachine::restore(restored.clone()).unwrap();
@@ -86,13 +87,14 @@ impl Cluster {
     }
 }
 
-/// One new cluster after the other is made of the same backup: the first one's tokens are out there.
+/// Two successive clusters are restored from the same backup, and clients may still have tokens
+/// from the first.
 #[test]
-fn a_backup_that_is_restored_twice_gives_no_token_twice() {
-    let backup = Cluster::at(0).machine.snapshot();
+fn clusters_restored_from_the_same_backup_do_not_reuse_tokens() {
+    let backup = Cluster::starting_at(0).machine.snapshot();
     let mut last = Token(0);
     for floor in [1 << 40, (1 << 40) + (1 << 20)] {
-        let mut cluster = Cluster::at(0);
+        let mut cluster = Cluster::starting_at(0);
         let restored = backup.clone().restored_from_backup(&cluster.machine, floor).unwrap();
         cluster.machine = LockMachine::restore(restored).unwrap();
         let session = cluster.open(1);
@@ -104,8 +106,8 @@ fn a_backup_that_is_restored_twice_gives_no_token_twice() {
 }
 
 #[test]
-fn a_lock_taken_after_the_backup_is_free_only_when_its_lease_is_over() {
-    let mut cluster = Cluster::at(0);
+fn lock_acquired_after_backup_stays_blocked_until_its_lease_expires() {
+    let mut cluster = Cluster::starting_at(0);
     cluster.open(1);
     let backup = cluster.machine.snapshot();
     let late = cluster.open(2);
@@ -125,8 +127,8 @@ fn a_lock_taken_after_the_backup_is_free_only_when_its_lease_is_over() {
 }
 
 #[test]
-fn a_lease_about_to_end_and_a_delay_that_runs_keep_others_out_too() {
-    let mut cluster = Cluster::at(0);
+fn restore_keeps_expiring_and_delayed_locks_blocked_for_the_lock_delay() {
+    let mut cluster = Cluster::starting_at(0);
     let backup = cluster.machine.snapshot();
     let first = cluster.open(1);
     let second = cluster.open(2);
@@ -143,9 +145,10 @@ fn a_lease_about_to_end_and_a_delay_that_runs_keep_others_out_too() {
     assert!(matches!(cluster.take((other, 3), "y", Mode::Shared), Outcome::Granted(_)));
 }
 
-/// A holder with a longest hold, one who waits for it, and 9 s of their lease gone.
-fn with_waiter(t_ms: u64) -> (Cluster, SessionId) {
-    let mut cluster = Cluster::at(t_ms);
+/// Returns a cluster with a holder that has a maximum hold time, and one waiter. 9 s of their
+/// session's lease have elapsed.
+fn cluster_with_waiter(t_ms: u64) -> (Cluster, SessionId) {
+    let mut cluster = Cluster::starting_at(t_ms);
     let session = cluster.open(1);
     cluster.acquire((session, 1), "x", Mode::Exclusive, (0, 20_000));
     cluster.pause(9_000);
@@ -154,10 +157,10 @@ fn with_waiter(t_ms: u64) -> (Cluster, SessionId) {
 }
 
 #[test]
-fn sessions_of_an_older_or_newer_backup_have_a_full_lease_on_the_running_time() {
+fn restored_sessions_get_a_full_lease_regardless_of_the_backup_clock() {
     for (backed_up_at, runs_at) in [(0, 5_000_000), (5_000_000, 40), (700, 700)] {
-        let (source, session) = with_waiter(backed_up_at);
-        let mut cluster = Cluster::at(runs_at);
+        let (source, session) = cluster_with_waiter(backed_up_at);
+        let mut cluster = Cluster::starting_at(runs_at);
         cluster.pause(0);
         cluster.restore(source.machine.snapshot());
         assert_eq!(cluster.machine.now_ms(), runs_at);
@@ -178,8 +181,8 @@ fn sessions_of_an_older_or_newer_backup_have_a_full_lease_on_the_running_time() 
 }
 
 #[test]
-fn a_holder_of_the_backup_goes_on_without_a_delay() {
-    let (mut cluster, session) = with_waiter(0);
+fn holder_in_the_backup_keeps_its_lock_without_a_lock_delay() {
+    let (mut cluster, session) = cluster_with_waiter(0);
     let backup = cluster.machine.snapshot();
     cluster.restore(backup);
     let lock = cluster.machine.get("x").unwrap();
@@ -195,11 +198,11 @@ fn a_holder_of_the_backup_goes_on_without_a_delay() {
 }
 
 #[test]
-fn equal_tokens_and_other_permits_of_another_cluster_do_not_mix() {
-    let mut source = Cluster::at(0);
+fn restore_blocks_a_semaphore_whose_token_and_permit_count_conflict() {
+    let mut source = Cluster::starting_at(0);
     let theirs = source.open(1);
     source.take((theirs, 1), "x", Mode::Permits { take: 1, of: 3 });
-    let mut cluster = Cluster::at(0);
+    let mut cluster = Cluster::starting_at(0);
     let ours = cluster.open(1);
     cluster.take((ours, 2), "x", Mode::Permits { take: 1, of: 5 });
     cluster.restore(source.machine.snapshot());
@@ -211,10 +214,10 @@ fn equal_tokens_and_other_permits_of_another_cluster_do_not_mix() {
     assert_eq!(cluster.machine.get("x"), None, "nothing is left of a free lock");
 }
 
-/// Among a million locks nobody looks for the few that are waited for.
+/// Listing the few locks that have waiters must not require a scan of all locks.
 #[test]
-fn the_locks_that_are_waited_for_are_known() {
-    let mut cluster = Cluster::at(0);
+fn locks_with_waiters_are_indexed() {
+    let mut cluster = Cluster::starting_at(0);
     let holder = cluster.open(1);
     let waiter = cluster.open(2);
     for n in 0..100 {
@@ -240,13 +243,13 @@ fn the_locks_that_are_waited_for_are_known() {
 }
 
 impl Cluster {
-    fn of(format: Format, t_ms: u64) -> Self {
-        let mut cluster = Self::at(t_ms);
+    fn with_format(format: Format, t_ms: u64) -> Self {
+        let mut cluster = Self::starting_at(t_ms);
         cluster.machine.set_format(format);
         cluster
     }
 
-    /// Restores a backup as a node does, when the clock has that number.
+    /// Merges a backup as a node does, with `clock` as the floor for the counters.
     fn merge(&mut self, backup: &Snapshot, clock: u64) {
         self.index += 1;
         let at = LogPosition { index: self.index, term: 1, t_ms: self.t_ms };
@@ -255,7 +258,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_restore_jumps_ahead_of_the_clock_only_if_the_backup_is_ahead_of_it() {
+fn restored_counters_exceed_the_clock_only_if_the_backup_is_ahead_of_it() {
     const LAST: u64 = 1 << 50;
     for (format, clock, last) in [
         (Rule::RestoreFollowsClock.since(), LAST + 9, LAST + 9),
@@ -264,9 +267,9 @@ fn a_restore_jumps_ahead_of_the_clock_only_if_the_backup_is_ahead_of_it() {
         (Rule::RestoreMergesLocks.since(), LAST - 9, LAST + RESTORE_GAP),
         (Rule::RestoreMergesLocks.since(), LAST + 9, LAST + RESTORE_GAP),
     ] {
-        let mut lost = Cluster::of(format, 0);
+        let mut lost = Cluster::with_format(format, 0);
         lost.request(RequestKey::Detached(1), Command::RaiseToken { to: Token(LAST) });
-        let mut cluster = Cluster::of(format, 0);
+        let mut cluster = Cluster::with_format(format, 0);
         cluster.merge(&lost.machine.snapshot(), clock);
         assert_eq!(cluster.machine.counts().last_token, Token(last), "{format}");
         assert_eq!(cluster.open(2), SessionId(last + 1), "{format}");
@@ -274,12 +277,12 @@ fn a_restore_jumps_ahead_of_the_clock_only_if_the_backup_is_ahead_of_it() {
 }
 
 #[test]
-fn a_restore_moves_no_live_lease_and_gives_those_of_the_backup_a_full_one() {
+fn restore_keeps_live_leases_and_gives_restored_sessions_a_full_lease() {
     for (format, left) in
         [(Rule::RestoreAgesLeases.since(), TTL - 9_000), (Rule::RestoreMergesLocks.since(), TTL)]
     {
-        let mut lost = Cluster::of(format, 0);
-        let mut cluster = Cluster::of(format, 500);
+        let mut lost = Cluster::with_format(format, 0);
+        let mut cluster = Cluster::with_format(format, 500);
         let old = lost.open(2);
         let new = cluster.open(4);
         lost.take((old, 1), "old", Mode::Exclusive);
@@ -291,13 +294,14 @@ fn a_restore_moves_no_live_lease_and_gives_those_of_the_backup_a_full_one() {
     }
 }
 
-/// After one merge `x` and `y` have the same token. Only `x` does not come back in the next.
+/// After the first merge, `x` and `y` have the same token. The second merge drops only the grant of
+/// `x`.
 #[test]
-fn a_grant_that_is_lost_takes_none_of_another_lock_along() {
+fn dropped_grant_does_not_invalidate_another_lock_with_the_same_token() {
     for (format, is_kept) in
         [(Rule::LostGrantsByLock.since(), true), (Rule::RestoreMergesLocks.since(), false)]
     {
-        let [mut first, mut second, mut third] = [0; 3].map(|t_ms| Cluster::of(format, t_ms));
+        let [mut first, mut second, mut third] = [0; 3].map(|t_ms| Cluster::with_format(format, t_ms));
         let sessions = [first.open(2), second.open(4), third.open(6)];
         first.take((sessions[0], 1), "x", Mode::Exclusive);
         let granted = second.take((sessions[1], 1), "y", Mode::Exclusive);
@@ -313,12 +317,12 @@ fn a_grant_that_is_lost_takes_none_of_another_lock_along() {
 }
 
 #[test]
-fn a_backup_without_a_name_is_not_that_of_a_cluster_that_was_formed_with_one() {
-    let mut lost = Cluster::at(0);
+fn unnamed_backup_is_foreign_to_a_cluster_formed_with_a_name() {
+    let mut lost = Cluster::starting_at(0);
     let session = lost.open(2);
     lost.take((session, 1), "x", Mode::Exclusive);
     for (formed_at, comes_back) in [(1, false), (2, true), (3, true)] {
-        let mut cluster = Cluster::of(Rule::Origin.since(), 0);
+        let mut cluster = Cluster::with_format(Rule::Origin.since(), 0);
         let id = crate::node::ClusterId::formed_at(Format(formed_at), 0x700);
         cluster.machine.begin(Origin { cluster: id, base: 100 });
         (0..10).for_each(|_| cluster.pause(1));

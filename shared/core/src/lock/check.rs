@@ -17,8 +17,8 @@ use crate::superseded_lock_command;
 /// before it appends the request; the machine is safe without it, and answers `Invalid`.
 ///
 /// # Errors
-/// `InvalidArgument`, or `LimitReached` for excessive values: the message has the value, the hint
-/// the fix.
+/// Returns `InvalidArgument`, or `LimitReached` for excessive values. The message names the value,
+/// and the hint suggests a fix.
 pub fn check(request: &Request) -> Result<(), Fault> {
     let command = request.command.current();
     check_key(request, &command)?;
@@ -32,21 +32,21 @@ pub(super) fn check_key(request: &Request, command: &Command) -> Result<(), Faul
     let opens_session = matches!(command, Command::Lock(ask) if ask.new_session().is_some());
     match (request.key, command) {
         (RequestKey::Session { seq: 0, .. }, _) => {
-            Err(invalid("seq 0 is not a request number", "number a session's requests from 1"))
+            Err(invalid_argument("seq 0 is not a request number", "number a session's requests from 1"))
         }
-        (RequestKey::Session { seq, .. }, _) if first > seq => Err(invalid(
+        (RequestKey::Session { seq, .. }, _) if first > seq => Err(invalid_argument(
             format!("first_outstanding {first} is above the request's own seq {seq}"),
             "a request that is sent is still outstanding",
         )),
-        (RequestKey::Detached(_), _) if first != 0 => Err(invalid(
+        (RequestKey::Detached(_), _) if first != 0 => Err(invalid_argument(
             format!("first_outstanding is {first} with a detached key"),
             "it must be 0: only sessions number their requests",
         )),
-        (RequestKey::Session { .. }, _) if opens_session => Err(invalid(
+        (RequestKey::Session { .. }, _) if opens_session => Err(invalid_argument(
             "Take has a session's key",
             "use a detached key: it opens a session of its own",
         )),
-        (RequestKey::Session { .. }, Command::OpenSession { .. }) => Err(invalid(
+        (RequestKey::Session { .. }, Command::OpenSession { .. }) => Err(invalid_argument(
             "OpenSession has a session's key",
             "use a detached key: the session does not exist yet",
         )),
@@ -57,10 +57,10 @@ pub(super) fn check_key(request: &Request, command: &Command) -> Result<(), Faul
             | Command::CloseLater { .. }
             | Command::Acknowledge { .. },
         ) if !opens_session => {
-            Err(invalid("this command has a detached key", "open a session and use a key of it"))
+            Err(invalid_argument("this command has a detached key", "open a session and use a key of it"))
         }
         (RequestKey::Detached(_), Command::Release { token: None, .. }) => {
-            Err(invalid("a release has neither a token nor a session", "name the grant's token"))
+            Err(invalid_argument("a release has neither a token nor a session", "name the grant's token"))
         }
         _ => Ok(()),
     }
@@ -85,7 +85,7 @@ pub(super) fn check_command(command: &Command) -> Result<(), Fault> {
             check_wait(*wait_ms)?;
             check_conversion(*to)
         }
-        Command::Release { token: None, owner: None, .. } => Err(invalid(
+        Command::Release { token: None, owner: None, .. } => Err(invalid_argument(
             "a release names neither a token nor an owner",
             "name the grant's token, or the owner label that holds it",
         )),
@@ -95,7 +95,7 @@ pub(super) fn check_command(command: &Command) -> Result<(), Fault> {
             Err(Fault::new(Code::LimitReached, message)
                 .hint(format!("at most {AWAITED_MAX} can be")))
         }
-        Command::RaiseToken { to } if *to > TOKEN_MAX => Err(invalid(
+        Command::RaiseToken { to } if *to > TOKEN_MAX => Err(invalid_argument(
             format!("the counter of tokens cannot be raised to {}", to.0),
             format!("at most {} is possible: a script counts up to there exactly", TOKEN_MAX.0),
         )),
@@ -119,7 +119,7 @@ fn check_acquire(request: &Acquire) -> Result<(), Fault> {
     new.map_or(Ok(()), |new| check_text("the session's description", &new.meta))?;
     check_wait(request.wait_ms)?;
     if let Requester::Take { line, .. } = &request.requester {
-        check_line(line)?;
+        check_nesting_depth(line)?;
     }
     check_note(&request.note)?;
     check_wants(&request.wants)
@@ -129,13 +129,13 @@ fn check_conversion(to: Mode) -> Result<(), Fault> {
     if !matches!(to, Mode::Permits { .. }) {
         return Ok(());
     }
-    Err(invalid(
+    Err(invalid_argument(
         "a grant cannot be converted to permits",
         "convert to shared or exclusive, or release and acquire",
     ))
 }
 
-fn check_line(line: &[u128]) -> Result<(), Fault> {
+fn check_nesting_depth(line: &[u128]) -> Result<(), Fault> {
     if line.len() <= LINE_MAX {
         return Ok(());
     }
@@ -146,18 +146,18 @@ fn check_line(line: &[u128]) -> Result<(), Fault> {
 /// Checks the length of a grant's note.
 ///
 /// # Errors
-/// `InvalidArgument`: no retry can help.
+/// Returns `InvalidArgument` if the note is too long.
 pub fn check_note(note: &str) -> Result<(), Fault> {
     if note.len() <= NOTE_MAX {
         return Ok(());
     }
     let message = format!("the note is {} bytes long", note.len());
-    Err(invalid(message, format!("at most {NOTE_MAX} bytes")))
+    Err(invalid_argument(message, format!("at most {NOTE_MAX} bytes")))
 }
 
 fn check_wants(wants: &[LockSpec]) -> Result<(), Fault> {
     if wants.is_empty() {
-        return Err(invalid("no lock is named", format!("name 1 to {GROUP_MAX} locks")));
+        return Err(invalid_argument("no lock is named", format!("name 1 to {GROUP_MAX} locks")));
     }
     if wants.len() > GROUP_MAX {
         let message = format!("{} locks in one request", wants.len());
@@ -167,7 +167,7 @@ fn check_wants(wants: &[LockSpec]) -> Result<(), Fault> {
     let mut names: BTreeSet<&Name> = BTreeSet::new();
     for want in wants {
         if wants.len() > 1 && !names.insert(&want.lock) {
-            return Err(invalid(
+            return Err(invalid_argument(
                 format!("lock {:?} is named twice", want.lock.as_str()),
                 "name each lock of a group once",
             ));
@@ -180,7 +180,7 @@ fn check_wants(wants: &[LockSpec]) -> Result<(), Fault> {
 fn check_mode(want: &LockSpec) -> Result<(), Fault> {
     let Mode::Permits { take, of } = want.mode else { return Ok(()) };
     if take == 0 || take > of {
-        return Err(invalid(
+        return Err(invalid_argument(
             format!("{take} of {of} permits of lock {:?}", want.lock.as_str()),
             "take at least 1 permit and at most as many as there are",
         ));
@@ -192,7 +192,7 @@ fn check_ttl(ttl_ms: u64) -> Result<(), Fault> {
     if (MIN_TTL_MS..=DAY_MS).contains(&ttl_ms) {
         return Ok(());
     }
-    Err(invalid(
+    Err(invalid_argument(
         format!("a lease of {ttl_ms} ms is not between {MIN_TTL_MS} ms and {DAY_MS} ms (24 h)"),
         "ask for one that is, and renew it for as long as you need the lock",
     ))
@@ -202,7 +202,7 @@ fn check_wait(wait_ms: u64) -> Result<(), Fault> {
     if wait_ms <= DAY_MS {
         return Ok(());
     }
-    Err(invalid(
+    Err(invalid_argument(
         format!("a wait of {wait_ms} ms is longer than {DAY_MS} ms (24 h)"),
         "wait less, then ask again",
     ))
@@ -216,6 +216,6 @@ fn check_text(what: &str, text: &str) -> Result<(), Fault> {
     Err(Fault::new(Code::LimitReached, message).hint(format!("at most {META_MAX} bytes")))
 }
 
-fn invalid(message: impl Into<String>, hint: impl Into<String>) -> Fault {
+fn invalid_argument(message: impl Into<String>, hint: impl Into<String>) -> Fault {
     Fault::new(Code::InvalidArgument, message).hint(hint)
 }

@@ -15,7 +15,7 @@ use crate::protocol::name::Name;
 pub const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// Default lease of a session.
 pub const DEFAULT_TTL_MS: u64 = 15_000;
-/// Minimum lease, whatever the timers are.
+/// Minimum lease duration, regardless of the configured timers.
 pub const MIN_TTL_MS: u64 = 1_000;
 /// Default delay after a lease expired or a lock was taken by force.
 pub const DEFAULT_LOCK_DELAY_MS: u64 = 1_000;
@@ -27,9 +27,10 @@ pub const WAITERS_MAX: usize = 1_024;
 pub const GRANTS_MAX: usize = 10_000;
 /// Maximum number of live sessions.
 pub const SESSIONS_MAX: usize = 100_000;
-/// Maximum number of ids of an owner that spans several commands.
+/// Maximum nesting depth of client commands, such as one `dsctl lock run` inside another.
 pub const LINE_MAX: usize = 16;
-/// Maximum number of expired levels that a grant remembers, for their late releases.
+/// Maximum number of expired levels that a grant remembers in order to recognize their late
+/// releases.
 pub const EXPIRED_MAX: usize = 1_024;
 /// Maximum number of locks that are held or waited for.
 pub const LOCKS_MAX: usize = 1_000_000;
@@ -156,10 +157,11 @@ pub enum Command {
         /// The request.
         target: RequestKey,
     },
-    /// Releases a grant, or one level of a re-entrant grant unless `all` is set. Needs the token,
-    /// or a session key and the owner label. If several sessions share the grant, a detached key
-    /// gives up the lease that ends first, excluding leases that their own client renews. If that
-    /// lease has already expired, the outcome is `NotHolder`.
+    /// Releases a grant, or one level of a re-entrant grant unless `all` is set.
+    ///
+    /// Needs the token, or a session key and the owner label. If several sessions share the grant,
+    /// a detached key gives up the lease that ends first, excluding leases that their own client
+    /// renews. If that lease has already expired, the outcome is `NotHolder`.
     Release {
         /// The lock.
         lock: Name,
@@ -202,8 +204,9 @@ pub enum Command {
         reason: String,
     },
     /// Confirms that the client has received the replies to all earlier requests of its session,
-    /// except for those in `awaited`, so that the cluster can discard them (session key). Since
-    /// [`Rule::Acknowledge`].
+    /// except for those in `awaited`, so that the cluster can discard them (session key).
+    ///
+    /// Since [`Rule::Acknowledge`].
     Acknowledge {
         /// Numbers of the requests that the client still waits for, at most [`AWAITED_MAX`].
         awaited: Vec<u64>,
@@ -234,13 +237,16 @@ pub enum Command {
         /// What to do if the request would have to wait.
         policy: Policy,
         /// Ids of the enclosing client commands (such as `dsctl lock run`), outermost first,
-        /// followed by the caller's own id; at most [`LINE_MAX`]. The request can re-enter their
-        /// locks, and deadlock detection counts them as waiting while it waits.
+        /// followed by the caller's own id; at most [`LINE_MAX`].
+        ///
+        /// The request can re-enter their locks, and deadlock detection counts them as waiting
+        /// while it waits.
         line: Vec<u128>,
     },
-    /// A `Take` whose client renews the session with keep-alives and closes it. If other sessions
-    /// share the grant, a request with only the token cannot release this session's hold on it.
-    /// Since [`Rule::SelfRenewingTake`].
+    /// A `Take` whose client renews the session with keep-alives and closes it.
+    ///
+    /// If other sessions share the grant, a request with only the token cannot release this
+    /// session's hold on it. Since [`Rule::SelfRenewingTake`].
     TakeAndKeep {
         /// The locks.
         wants: Vec<LockSpec>,
@@ -306,14 +312,18 @@ pub enum Command {
         max_hold_ms: u64,
         /// Free-form text shown with the grant, at most [`NOTE_MAX`] bytes.
         note: String,
-        /// A waiting request is cancelled after this long without a keep-alive. The limit applies
-        /// until the first keep-alive after the grant, which is reported as `Taken`, not `Granted`.
-        /// With 0, or in an ephemeral session, the session's lease applies instead.
+        /// A waiting request is cancelled after this long without a keep-alive.
+        ///
+        /// The limit applies until the first keep-alive after the grant, which is reported as
+        /// `Taken`, not `Granted`. With 0, or in an ephemeral session, the session's lease applies
+        /// instead.
         waiting_ttl_ms: u64,
     },
     /// A `Take` in an ephemeral session that was opened beforehand, so that the request can be
-    /// looked up by its session (session key). It uses the session's owner, and the session's lease
-    /// restarts when the locks are granted. Since [`Rule::AcquireOptions`].
+    /// looked up by its session (session key).
+    ///
+    /// It uses the session's owner, and the session's lease restarts when the locks are granted.
+    /// Since [`Rule::AcquireOptions`].
     TakeInSession {
         /// The locks.
         wants: Vec<LockSpec>,
@@ -370,7 +380,7 @@ impl Default for Settings {
 /// The result of applying a [`Batch`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Applied {
-    /// For each keep-alive the remaining time, or `None` if the session has ended.
+    /// For each keep-alive, the remaining lease, or `None` if the session has ended.
     pub keep_alives: Vec<Option<u64>>,
     /// The outcome of each request.
     pub outcomes: Vec<Outcome>,
@@ -409,6 +419,6 @@ pub struct Batch {
     pub settings: Settings,
     /// Sessions to renew, before anything expires.
     pub keep_alives: Vec<SessionId>,
-    /// The requests, which are executed in this order after that.
+    /// The requests, which are executed in order after keep-alives and expirations.
     pub requests: Vec<Request>,
 }

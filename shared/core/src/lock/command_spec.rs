@@ -1,4 +1,4 @@
-//! What nodes and clients must know of a command: its right, its format, its locks and its size.
+//! Metadata of lock commands: the required right, the minimum format, the locks and the size.
 
 use super::{Command, REMEMBER_MS};
 use crate::access::Right;
@@ -8,7 +8,7 @@ use crate::protocol::spec::{Idempotency, RequestKind, Spec};
 use crate::superseded_lock_command;
 
 impl Command {
-    /// The description of the command. Its idempotency is that with a detached key.
+    /// Returns the metadata of the command. The reported idempotency applies to a detached key.
     #[inline]
     #[doc(hidden)]
     pub fn spec(&self) -> Spec {
@@ -63,7 +63,7 @@ impl Command {
         }
     }
 
-    /// The locks that it names. `None`: it affects all locks.
+    /// Returns the locks that the command names, or `None` if it affects all locks.
     #[doc(hidden)]
     pub fn locks(&self) -> Option<Vec<&str>> {
         Some(self.lock_names()?.into_iter().map(Name::as_str).collect())
@@ -94,7 +94,7 @@ impl Command {
         })
     }
 
-    /// Approximate size in a log entry.
+    /// Returns the approximate size of the command in a log entry, in bytes.
     #[doc(hidden)]
     pub fn size(&self) -> usize {
         let variable = match self {

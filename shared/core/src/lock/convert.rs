@@ -1,6 +1,6 @@
 //! Conversion of grants to another mode.
 
-use super::acquire::words;
+use super::acquire::describe_mode;
 use super::machine::{LockMachine, Step};
 use super::mode_compatibility::Occupancy;
 use super::state::{Ticket, TicketLock, TicketOptions, TicketStatus};
@@ -24,7 +24,8 @@ impl LockMachine {
         else {
             return self.not_holder(lock);
         };
-        // It may come from a command whose lease has ended, and would change the lock under the others.
+        // The request may come from a command whose lease has expired, which must not change the
+        // mode for the other commands that share the grant.
         if !held.expired.is_empty() {
             return self.not_holder(lock);
         }
@@ -45,7 +46,7 @@ impl LockMachine {
                     max_hold_ms: 0,
                     options: TicketOptions::default(),
                 };
-                self.ask_upgrade(step, lock, token, ticket)
+                self.request_upgrade(step, lock, token, ticket)
             }
             (from, to) if from == to => {
                 Outcome::Converted(Grant { lock: lock.clone(), mode: to, token, count: held.count })
@@ -53,13 +54,13 @@ impl LockMachine {
             (from, to) => Outcome::Invalid(format!(
                 "lock {:?} is held with {} and cannot be converted to {}: release and acquire",
                 lock.as_str(),
-                words(from),
-                words(to),
+                describe_mode(from),
+                describe_mode(to),
             )),
         }
     }
 
-    fn ask_upgrade(
+    fn request_upgrade(
         &mut self,
         step: &mut Step,
         name: &Name,
@@ -69,8 +70,8 @@ impl LockMachine {
         let Some(lock) = self.state.locks.get(name) else {
             return Outcome::NotHolder { current: Vec::new() };
         };
-        // So only the newest request can close a cycle.
-        if let Some(refusal) = self.already_waits(ticket.session, &ticket.owner) {
+        // Each owner waits for at most one request, so only the newest request can close a cycle.
+        if let Some(refusal) = self.refuse_if_already_waiting(ticket.session, &ticket.owner) {
             return refusal;
         }
         let second = lock.queue.first_key_value().is_some_and(|(position, _)| !position.ordinary);
@@ -103,7 +104,7 @@ impl LockMachine {
         let count = held.count;
         step.touched.insert(name.clone());
         self.levels(name, token).for_each(|level| self.level_changed(step, level, name));
-        self.end_dependents(step, session, &owner, name, Some(Mode::Shared));
+        self.end_dependent_request(step, session, &owner, name, Some(Mode::Shared));
         Outcome::Converted(Grant { lock: name.clone(), mode: Mode::Shared, token, count })
     }
 }

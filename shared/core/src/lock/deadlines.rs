@@ -6,7 +6,7 @@ use super::state::TicketId;
 use super::{SessionId, Token};
 use crate::protocol::name::Name;
 
-/// Something with a deadline.
+/// The kinds of deadline, each with the object that it applies to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Deadline {
     /// The lease of a session.
@@ -24,9 +24,9 @@ pub(super) enum Deadline {
 }
 
 impl Deadline {
-    /// True if the deadline takes a grant away: it is postponed during the grace period of a new
-    /// term (T2).
-    fn takes_a_grant(&self) -> bool {
+    /// Returns whether the deadline revokes a grant. Such deadlines are postponed during the grace
+    /// period of a new term (T2).
+    fn revokes_grant(&self) -> bool {
         match self {
             Self::Session(_) | Self::Hold(..) | Self::Wound(..) | Self::WaitingLease(_) => true,
             Self::Delay(..) | Self::Wait(_) => false,
@@ -44,16 +44,16 @@ pub(super) struct Deadlines {
 impl Deadlines {
     /// Adds a deadline.
     pub(super) fn add(&mut self, at_ms: u64, due: Deadline) {
-        self.side(&due).insert((at_ms, due));
+        self.set_for(&due).insert((at_ms, due));
     }
 
     /// Removes a deadline, if it exists.
     pub(super) fn remove(&mut self, at_ms: u64, due: Deadline) {
-        self.side(&due).remove(&(at_ms, due));
+        self.set_for(&due).remove(&(at_ms, due));
     }
 
-    fn side(&mut self, due: &Deadline) -> &mut BTreeSet<(u64, Deadline)> {
-        if due.takes_a_grant() { &mut self.takes } else { &mut self.other }
+    fn set_for(&mut self, due: &Deadline) -> &mut BTreeSet<(u64, Deadline)> {
+        if due.revokes_grant() { &mut self.takes } else { &mut self.other }
     }
 
     /// Removes and returns the next expired deadline: first those that take grants away, then the
@@ -67,7 +67,7 @@ impl Deadlines {
         pop_before(&mut self.other, now_ms)
     }
 
-    /// Cluster time of the first deadline.
+    /// Returns the cluster time of the earliest deadline.
     pub(super) fn next(&self, no_expiry_before_ms: u64) -> Option<u64> {
         let takes = self.takes.first().map(|(at, _)| (*at).max(no_expiry_before_ms));
         let other = self.other.first().map(|(at, _)| *at);
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_term_holds_back_only_what_takes_grants() {
+    fn new_term_postpones_only_deadlines_that_revoke_grants() {
         let mut deadlines = Deadlines::default();
         deadlines.add(10, Deadline::Session(SessionId(1)));
         deadlines.add(20, Deadline::Wait(TicketId(1)));

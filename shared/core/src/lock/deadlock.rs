@@ -10,9 +10,10 @@
 //!    for permits, where a ticket waits for enough permits of several holders, but not for each of
 //!    them.
 //!
-//! When a waiter is granted its lock, this changes who is a holder and who is ahead, but not who waits
-//! for whom. So only a new ticket can close a cycle, or a grant to an owner that waits elsewhere too
-//! (`nested_waiters.rs`). Wounded grants do not count, because they end by themselves.
+//! When a waiter is granted its lock, this changes who is a holder and who is ahead, but not who
+//! waits for whom. So only a new ticket can close a cycle, or a grant to an owner that waits
+//! elsewhere too (`nested_waiters.rs`). Wounded grants do not count, because they end by
+//! themselves.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -30,18 +31,18 @@ const CYCLE_SHOWN_MAX: usize = 64;
 /// Grants that are about to be revoked: nobody waits for them forever.
 type Victims = BTreeSet<(Name, Token)>;
 
-/// True if a ticket at this queue position could be granted with this occupancy.
+/// Returns whether a ticket at this queue position could be granted with this occupancy.
 fn is_free(position: QueuePosition, mode: Mode, taken: Occupancy) -> bool {
     if position.ordinary { taken.fits(mode) } else { taken == Occupancy::ONE_SHARER }
 }
 
-/// What the search for the shortest cycle has found out about the locks that it has passed. Without
-/// this, it would go through all holders and waiters of a lock again for each of its waiters.
+/// Caches results for each lock during the search for the shortest cycle. Otherwise the search
+/// would scan all holders and waiters of a lock once for each of its waiters.
 #[derive(Default)]
 struct Visited<'a> {
     /// How far each queue has been listed for each mode.
     queues: BTreeMap<(&'a Name, Mode), QueuePosition>,
-    /// The result of [`Search::lasting`] for each lock.
+    /// The result of [`Search::waiting_holders`] for each lock.
     holders: BTreeMap<&'a Name, Vec<(Vec<TicketId>, &'a HeldGrant)>>,
 }
 
@@ -51,82 +52,86 @@ struct Search<'a> {
 }
 
 impl LockMachine {
-    /// The cycle that a new ticket closes; the ticket is already in its queues.
+    /// Returns the cycle that a new ticket closes, if any. The ticket must already be in its
+    /// queues.
     pub(super) fn find_cycle(&self, start: TicketId, victims: &Victims) -> Option<Vec<CycleStep>> {
         let search = Search { machine: self, victims };
         let ticket = self.state.tickets.get(&start)?;
         if search.nobody_waits_for(ticket) {
             return None;
         }
-        let (reached, back) = search.reach(&[start], Some((start, ticket)));
+        let (reached, back) = search.reachable_tickets(&[start], Some((start, ticket)));
         back.then(|| search.cycle_among(start, reached)).flatten()
     }
 
-    /// The cycle that contains this ticket, if any. Requests queued behind it also lead back to it.
+    /// Returns the cycle that contains this ticket, if any, including cycles through requests that
+    /// are queued behind it.
     pub(super) fn cycle_through(&self, start: TicketId) -> Option<Vec<CycleStep>> {
         let search = Search { machine: self, victims: &Victims::new() };
-        let (reached, _) = search.reach(&[start], None);
+        let (reached, _) = search.reachable_tickets(&[start], None);
         search.cycle_among(start, reached)
     }
 
-    /// The tickets that are reachable from `starts` and can never be granted. Only these can be on a
-    /// cycle, and finding them takes about as long as checking one ticket.
+    /// Returns the tickets that are reachable from `starts` and can never be granted. Only these
+    /// can be on a cycle, and finding them takes about as long as checking one ticket.
     pub(super) fn stuck_tickets(&self, starts: &[TicketId]) -> BTreeSet<TicketId> {
         let search = Search { machine: self, victims: &Victims::new() };
-        let (reached, _) = search.reach(starts, None);
-        search.reduce(reached).into_iter().map(|(id, _)| id).collect()
+        let (reached, _) = search.reachable_tickets(starts, None);
+        search.reduce_to_stuck(reached).into_iter().map(|(id, _)| id).collect()
     }
 
-    /// The request for which the holder of a grant waits.
+    /// Returns the request that the holder of a grant is waiting for, if any.
     pub(super) fn ticket_of(&self, held: &HeldGrant) -> Option<TicketId> {
         self.state.sessions.get(&held.session)?.tickets.get(&held.owner).copied()
     }
 
-    /// The requests of a holder, and of commands inside it: all must end before it can release.
+    /// Returns the waiting requests of a holder and of the commands nested in it. All of them must
+    /// end before the holder can release the grant.
     pub(super) fn tickets_of(
         &self,
         lock: &Name,
         token: Token,
         held: &HeldGrant,
     ) -> impl Iterator<Item = TicketId> + use<> {
-        self.ticket_of(held).into_iter().chain(self.waiting_inside(held.session, lock, token))
+        self.ticket_of(held).into_iter().chain(self.nested_tickets(held.session, lock, token))
     }
 }
 
 impl<'a> Search<'a> {
-    /// The cycle through `start`, if it is stuck among the tickets that it reaches.
+    /// Returns the cycle through `start`, if it is stuck among the tickets that it reaches.
     fn cycle_among(&self, start: TicketId, reached: BTreeSet<TicketId>) -> Option<Vec<CycleStep>> {
-        let stuck = self.reduce(reached);
+        let stuck = self.reduce_to_stuck(reached);
         if !stuck.iter().any(|(id, _)| *id == start) {
             return None;
         }
         self.shortest_cycle(start, &stuck)
     }
 
-    /// True if a ticket can wait for a command around it, which cannot end before it: a cycle of one.
+    /// Returns whether a ticket can wait for one of its enclosing commands. That command cannot end
+    /// before the ticket does, so the ticket alone forms a cycle.
     fn can_wait_for_itself(&self, ticket: &Ticket) -> bool {
         self.machine.format.has(Rule::NestedDeadlocks) && self.machine.has_ancestors(ticket.session)
     }
 
-    /// True if no one waits for a lock of the owner. Checks only a few grants: if there are many,
-    /// the search itself is cheaper.
+    /// Returns true if no lock of the ticket's owner has waiters. Returns false without checking if
+    /// the owner has many grants, because the full search is then cheaper.
     fn nobody_waits_for(&self, ticket: &Ticket) -> bool {
         let state = &self.machine.state;
-        self.machine.kept_by(ticket.session, &ticket.owner).all(|grants| {
+        self.machine.owner_and_enclosing_grants(ticket.session, &ticket.owner).all(|grants| {
             let is_free = |name| state.locks.get(name).is_none_or(|l: &Lock| l.queue.is_empty());
             grants.len() <= 64 && grants.keys().all(is_free)
         })
     }
 
-    /// Step 1: all tickets reachable from `starts`, and whether one waits for a lock of the owner of
-    /// the `new` ticket.
-    fn reach(
+    /// Returns all tickets reachable from `starts`, and whether any of them waits for a lock held
+    /// by the owner of the `new` ticket (step 1).
+    fn reachable_tickets(
         &self,
         starts: &[TicketId],
         new: Option<(TicketId, &Ticket)>,
     ) -> (BTreeSet<TicketId>, bool) {
         let state = &self.machine.state;
-        let own = new.iter().flat_map(|(_, new)| self.machine.kept_by(new.session, &new.owner));
+        let own = new.iter().flat_map(|(_, new)| self.machine.owner_and_enclosing_grants(new.session, &new.owner));
         let own: Vec<_> = own.collect();
         let mut seen: BTreeSet<TicketId> = starts.iter().copied().collect();
         let mut covered: BTreeMap<&Name, Option<QueuePosition>> = BTreeMap::new();
@@ -141,7 +146,7 @@ impl<'a> Search<'a> {
                         && own
                             .iter()
                             .filter_map(|grants| lock.holders.get_key_value(grants.get(name)?))
-                            .any(|(token, held)| !self.ends_by_itself(name, *token, held));
+                            .any(|(token, held)| !self.is_being_revoked(name, *token, held));
                 let (first, done) = match covered.insert(name, Some(position)) {
                     None => (true, None),
                     Some(done) => (false, done),
@@ -156,19 +161,20 @@ impl<'a> Search<'a> {
                 if first {
                     let holders = lock.holders.iter();
                     let waiting = holders
-                        .filter(|(token, held)| !self.ends_by_itself(name, **token, held))
+                        .filter(|(token, held)| !self.is_being_revoked(name, **token, held))
                         .flat_map(|(token, held)| self.machine.tickets_of(name, *token, held));
                     open.extend(waiting.filter(|t| seen.insert(*t)));
                 }
             }
         }
-        seen.retain(|id| !self.leans_on_an_ending_grant(*id));
+        seen.retain(|id| !self.depends_on_ending_grant(*id));
         (seen, back)
     }
 
-    /// Step 2: the tickets that can never be granted, with the locks at which they are stuck.
-    fn reduce(&self, tickets: BTreeSet<TicketId>) -> BTreeSet<(TicketId, &'a Name)> {
-        let mut tickets = self.without_served(tickets);
+    /// Returns the tickets that can never be granted, with the locks at which they are stuck (step
+    /// 2).
+    fn reduce_to_stuck(&self, tickets: BTreeSet<TicketId>) -> BTreeSet<(TicketId, &'a Name)> {
+        let mut tickets = self.remove_grantable(tickets);
         // Usually the remaining tickets are already stuck; only rare orders of locks need more
         // passes.
         loop {
@@ -183,7 +189,7 @@ impl<'a> Search<'a> {
 
     /// Removes tickets that can be granted after those before them have released everything. Only
     /// the affected locks are checked again, so the cost of a chain is linear.
-    fn without_served(&self, mut tickets: BTreeSet<TicketId>) -> BTreeSet<TicketId> {
+    fn remove_grantable(&self, mut tickets: BTreeSet<TicketId>) -> BTreeSet<TicketId> {
         let state = &self.machine.state;
         // The locks that each ticket still waits for, as far as known.
         let mut waits: BTreeMap<TicketId, BTreeSet<&'a Name>> = BTreeMap::new();
@@ -196,17 +202,17 @@ impl<'a> Search<'a> {
         let mut open = all.clone();
         while let Some(name) = open.pop_first() {
             let Some(lock) = state.locks.get(name) else { continue };
-            let served = self.served_at(name, lock, &tickets, &mut waits);
+            let served = self.grantable_at(name, lock, &tickets, &mut waits);
             for id in &served {
                 tickets.remove(id);
             }
-            open.extend(served.into_iter().flat_map(|id| self.touched(id, &all)));
+            open.extend(served.into_iter().flat_map(|id| self.affected_locks(id, &all)));
         }
         tickets
     }
 
-    /// The tickets that can be granted at a lock now, and wait for no other lock.
-    fn served_at(
+    /// Returns the tickets that can be granted at a lock now, and wait for no other lock.
+    fn grantable_at(
         &self,
         name: &'a Name,
         lock: &'a Lock,
@@ -214,7 +220,7 @@ impl<'a> Search<'a> {
         waits: &mut BTreeMap<TicketId, BTreeSet<&'a Name>>,
     ) -> Vec<TicketId> {
         let mut taken = Occupancy::default();
-        for (_, held) in self.lasting(name, lock, tickets) {
+        for (_, held) in self.waiting_holders(name, lock, tickets) {
             taken.add(held.mode);
         }
         let mut served = Vec::new();
@@ -235,12 +241,12 @@ impl<'a> Search<'a> {
         served
     }
 
-    /// The locks of this set that a ticket waits for or its owner holds.
-    fn touched(&self, id: TicketId, all: &BTreeSet<&'a Name>) -> Vec<&'a Name> {
+    /// Returns the locks in `all` that the ticket waits for or that its owner holds.
+    fn affected_locks(&self, id: TicketId, all: &BTreeSet<&'a Name>) -> Vec<&'a Name> {
         let state = &self.machine.state;
         let Some(ticket) = state.tickets.get(&id) else { return Vec::new() };
         let mut held: Vec<&'a Name> = Vec::new();
-        for grants in self.machine.kept_by(ticket.session, &ticket.owner) {
+        for grants in self.machine.owner_and_enclosing_grants(ticket.session, &ticket.owner) {
             if grants.len() < all.len() {
                 held.extend(grants.keys().filter_map(|name| all.get(name).copied()));
             } else {
@@ -250,7 +256,7 @@ impl<'a> Search<'a> {
         held.into_iter().chain(ticket.positions(id).map(|(name, ..)| name)).collect()
     }
 
-    /// The tickets that could not be granted even if all other owners released everything.
+    /// Returns the tickets that could not be granted even if all other owners released everything.
     fn stuck_among(&self, tickets: &BTreeSet<TicketId>) -> BTreeSet<(TicketId, &'a Name)> {
         let state = &self.machine.state;
         let names: BTreeSet<&'a Name> = tickets
@@ -262,7 +268,7 @@ impl<'a> Search<'a> {
         for name in names {
             let Some(lock) = state.locks.get(name) else { continue };
             let mut taken = Occupancy::default();
-            for (_, held) in self.lasting(name, lock, tickets) {
+            for (_, held) in self.waiting_holders(name, lock, tickets) {
                 taken.add(held.mode);
             }
             for (position, mode) in &lock.queue {
@@ -272,8 +278,9 @@ impl<'a> Search<'a> {
                 if !is_free(*position, *mode, taken) {
                     stuck.insert((position.ticket, name));
                 } else if state.tickets.get(&position.ticket).is_some_and(|t| t.wants.len() == 1) {
-                    // It waits for no other lock, so it will be granted and release everything.
-                    // Finding this out step by step would need as many passes as there are waiters.
+                    // This ticket waits for no other lock, so it will be granted and then release
+                    // everything. Without this shortcut, the reduction would need one pass for each
+                    // waiter.
                     continue;
                 }
                 taken.add(*mode);
@@ -282,7 +289,7 @@ impl<'a> Search<'a> {
         stuck
     }
 
-    /// The shortest path from the ticket over stuck tickets back to its owner.
+    /// Returns the shortest path from `start` through stuck tickets back to its owner.
     fn shortest_cycle(
         &self,
         start: TicketId,
@@ -293,9 +300,9 @@ impl<'a> Search<'a> {
         let mut open = VecDeque::from([start]);
         let mut visited = Visited::default();
         while let Some(id) = open.pop_front() {
-            for (next, name) in self.in_the_way(id, &ids, stuck, &mut visited) {
+            for (next, name) in self.blocking_tickets(id, &ids, stuck, &mut visited) {
                 if next == start {
-                    return Some(self.spell(start, id, name, &came));
+                    return Some(self.build_cycle_steps(start, id, name, &came));
                 }
                 if let std::collections::btree_map::Entry::Vacant(entry) = came.entry(next) {
                     entry.insert((id, name));
@@ -306,9 +313,9 @@ impl<'a> Search<'a> {
         None
     }
 
-    /// The stuck tickets whose owners hold, or are ahead at, the lock at which this ticket is
-    /// stuck. Leaves out the waiters that an earlier call has returned.
-    fn in_the_way(
+    /// Returns the stuck tickets that block ticket `id`, because their owners hold a lock at which
+    /// it is stuck, or are ahead in its queue. Omits waiters returned by an earlier call.
+    fn blocking_tickets(
         &self,
         id: TicketId,
         ids: &BTreeSet<TicketId>,
@@ -322,12 +329,12 @@ impl<'a> Search<'a> {
             let Some(lock) = state.locks.get(name).filter(|_| stuck.contains(&(id, name))) else {
                 continue;
             };
-            let lasting = || self.lasting(name, lock, ids).collect();
+            let lasting = || self.waiting_holders(name, lock, ids).collect();
             let holders = visited.holders.entry(name).or_insert_with(lasting).iter();
             let holders = holders.filter(|(_, held)| held.mode.conflicts(mode));
             // An upgrade does not wait for the grant that it converts.
             let itself = self.can_wait_for_itself(ticket);
-            let holders = holders.filter(|(_, held)| !itself || held.who() != ticket.who());
+            let holders = holders.filter(|(_, held)| !itself || held.owner_key() != ticket.owner_key());
             let holders = holders.flat_map(|(waiting, _)| waiting).copied();
             let holders = holders.filter(|other| itself || *other != id);
             let done = visited.queues.get(&(name, mode)).copied();
@@ -341,8 +348,9 @@ impl<'a> Search<'a> {
         found
     }
 
-    /// The holders that wait with some of `tickets`, and whose grants do not end by themselves.
-    fn lasting(
+    /// Returns the holders of a lock that are waiting for any of `tickets`, except those whose
+    /// grants are about to be revoked.
+    fn waiting_holders(
         &self,
         name: &'a Name,
         lock: &'a Lock,
@@ -350,7 +358,7 @@ impl<'a> Search<'a> {
     ) -> impl Iterator<Item = (Vec<TicketId>, &'a HeldGrant)> {
         lock.holders
             .iter()
-            .filter(|(token, held)| !self.ends_by_itself(name, **token, held))
+            .filter(|(token, held)| !self.is_being_revoked(name, **token, held))
             .map(|(token, held)| {
                 let waiting = self.machine.tickets_of(name, *token, held);
                 let waiting = waiting.filter(|id| tickets.contains(id));
@@ -359,26 +367,28 @@ impl<'a> Search<'a> {
             .filter(|(waiting, _)| !waiting.is_empty())
     }
 
-    /// True for a ticket that depends on a grant that will end by itself; the ticket then ends too.
-    fn leans_on_an_ending_grant(&self, id: TicketId) -> bool {
+    /// Returns whether the ticket depends on a grant that is about to be revoked, in which case the
+    /// ticket ends too.
+    fn depends_on_ending_grant(&self, id: TicketId) -> bool {
         let state = &self.machine.state;
         let Some(ticket) = state.tickets.get(&id) else { return false };
         ticket.wants.iter().filter(|w| !w.status.is_ordinary()).any(|w| {
             let name = &w.want.lock;
             let held = self
                 .machine
-                .entry(ticket.session, &ticket.owner, name)
+                .held_token(ticket.session, &ticket.owner, name)
                 .and_then(|token| Some((token, self.machine.held(name, token)?)));
-            held.is_some_and(|(token, held)| self.ends_by_itself(name, token, held))
+            held.is_some_and(|(token, held)| self.is_being_revoked(name, token, held))
         })
     }
 
-    fn ends_by_itself(&self, name: &Name, token: Token, held: &HeldGrant) -> bool {
+    fn is_being_revoked(&self, name: &Name, token: Token, held: &HeldGrant) -> bool {
         held.wound.is_some()
             || (!self.victims.is_empty() && self.victims.contains(&(name.clone(), token)))
     }
 
-    fn spell(
+    /// Reconstructs the steps of a cycle from the predecessors that the search recorded in `came`.
+    fn build_cycle_steps(
         &self,
         start: TicketId,
         last: TicketId,

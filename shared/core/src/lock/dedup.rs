@@ -9,7 +9,7 @@ use crate::protocol::name::Name;
 
 /// Once this many outcomes without a live session are stored, further refusals of that kind omit
 /// their list of holders. Otherwise a client that polls a semaphore would fill the memory.
-const WHOLE_REFUSALS_MAX: usize = 1_000;
+const FULL_REFUSALS_MAX: usize = 1_000;
 
 const fn lock_holders_in_refusal_mut(outcome: &mut Outcome) -> Option<&mut Vec<Holder>> {
     if let Outcome::WouldBlock { holders, delay: None } | Outcome::NotHolder { current: holders } =
@@ -35,20 +35,20 @@ impl LockMachine {
                     saved => saved.cloned(),
                 },
                 None if *session > self.state.last_session => None,
-                None => Some(self.of_ended_session(key)),
+                None => Some(self.outcome_for_ended_session(key)),
             },
         };
         known.map_or(Lookup::Unknown, Lookup::Done)
     }
 
-    /// The saved answer to a repetition; `None` for a new request.
-    pub(super) fn recall(&mut self, request: &Request) -> Option<Outcome> {
+    /// Returns the saved outcome of a repeated request, or `None` for a new request.
+    pub(super) fn outcome_if_repeated(&mut self, request: &Request) -> Option<Outcome> {
         let key = request.key;
         if let RequestKey::Session { session, .. } = key
             && let Some(live) = self.state.sessions.get_mut(&session)
         {
             if self.format.has(Rule::Acknowledge) {
-                live.saved.pass(request.first_outstanding);
+                live.saved.discard_below(request.first_outstanding);
             } else {
                 live.saved.raise_floor(request.first_outstanding);
             }
@@ -62,7 +62,7 @@ impl LockMachine {
             );
         };
         let Some(live) = self.state.sessions.get(&session) else {
-            return Some(self.with_current_holders(request, self.of_ended_session(&key)));
+            return Some(self.with_current_holders(request, self.outcome_for_ended_session(&key)));
         };
         match live.saved.get(seq) {
             None => live.saved.is_stale(seq).then_some(Outcome::StaleSeq),
@@ -70,35 +70,35 @@ impl LockMachine {
         }
     }
 
-    fn of_ended_session(&self, key: &RequestKey) -> Outcome {
+    fn outcome_for_ended_session(&self, key: &RequestKey) -> Outcome {
         self.state.remembered.get(key).cloned().unwrap_or(Outcome::SessionExpired)
     }
 
-    /// Saves the outcome of a request for repetitions.
+    /// Saves the outcome of a request, so that a retry gets the same answer.
     pub(super) fn save(&mut self, key: RequestKey, outcome: Outcome) {
         if let RequestKey::Session { session, seq } = key
             && let Some(live) = self.state.sessions.get_mut(&session)
         {
-            live.saved.keep(seq, outcome);
-            live.saved.make_room(self.format);
+            live.saved.store(seq, outcome);
+            live.saved.trim_to_capacity(self.format);
         } else {
             self.remember(self.state.now_ms, key, outcome);
         }
     }
 
     fn omits_holders_from_stored_refusals(&self) -> bool {
-        self.format.has(Rule::CompactRefusals) && self.state.remembered.len() >= WHOLE_REFUSALS_MAX
+        self.format.has(Rule::CompactRefusals) && self.state.remembered.len() >= FULL_REFUSALS_MAX
     }
 
     /// Stores the outcome of a request that has no live session, so that a retry is not executed
-    /// again. A refusal may lose its list of holders; see [`WHOLE_REFUSALS_MAX`].
+    /// again. A refusal may lose its list of holders; see [`FULL_REFUSALS_MAX`].
     pub(super) fn remember(&mut self, now_ms: u64, key: RequestKey, mut outcome: Outcome) {
         if self.omits_holders_from_stored_refusals()
             && let Some(holders) = lock_holders_in_refusal_mut(&mut outcome)
         {
             *holders = Vec::new();
         }
-        self.state.remembered.keep(now_ms, key, outcome);
+        self.state.remembered.store(now_ms, key, outcome);
     }
 
     /// Fills in the current holders of a refusal that lists none, as long as new refusals are being
@@ -154,7 +154,7 @@ impl LockMachine {
         self.withdraw(step, target, &EndReason::released())
     }
 
-    /// Cancels a request, whoever has asked for that.
+    /// Cancels a request without checking that the caller owns it.
     pub(super) fn withdraw(
         &mut self,
         step: &mut Step,
@@ -165,7 +165,8 @@ impl LockMachine {
             self.settle(step, *ticket, Outcome::Cancelled);
             return Outcome::Cancelled;
         }
-        // A session that is not ephemeral has other requests too.
+        // Only an ephemeral session ends with the request, because any other session may have
+        // further requests.
         let is_take = session_of(target).is_none_or(|session| self.is_ephemeral(session));
         match self.lookup(&target) {
             Lookup::Done(Outcome::Taken { session, .. }) if is_take => {
@@ -175,7 +176,7 @@ impl LockMachine {
             }
             Lookup::Done(Outcome::Granted(grants) | Outcome::Taken { grants, .. }) => {
                 for grant in grants {
-                    self.leave(step, &grant.lock, grant.token, false, end);
+                    self.release_one_or_all(step, &grant.lock, grant.token, false, end);
                 }
                 self.save(target, Outcome::Cancelled);
                 Outcome::Cancelled

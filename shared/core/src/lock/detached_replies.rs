@@ -1,5 +1,5 @@
-//! Saved outcomes without a live session: those of detached keys, and the last ones of sessions
-//! that ended by themselves. Limited in number and by cluster time.
+//! Saved outcomes of requests that have no live session: requests with detached keys, and the last
+//! requests of ephemeral sessions. They are limited in number and in age.
 
 use std::collections::BTreeSet;
 
@@ -10,9 +10,10 @@ use super::{Outcome, RequestKey};
 use crate::collections::tree::Tree;
 use crate::limits::tunable_limit::TunableLimit;
 
-/// How long such an outcome is kept: after that, a repetition counts as a new request.
+/// How long the outcome of a request without a live session is kept. After that, a retry counts as
+/// a new request.
 pub const REMEMBER_MS: u64 = 10 * 60 * 1000;
-/// Maximum number of such outcomes; the oldest are deleted first.
+/// Maximum number of saved outcomes without a live session. The oldest are deleted first.
 pub static REMEMBER_MAX: TunableLimit = TunableLimit::new("lock: remembered answers", 64, 100_000);
 
 /// The outcomes, indexed by key and by age.
@@ -28,7 +29,7 @@ pub(super) struct DetachedReplies {
 
 impl DetachedReplies {
     /// Saves an outcome; replaces an earlier one of the same key.
-    pub(super) fn keep(&mut self, now_ms: u64, key: RequestKey, outcome: Outcome) {
+    pub(super) fn store(&mut self, now_ms: u64, key: RequestKey, outcome: Outcome) {
         self.memory += outcome_bytes(&outcome);
         if let Some((since, earlier)) = self.by_key.insert(key, (now_ms, outcome)) {
             self.memory = self.memory.saturating_sub(outcome_bytes(&earlier));
@@ -37,12 +38,12 @@ impl DetachedReplies {
         self.by_age.insert((now_ms, key));
     }
 
-    /// The outcome of a request, if it is still saved.
+    /// Returns the outcome of a request, if it is still saved.
     pub(super) fn get(&self, key: &RequestKey) -> Option<&Outcome> {
         self.by_key.get(key).map(|(_, outcome)| outcome)
     }
 
-    /// Deletes outcomes that are too old or too many.
+    /// Deletes expired outcomes, and the oldest ones while the capacity is exceeded.
     pub(super) fn prune(&mut self, now_ms: u64) {
         while let Some((since, key)) = self.by_age.first().copied() {
             let old = since.saturating_add(REMEMBER_MS) <= now_ms;
@@ -61,7 +62,7 @@ impl DetachedReplies {
         self.memory
     }
 
-    /// Number of saved outcomes.
+    /// Returns the number of saved outcomes.
     pub(super) fn len(&self) -> usize {
         self.by_key.len()
     }
@@ -71,14 +72,14 @@ impl DetachedReplies {
         self.by_key.is_shared_with(&other.by_key)
     }
 
-    /// A copy without the index by age.
+    /// Returns a copy without the index by age.
     pub(super) fn canonical(&self) -> Self {
         Self { by_key: self.by_key.clone(), ..Self::default() }
     }
 
     /// Adds the `wanted` outcomes of another state, unless their keys exist here. Call
     /// [`reindex`](Self::reindex) afterwards.
-    pub(super) fn take_in(
+    pub(super) fn merge_from(
         &mut self,
         other: Self,
         wanted: impl Fn(&RequestKey, &mut Outcome) -> bool,
@@ -113,30 +114,30 @@ mod tests {
     use crate::protocol::name::Name;
 
     #[test]
-    fn forgets_by_age_and_by_number() {
+    fn outcomes_are_pruned_by_age_and_by_count() {
         let mut kept = DetachedReplies::default();
         let key = |n: usize| RequestKey::Detached(n.try_into().unwrap());
-        kept.keep(0, key(0), Outcome::Timeout);
-        kept.keep(5, key(0), Outcome::Cancelled);
-        kept.keep(6, key(1), Outcome::Timeout);
+        kept.store(0, key(0), Outcome::Timeout);
+        kept.store(5, key(0), Outcome::Cancelled);
+        kept.store(6, key(1), Outcome::Timeout);
         kept.prune(REMEMBER_MS + 4);
         assert_eq!(kept.get(&key(0)), Some(&Outcome::Cancelled), "kept anew at 5");
         kept.prune(REMEMBER_MS + 5);
         assert_eq!((kept.get(&key(0)), kept.len()), (None, 1));
         for n in 2..REMEMBER_MAX.get() + 10 {
-            kept.keep(7, key(n), Outcome::Timeout);
+            kept.store(7, key(n), Outcome::Timeout);
         }
         kept.prune(8);
         assert_eq!((kept.len(), kept.get(&key(1))), (REMEMBER_MAX.get(), None));
     }
 
     #[test]
-    fn an_outcome_counts_with_all_its_grants() {
+    fn memory_estimate_includes_all_grants_of_an_outcome() {
         let lock = Name::parse("lock", &"x".repeat(100)).unwrap();
         let grant = Grant { lock, mode: Mode::Exclusive, token: Token(1), count: 1 };
         let mut kept = DetachedReplies::default();
-        kept.keep(0, RequestKey::Detached(1), Outcome::Timeout);
-        kept.keep(0, RequestKey::Detached(1), Outcome::Granted(vec![grant; 64]));
+        kept.store(0, RequestKey::Detached(1), Outcome::Timeout);
+        kept.store(0, RequestKey::Detached(1), Outcome::Granted(vec![grant; 64]));
         assert!(kept.memory() > 6_400);
         let mut read = kept.canonical();
         read.reindex();

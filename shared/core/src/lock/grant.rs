@@ -29,14 +29,14 @@ pub(super) struct EndReason {
 }
 
 impl EndReason {
-    /// A release by the owner.
+    /// Returns the end reason for a release by the owner, which has no lock delay.
     pub(super) fn released() -> Self {
         Self { why: "released".to_owned(), delay: None }
     }
 }
 
 impl LockMachine {
-    /// Grants a free lock to `to`. The caller must update the run of the lock.
+    /// Grants a free lock to `to`. The caller must then call `refresh_run` on the lock.
     pub(super) fn grant(&mut self, step: &mut Step, want: &LockSpec, to: Grantee<'_>) -> Grant {
         let token = self.new_token();
         let hold_until_ms =
@@ -63,7 +63,7 @@ impl LockMachine {
             lock.count_user(want.mode);
         });
         if let Some(session) = self.state.sessions.get_mut(&to.session) {
-            session.note_grant(to.owner, &want.lock, token);
+            session.record_grant(to.owner, &want.lock, token);
         }
         self.grants += 1;
         let grant = Grant { lock: want.lock.clone(), mode: want.mode, token, count: 1 };
@@ -83,7 +83,7 @@ impl LockMachine {
     }
 
     /// Releases one level of a grant, or `all`; returns the number of remaining levels.
-    pub(super) fn leave(
+    pub(super) fn release_one_or_all(
         &mut self,
         step: &mut Step,
         lock: &Name,
@@ -104,7 +104,7 @@ impl LockMachine {
         Some(0)
     }
 
-    /// Ends a grant. A request of its owner that depends on it ends too.
+    /// Ends a grant, and any waiting request of its owner that depends on the grant.
     pub(super) fn end_grant(
         &mut self,
         step: &mut Step,
@@ -151,12 +151,12 @@ impl LockMachine {
                 step.maybe_idle.insert(held.session);
             }
         }
-        self.end_dependents(step, held.session, &held.owner, name, None);
+        self.end_dependent_request(step, held.session, &held.owner, name, None);
     }
 
     /// Ends the pending request of an owner that depends on its grant of `lock`, because that grant
     /// has ended, or now has an unsuitable mode (`Some`).
-    pub(super) fn end_dependents(
+    pub(super) fn end_dependent_request(
         &mut self,
         step: &mut Step,
         session: SessionId,
@@ -166,14 +166,14 @@ impl LockMachine {
     ) {
         let ticket = self.state.sessions.get(&session).and_then(|s| s.tickets.get(owner)).copied();
         let Some(ticket) = ticket else { return };
-        let leans = self.state.tickets.get(&ticket).is_some_and(|t| {
+        let depends_on_grant = self.state.tickets.get(&ticket).is_some_and(|t| {
             t.wants.iter().any(|w| {
                 !w.status.is_ordinary()
                     && w.want.lock == *lock
                     && !now.is_some_and(|mode| mode.covers(w.want.mode))
             })
         });
-        if leans {
+        if depends_on_grant {
             let outcome = self.not_holder(lock);
             self.settle(step, ticket, outcome);
         }
@@ -209,12 +209,12 @@ impl LockMachine {
         step.touched.insert(name);
     }
 
-    /// The grant with that token, mutable.
+    /// Returns a mutable reference to the grant with this token.
     pub(super) fn held_mut(&mut self, lock: &Name, token: Token) -> Option<&mut HeldGrant> {
         self.state.locks.get_mut(lock)?.holders.get_mut(&token)
     }
 
-    /// The grant with that token.
+    /// Returns the grant with that token.
     pub(super) fn held(&self, lock: &Name, token: Token) -> Option<&HeldGrant> {
         self.state.locks.get(lock)?.holders.get(&token)
     }

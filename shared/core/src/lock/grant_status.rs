@@ -35,7 +35,7 @@ impl AdjustAge for GrantStatus {
 }
 
 impl LockMachine {
-    /// As much of a lease as is left to a grant that an older request may want.
+    /// Caps `lease_ms` at the remaining grace period if an older request has wounded the grant.
     pub fn within_grace(&self, lock: &str, token: Token, lease_ms: u64) -> u64 {
         match self.holding(lock, token) {
             GrantStatus::Revoked { grace_ms, .. } => lease_ms.min(grace_ms),
@@ -43,7 +43,7 @@ impl LockMachine {
         }
     }
 
-    /// The state of the grant with that token.
+    /// Returns the state of the grant with that token.
     pub fn holding(&self, lock: &str, token: Token) -> GrantStatus {
         let locks = &self.state.locks;
         let Some(held) = locks.get(lock).and_then(|lock| lock.holders.get(&token)) else {

@@ -1,4 +1,4 @@
-//! A lease as counted by its holder (rule T6). Pure.
+//! The holder's view of its lease (rule T6). This module performs no I/O.
 //!
 //! The holder counts from the time it *sent* the last acknowledged keep-alive, minus a margin. So
 //! it gives up before the cluster, which counts from the commit, can grant the lock to another
@@ -17,46 +17,48 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// The safety margin: clocks run at slightly different rates, and a killed child process needs
-    /// a moment to exit.
+    /// Returns the safety margin, which is needed because clocks run at slightly different rates,
+    /// and a killed child process needs a moment to exit.
     fn margin(self) -> Duration {
         self.ttl / 50 + Duration::from_millis(50)
     }
 
-    /// After this time, the cluster may grant the locks to others.
+    /// Returns the time after which the cluster may grant the locks to others.
     pub fn deadline(self) -> Duration {
         self.confirmed + self.ttl.saturating_sub(self.margin())
     }
 
-    /// Remaining time until the deadline.
+    /// Returns the time remaining until the deadline.
     pub fn left(self, now: Duration) -> Duration {
         self.deadline().saturating_sub(now)
     }
 
-    /// When the next keep-alive is due: after a third of the lease, so that some of them may fail.
+    /// Returns when the next keep-alive is due. That is after a third of the lease, which leaves
+    /// time for retries.
     pub fn renew_at(self) -> Duration {
         self.confirmed + self.ttl / 3
     }
 
-    /// Time until the next keep-alive, which must not be sent before `not_before`.
+    /// Returns the time until the next keep-alive, which must not be sent before `not_before`.
     pub fn renew_in(self, now: Duration, not_before: Duration) -> Duration {
         self.renew_at().max(not_before).saturating_sub(now)
     }
 
-    /// Timeout of one keep-alive. If a node or its leader does not answer, there must be time to
-    /// try other nodes before `lock run` has to stop its child process.
+    /// Returns the timeout of one keep-alive. If a node or its leader does not answer, there must
+    /// be time to try other nodes before `lock run` has to stop its child process.
     pub fn attempt(self) -> Duration {
         (self.ttl / 8).max(Duration::from_millis(200))
     }
 
-    /// Pause after a failed keep-alive.
+    /// Returns the delay before a failed keep-alive is retried.
     pub fn retry_after(self) -> Duration {
         (self.ttl / 30).clamp(Duration::from_millis(20), Duration::from_secs(1))
     }
 
-    /// Records an acknowledgement for a request that was sent at this time, with the remaining time
-    /// `expires_in`. An older one changes nothing, and a longer time than the lease is ignored. A
-    /// shorter time means that the lease was shortened, and must be renewed more often from now on.
+    /// Records that the keep-alive sent at `sent` was acknowledged with `expires_in` remaining.
+    ///
+    /// Outdated acknowledgements are ignored, and the lease duration never grows. A shorter
+    /// `expires_in` means that the lease was shortened, and must be renewed more often from now on.
     pub fn acknowledge(&mut self, sent: Duration, expires_in: Duration) {
         if sent >= self.confirmed {
             *self = Self { confirmed: sent, ttl: self.ttl.min(expires_in) };
@@ -71,7 +73,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn counts_from_the_send_time_minus_a_margin() {
+    fn deadline_counts_from_the_send_time_minus_a_margin() {
         let lease = Lease { confirmed: SECOND * 100, ttl: SECOND * 15 };
         // 15 s / 50 + 50 ms = 350 ms.
         assert_eq!(lease.deadline(), Duration::from_millis(114_650));
@@ -84,13 +86,13 @@ mod tests {
     }
 
     #[test]
-    fn after_a_failure_the_next_try_comes_nearer() {
+    fn failed_renewal_is_retried_exactly_after_the_retry_delay() {
         for ttl in [1, 15, 16, 60, 3_600].map(|seconds| SECOND * seconds) {
             let lease = Lease { confirmed: SECOND * 100, ttl };
             let failed = lease.renew_at() + Duration::from_millis(100);
             let not_before = failed + lease.retry_after();
             let mut now = failed;
-            // As the loops do: they look at the clock every half second.
+            // Like the real renewal loops, check the clock every half second.
             while !lease.renew_in(now, not_before).is_zero() {
                 now += lease.renew_in(now, not_before).min(SECOND / 2);
             }
@@ -99,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_moves_it_forward_by_what_it_gave() {
+    fn acknowledgement_advances_the_lease_but_never_lengthens_its_ttl() {
         let mut lease = Lease { confirmed: SECOND * 100, ttl: SECOND * 15 };
         lease.acknowledge(SECOND * 106, SECOND * 15);
         assert_eq!(lease.confirmed, SECOND * 106);

@@ -1,7 +1,8 @@
 //! The levels of a grant that several commands have entered (`nested_owners.rs`).
 //!
-//! Each level is a session, with its own lease and its own release. The grant lasts while any level
-//! does: if the session that holds it ends, it passes on to one that has entered it.
+//! Each level is a session, with its own lease and its own release. The grant lasts as long as any
+//! level does. If the holding session ends, the grant is transferred to a session that has
+//! re-entered it.
 //!
 //! All levels have the same token, so a request that has only the token does not identify a level.
 //! Such a release removes the level that ends first, an expired one before all others: the
@@ -28,27 +29,27 @@ pub(super) enum Renewer {
     Token,
     /// Its client, which keeps running until it closes the session.
     Client,
-    /// Nobody: its client has left, and the cluster closes it when its time is over.
+    /// The client has exited, and the cluster closes the session at its deadline.
     Cluster,
 }
 
 /// The levels of a grant whose leases ended before they were released.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Expired {
-    /// Their sessions, the oldest first: each may still send its release.
+    /// The sessions of the expired levels, oldest first. Each may still send its release.
     sessions: Vec<SessionId>,
-    /// A renewal by token was confirmed while there was one. It may have come from that level's
-    /// client, which now relies on the lease of another level.
+    /// Whether a renewal by token succeeded while an expired level existed. The renewal may have
+    /// come from that level's client, which now relies on the lease of another level.
     renewed: bool,
 }
 
 impl Expired {
-    /// True if no level has expired, or all of them were released since.
+    /// Returns whether no expired level is still awaiting its release.
     pub(super) fn is_empty(&self) -> bool {
         self.sessions.is_empty()
     }
 
-    /// The late release of a level has come.
+    /// Removes an expired level after its late release has arrived.
     fn forget(&mut self, session: SessionId) {
         if let Some(position) = self.sessions.iter().position(|expired| *expired == session) {
             self.sessions.remove(position);
@@ -58,13 +59,14 @@ impl Expired {
 }
 
 impl LockMachine {
-    /// The sessions that have a level of a grant, its holder first.
+    /// Returns the sessions that have a level of a grant, its holder first.
     pub(super) fn levels(&self, lock: &Name, token: Token) -> impl Iterator<Item = SessionId> {
         let holder = self.held(lock, token).map(|held| held.session);
         holder.into_iter().chain(self.reentrants(lock, token))
     }
 
-    /// The grants of which a session has a level, if it can share them with others.
+    /// Returns the grants in which a nested session has a level. The result is empty for other
+    /// sessions.
     fn levels_of(&self, id: SessionId) -> Vec<(Name, Token)> {
         let nesting = self.state.nesting.get(&id).filter(|nesting| nesting.has_ancestors());
         let both = nesting.zip(self.state.sessions.get(&id));
@@ -72,35 +74,37 @@ impl LockMachine {
         levels.map(|(lock, token)| (lock.clone(), *token)).collect()
     }
 
-    /// True if a request with the token of this grant may come from one of several commands.
+    /// Returns whether a request with the token of this grant may come from one of several
+    /// commands.
     pub(super) fn has_levels(&self, lock: &Name, token: Token) -> bool {
         self.reentrants(lock, token).next().is_some()
             || self.held(lock, token).is_some_and(|held| !held.expired.is_empty())
     }
 
-    /// True if a session is renewed and released by token. That excludes one whose lease has not
-    /// begun: its client does not know of the grant yet.
-    fn is_kept_by_token(&self, session: SessionId) -> bool {
+    /// Returns whether a session is renewed and released by token. This excludes a session whose
+    /// lease has not begun, because its client does not know of the grant yet.
+    fn is_renewed_by_token(&self, session: SessionId) -> bool {
         self.state
             .nesting
             .get(&session)
-            .is_none_or(|nesting| nesting.renewer == Renewer::Token && nesting.has_begun())
+            .is_none_or(|nesting| nesting.renewer == Renewer::Token && nesting.has_lease_begun())
     }
 
-    fn kept_by_token(&self, lock: &Name, token: Token) -> Vec<SessionId> {
-        self.levels(lock, token).filter(|level| self.is_kept_by_token(*level)).collect()
+    fn levels_renewed_by_token(&self, lock: &Name, token: Token) -> Vec<SessionId> {
+        self.levels(lock, token).filter(|level| self.is_renewed_by_token(*level)).collect()
     }
 
-    /// Releases the level that ends first.
-    pub(super) fn release_first(&mut self, step: &mut Step, lock: &Name, token: Token) -> Outcome {
-        let levels = self.kept_by_token(lock, token);
+    /// Handles a release that has only the token, by releasing the level that ends first.
+    pub(super) fn release_earliest_level(&mut self, step: &mut Step, lock: &Name, token: Token) -> Outcome {
+        let levels = self.levels_renewed_by_token(lock, token);
         let end = |id: &SessionId| (self.state.sessions.get(id).map(|s| s.expires_at_ms), *id);
         let last = levels.iter().copied().max_by_key(end);
         if let Some(held) = self.held_mut(lock, token).filter(|held| !held.expired.is_empty()) {
             let was_renewed = held.expired.renewed;
             let first = held.expired.sessions.first().copied().unwrap_or_default();
             held.expired.forget(first);
-            // Any of the others may be the one that is left for the client that was renewed.
+            // The client whose renewal succeeded may end up relying on any remaining level, so
+            // extend all of them to the longest lease.
             if let Some(last) = last.filter(|_| was_renewed) {
                 for level in levels {
                     self.extend_lease(level, last);
@@ -108,9 +112,9 @@ impl LockMachine {
             }
             return self.not_holder(lock);
         }
-        // It most likely comes from the innermost command, and the others need their sessions: these
-        // have their ids and labels. So that session ends, and the others last at least as long as it
-        // would have.
+        // The release most likely comes from the innermost command, and the other commands need
+        // their sessions, which carry their ids and labels. So end the youngest session, and extend
+        // the others to last at least as long as it would have.
         let held_on = || self.levels(lock, token).filter(|id| self.closes_later(*id)).max();
         let Some(youngest) = levels.iter().max().copied().or_else(held_on) else {
             return self.not_holder(lock);
@@ -121,7 +125,7 @@ impl LockMachine {
         self.end_level(step, lock, token, youngest)
     }
 
-    /// Makes the lease of a session at least that of another one.
+    /// Extends the lease of session `id` so that it is at least as long as the lease of `like`.
     fn extend_lease(&mut self, id: SessionId, like: SessionId) {
         let other = self.state.sessions.get(&like).map(|s| (s.expires_at_ms, s.ttl_ms));
         let Some(((until_ms, ttl_ms), session)) = other.zip(self.state.sessions.get_mut(&id))
@@ -134,21 +138,21 @@ impl LockMachine {
         self.deadlines.add(session.expires_at_ms, Deadline::Session(id));
     }
 
-    /// The token of the grant of which a session has a level: another of its commands may have
-    /// converted it since the session was `told` one.
+    /// Returns the current token of the grant in which `session` has a level. It differs from
+    /// `told` if another command has converted the grant since.
     fn token_of_level(&self, lock: &Name, told: Token, session: SessionId) -> Token {
         let mut levels = self.levels_of(session).into_iter();
         levels.find(|(name, _)| name == lock).map_or(told, |(_, token)| token.max(told))
     }
 
-    /// A keep-alive for a session. If that waits to convert a grant, any command with the token may have
-    /// asked for it, so it is for their levels too.
+    /// Handles a keep-alive for a session. If the session is waiting to convert a grant, any
+    /// command with the token may have requested the conversion, so their levels are renewed too.
     pub(super) fn keep_alive_with_levels(&mut self, id: SessionId) -> Option<u64> {
         let waits = self.state.sessions.get(&id).is_some_and(|s| !s.tickets.is_empty());
         if waits && self.format.has(Rule::Levels) {
-            // While it waits, a session with ids has levels only if it converts one.
+            // A waiting nested session has levels only if it is converting a grant.
             for (lock, token) in self.levels_of(id) {
-                for level in self.kept_by_token(&lock, token) {
+                for level in self.levels_renewed_by_token(&lock, token) {
                     self.keep_alive(level);
                 }
             }
@@ -166,7 +170,7 @@ impl LockMachine {
     ) -> Outcome {
         let token = self.token_of_level(lock, token, session);
         let is_live = self.levels(lock, token).any(|level| level == session);
-        let is_by_token = self.is_kept_by_token(session);
+        let is_by_token = self.is_renewed_by_token(session);
         let Some(held) = self.held_mut(lock, token) else { return self.not_holder(lock) };
         if !is_live {
             held.expired.forget(session);
@@ -174,12 +178,12 @@ impl LockMachine {
         }
         if held.expired.renewed && is_by_token {
             // The longest lease must remain, regardless of which level has it.
-            return self.release_first(step, lock, token);
+            return self.release_earliest_level(step, lock, token);
         }
         self.end_level(step, lock, token, session)
     }
 
-    /// Ends the level of a live session, and with the last one the grant.
+    /// Ends the level of a live session, and ends the grant if that was its last level.
     pub(super) fn end_level(
         &mut self,
         step: &mut Step,
@@ -189,21 +193,21 @@ impl LockMachine {
     ) -> Outcome {
         if self.held(lock, token).is_some_and(|held| held.session != session) {
             self.leave_grant(step, lock, token, session);
-            self.count_down(lock, token);
+            self.decrement_level_count(lock, token);
         } else if !self.pass_to_reentrant(step, lock, token) {
-            self.leave(step, lock, token, false, &EndReason::released());
+            self.release_one_or_all(step, lock, token, false, &EndReason::released());
         }
         Outcome::Released { token, remaining: self.held(lock, token).map_or(0, |held| held.count) }
     }
 
-    /// A session that had entered a grant has left it.
-    pub(super) fn count_down(&mut self, lock: &Name, token: Token) {
+    /// Decrements the level count of a grant after a re-entrant session has left it.
+    pub(super) fn decrement_level_count(&mut self, lock: &Name, token: Token) {
         if let Some(held) = self.held_mut(lock, token) {
             held.count = held.count.saturating_sub(1).max(1);
         }
     }
 
-    /// Renews all levels that are kept by token.
+    /// Renews all levels of a grant that are renewed by token.
     pub(super) fn renew_all(
         &mut self,
         step: &Step,
@@ -211,11 +215,12 @@ impl LockMachine {
         token: Token,
         ttl_ms: Option<u64>,
     ) -> Outcome {
-        let mut levels = self.kept_by_token(lock, token);
+        let mut levels = self.levels_renewed_by_token(lock, token);
         let Some(held) = self.held_mut(lock, token) else { return self.not_holder(lock) };
         let has_expired = !held.expired.is_empty();
         if levels.is_empty() {
-            // The others end when their clients like, so nothing can be promised to that level.
+            // The remaining levels can end at any time, so no lease can be promised to the client
+            // of the expired level.
             if has_expired {
                 return self.not_holder(lock);
             }
@@ -251,10 +256,10 @@ impl LockMachine {
         }
     }
 
-    /// The lease of a session ends: the grants that outlast it remember its levels, because its client
-    /// may not know, and release them later.
-    pub(super) fn note_expired(&mut self, id: SessionId) {
-        if !self.is_kept_by_token(id) {
+    /// Records the levels of an expiring session in their grants, because its client may not know
+    /// of the expiry and may release them later.
+    pub(super) fn record_expired_levels(&mut self, id: SessionId) {
+        if !self.is_renewed_by_token(id) {
             return;
         }
         for (lock, token) in self.levels_of(id) {
@@ -266,8 +271,8 @@ impl LockMachine {
         }
     }
 
-    /// Leaves the session of the key to the cluster, which closes it after a time. Only its client
-    /// can do that, so the time may be shorter than the lease.
+    /// Schedules the request's session to be closed after `after_ms`. Only the session's own client
+    /// can request this, so the delay may be shorter than the lease.
     pub(super) fn close_later(
         &mut self,
         step: &Step,
@@ -288,11 +293,11 @@ impl LockMachine {
         self.tracked_bytes += session.memory();
         self.deadlines.add(session.expires_at_ms, Deadline::Session(id));
         let expires_in_ms = session.ttl_ms;
-        self.state.nesting.change(id, Nesting::leave_to_cluster);
+        self.state.nesting.change(id, Nesting::mark_closed_by_cluster);
         Outcome::Renewed { expires_in_ms, session: id }
     }
 
-    /// True if the time of a session is that of a release, not of a lease.
+    /// Returns whether the session's deadline is a scheduled close instead of a lease expiry.
     #[doc(hidden)]
     pub fn closes_later(&self, id: SessionId) -> bool {
         self.state.nesting.get(&id).is_some_and(|nesting| nesting.renewer == Renewer::Cluster)

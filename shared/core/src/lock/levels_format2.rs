@@ -1,8 +1,8 @@
-//! The levels of a grant by the rules of format 2, which hold until an upgrade is finished: nodes of
-//! that version apply the same log.
+//! The rules of format 2 for the levels of a grant. They apply until an upgrade is finished,
+//! because nodes of that version apply the same log.
 //!
-//! They count levels without knowing whose they are, and know a client that keeps its session by the
-//! session's description.
+//! These rules count levels without tracking their owners, and recognize a client that renews its
+//! own session by the session's description.
 
 use super::levels::Renewer;
 use super::machine::{LockMachine, Step};
@@ -11,16 +11,18 @@ use super::state::State;
 use super::{Command, Outcome, Requester, SessionId, Token};
 use crate::protocol::name::Name;
 
-/// The session descriptions of `lock run` and `lock acquire --keepalive`, which renew their sessions
-/// themselves and keep a lock until they close them.
+/// The session descriptions of `lock run` and `lock acquire --keepalive`, which renew their
+/// sessions themselves and keep a lock until they close them.
 ///
-/// Never change these texts. Format 3 has a command for this, [`Command::TakeAndKeep`], and its rules
-/// do not look at descriptions. But `dsctl` of format 2 sends a plain `Take`, which nodes translate by
-/// its description; and logs and snapshots of format 2 must be applied as that version applies them.
+/// Never change these texts. Format 3 has a command for this, [`Command::TakeAndKeep`], and its
+/// rules do not look at descriptions. But `dsctl` of format 2 sends a plain `Take`, which nodes
+/// translate by its description; and logs and snapshots of format 2 must be applied as that version
+/// applies them.
 pub const SELF_RENEWING_LABELS: [&str; 2] = ["dsctl lock run", "dsctl lock acquire --keepalive"];
 
 impl Command {
-    /// The request of a `dsctl` that does not know `TakeAndKeep`, as a later one would make it.
+    /// Marks a `Take` from an older `dsctl`, which does not know `TakeAndKeep`, as self-renewing if
+    /// its session description is one of the known labels.
     #[must_use]
     #[doc(hidden)]
     pub fn with_keeper_named(self) -> Self {
@@ -36,8 +38,8 @@ impl Command {
 }
 
 impl Nesting {
-    /// Takes the keeper from the description of the session, for the time after the upgrade.
-    pub(super) fn read_renewer(&mut self, meta: &str) {
+    /// Derives the renewer from the session's description, for use after the upgrade.
+    pub(super) fn infer_renewer(&mut self, meta: &str) {
         if self.has_ancestors() && SELF_RENEWING_LABELS.contains(&meta) {
             self.renewer = Renewer::Client;
         }
@@ -45,19 +47,19 @@ impl Nesting {
 }
 
 impl State {
-    /// The same for all sessions of a snapshot that has no keepers.
-    pub(super) fn read_renewers(&mut self) {
+    /// Derives the renewers of all sessions, for a snapshot that does not store them.
+    pub(super) fn infer_renewers(&mut self) {
         for (id, nesting) in self.nesting.iter_mut() {
             if let Some(session) = self.sessions.get(id) {
-                nesting.read_renewer(&session.meta);
+                nesting.infer_renewer(&session.meta);
             }
         }
     }
 }
 
 impl LockMachine {
-    /// One level of a grant was released. If each session has only one left, it was that of the last
-    /// one that does not keep its own until it ends.
+    /// Removes a session from a grant after one level was released. If each session has only one
+    /// level left, the release is attributed to the last session that is not self-renewing.
     pub(super) fn drop_last_reentrant(
         &mut self,
         step: &mut Step,
@@ -70,8 +72,8 @@ impl LockMachine {
         if reentrants.is_empty() || reentrants.len() < usize::try_from(count).unwrap_or(0) {
             return;
         }
-        let last = reentrants.iter().rev().find(|reentrant| !self.keeps(**reentrant)).copied();
-        match last.or_else(|| reentrants.last().copied().filter(|_| self.keeps(holder))) {
+        let last = reentrants.iter().rev().find(|reentrant| !self.has_self_renewing_label(**reentrant)).copied();
+        match last.or_else(|| reentrants.last().copied().filter(|_| self.has_self_renewing_label(holder))) {
             Some(last) => self.leave_grant(step, lock, token, last),
             None => {
                 self.pass_to_reentrant(step, lock, token);
@@ -79,19 +81,19 @@ impl LockMachine {
         }
     }
 
-    /// True if several commands have this grant, and each keeps its level until it ends: then there is
-    /// none to release.
-    pub(super) fn is_kept_by_all(&self, lock: &Name, token: Token) -> bool {
+    /// Returns whether several commands share this grant and all of them are self-renewing, in
+    /// which case there is no level to release by token.
+    pub(super) fn all_levels_self_renew(&self, lock: &Name, token: Token) -> bool {
         let Some(held) = self.held(lock, token) else { return false };
         let levels: Vec<SessionId> = self.levels(lock, token).collect();
         levels.len() > 1
             && usize::try_from(held.count) == Ok(levels.len())
-            && levels.iter().all(|level| self.keeps(*level))
+            && levels.iter().all(|level| self.has_self_renewing_label(*level))
     }
 
-    /// Renews the holder, and those that have entered its grant. A command that keeps its session
-    /// renews that itself, or is dead.
-    pub(super) fn renew_with_guests(
+    /// Renews the holder and the sessions that have re-entered its grant. Self-renewing re-entrants
+    /// are skipped, because their clients either renew them or are dead.
+    pub(super) fn renew_with_reentrants(
         &mut self,
         step: &Step,
         lock: &Name,
@@ -100,7 +102,7 @@ impl LockMachine {
         ttl_ms: Option<u64>,
     ) -> Outcome {
         let reentrants: Vec<_> =
-            self.reentrants(lock, token).filter(|id| !self.keeps(*id)).collect();
+            self.reentrants(lock, token).filter(|id| !self.has_self_renewing_label(*id)).collect();
         let is_alone = reentrants.is_empty();
         let all = std::iter::once(session).chain(reentrants);
         match all.filter_map(|id| self.renew_session(step, id, ttl_ms, is_alone)).min() {
@@ -109,7 +111,7 @@ impl LockMachine {
         }
     }
 
-    fn keeps(&self, session: SessionId) -> bool {
+    fn has_self_renewing_label(&self, session: SessionId) -> bool {
         self.state
             .sessions
             .get(&session)

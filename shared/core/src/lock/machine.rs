@@ -31,7 +31,7 @@ pub struct LockMachine {
     /// Tickets, by the keys of their requests.
     pub(super) pending: BTreeMap<RequestKey, TicketId>,
     pub(super) deadlines: Deadlines,
-    /// Sessions of owners that span several.
+    /// Indexes of the sessions of nested commands.
     pub(super) nested: NestingIndex,
     /// Locks with waiters.
     pub(super) awaited: BTreeSet<Name>,
@@ -50,11 +50,11 @@ pub(super) struct Step {
     pub(super) now_ms: u64,
     pub(super) settings: Settings,
     pub(super) applied: Applied,
-    /// Locks that were released.
+    /// Locks whose queues must be served again, for example after a release.
     pub(super) touched: BTreeSet<Name>,
-    /// Ephemeral sessions that may have nothing left.
+    /// Ephemeral sessions that may have no grants or waiting requests left.
     pub(super) maybe_idle: BTreeSet<SessionId>,
-    /// Waiting requests that a change of levels may concern.
+    /// Waiting requests that may be affected by a change of levels.
     pub(super) rechecks: Rechecks,
 }
 
@@ -66,12 +66,12 @@ impl Step {
 }
 
 impl LockMachine {
-    /// An empty machine, with the rules of the latest format.
+    /// Creates an empty machine with the rules of the latest format.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The active format.
+    /// Returns the active format.
     pub fn format(&self) -> Format {
         self.format
     }
@@ -81,7 +81,7 @@ impl LockMachine {
         let other_rules = self.format.has(Rule::Levels) != format.has(Rule::Levels);
         self.format = format;
         if other_rules {
-            self.nested = NestingIndex::of(&self.state.nesting, format);
+            self.nested = NestingIndex::from_sessions(&self.state.nesting, format);
         }
     }
 
@@ -102,7 +102,7 @@ impl LockMachine {
             rechecks: Rechecks::default(),
         };
         if is_first && self.format.has(Rule::RestoreMergesLocks) {
-            // A restore may have freed them.
+            // A restore may have freed locks that have waiters.
             step.touched.clone_from(&self.awaited);
         }
         if is_first && self.format.has(Rule::Levels) {
@@ -120,25 +120,26 @@ impl LockMachine {
         step.applied
     }
 
-    /// Log index of the last entry; 0 before the first one and after a restore.
+    /// Returns the log index of the last entry, or 0 before the first entry and after a restore.
     pub fn index(&self) -> u64 {
         self.state.index
     }
 
-    /// Cluster time of the last entry.
+    /// Returns the cluster time of the last entry.
     pub fn now_ms(&self) -> u64 {
         self.state.now_ms
     }
 
-    /// The cluster time at which an empty batch would have an effect; `None`: never.
+    /// Returns the earliest cluster time at which an empty batch would have an effect, if any.
     pub fn next_deadline(&self) -> Option<u64> {
         self.deadlines.next(self.state.no_expiry_before_ms)
     }
 
-    /// T2, T3: time never goes back, and a new term starts with a grace period.
+    /// Advances the index, term and time. Time never goes back (T3), and a new term starts with a
+    /// grace period (T2).
     fn advance(&mut self, at: LogPosition, settings: &Settings) {
         if self.state.index == 0 {
-            self.begin_at(at.t_ms);
+            self.start_clock_at(at.t_ms);
         }
         let state = &mut self.state;
         state.index = state.index.max(at.index);
@@ -150,8 +151,8 @@ impl LockMachine {
         }
     }
 
-    /// First ends everything that has expired, then serves the queues, so that nothing is granted
-    /// to an owner that ends now.
+    /// Processes expired deadlines before it serves the queues, so that nothing is granted to an
+    /// owner that ends in the same entry.
     fn end_what_is_due(&mut self, step: &mut Step) {
         let clock = self.state.now_ms;
         let budget = if self.format.has(Rule::ExpiryBudget) { EXPIRY_BUDGET } else { usize::MAX };
@@ -179,14 +180,14 @@ impl LockMachine {
     fn request(&mut self, step: &mut Step, request: &Request) -> Outcome {
         let command = request.command.current();
         if let Err(fault) = check_key(request, &command) {
-            return refused(fault);
+            return refusal_outcome(fault);
         }
-        if let Some(known) = self.recall(request) {
+        if let Some(known) = self.outcome_if_repeated(request) {
             return known;
         }
         let outcome = match check_command(&command) {
             Ok(()) => self.execute(step, request.key, &command),
-            Err(fault) => refused(fault),
+            Err(fault) => refusal_outcome(fault),
         };
         if !matches!(outcome, Outcome::Queued { .. } | Outcome::Waits { .. }) {
             self.save(request.key, outcome.clone());
@@ -198,7 +199,7 @@ impl LockMachine {
     /// Serves the queues of released locks, and ends idle ephemeral sessions.
     fn finish(&mut self, step: &mut Step) {
         self.serve(step);
-        while self.reconsider(step) {
+        while self.recheck_next_request(step) {
             self.serve(step);
         }
         self.end_idle(step);
@@ -253,7 +254,7 @@ impl LockMachine {
         }
     }
 
-    /// The next fencing token, larger than all earlier ones (L1).
+    /// Returns the next fencing token, larger than all earlier ones (L1).
     pub(super) fn new_token(&mut self) -> Token {
         self.state.last_token = Token(self.state.last_token.0.saturating_add(1));
         self.state.last_token
@@ -261,7 +262,7 @@ impl LockMachine {
 }
 
 /// Converts a validation error to an outcome.
-fn refused(fault: Fault) -> Outcome {
+fn refusal_outcome(fault: Fault) -> Outcome {
     let text = match fault.hint {
         Some(hint) => format!("{}: {hint}", fault.message),
         None => fault.message,

@@ -1,6 +1,7 @@
-//! Merging a backup with the running state: it restores what the cluster does not have, and takes
-//! nothing from live clients. (By the rules of format 1, a backup replaces the running state: see
-//! `backup.rs`.)
+//! Merges a backup with the running state. The merge restores what the cluster is missing, and
+//! never takes a lock from a live client.
+//!
+//! Under the rules of format 1, a backup replaces the running state instead. See `backup.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,14 +9,14 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::levels::Renewer;
 use super::mode_compatibility::Occupancy;
-use super::session_replies::lose;
+use super::session_replies::invalidate_lost_grants;
 use super::state::{HeldGrant, Lock, RestoredFrom, Session, State};
 use super::{Grant, LockMachine, Mode, Outcome, RequestKey, SessionId, Token};
 use crate::compat::format::{Format, Rule};
 use crate::protocol::name::Name;
 
-/// Every session of a backup is known here: missing ones have ended.
-const ALL: SessionId = SessionId(u64::MAX);
+/// Marks all sessions of a backup as known to this cluster, so that missing ones count as ended.
+const ALL_SESSIONS: SessionId = SessionId(u64::MAX);
 
 /// The cluster name in a backup of format 1. A cluster that lists it among the sources of restored
 /// backups cannot be the origin of such a backup.
@@ -28,8 +29,8 @@ struct LostGrants {
 }
 
 impl LostGrants {
-    /// After a merge, grants of different locks may have the same token. Earlier formats go by the
-    /// token alone.
+    /// Returns whether the grant was lost. After a merge, grants of different locks may have the
+    /// same token, but earlier formats compare only the token.
     fn has(&self, lock: &Name, token: Token) -> bool {
         let locks = self.locks.get(&token);
         locks.is_some_and(|locks| !self.format.has(Rule::LostGrantsByLock) || locks.contains(lock))
@@ -39,13 +40,13 @@ impl LostGrants {
 /// Restored sessions, with their new ids.
 type RestoredSessions = BTreeMap<SessionId, SessionId>;
 
-/// Sessions of a backup that an earlier restore already created. If the later restore replaces
-/// them: their local ids, and the ends of their leases.
+/// Sessions of a backup that an earlier restore already created. Those that the current restore
+/// replaces map to their local id and the end of their lease.
 type EarlierRestores = BTreeMap<SessionId, Option<(SessionId, u64)>>;
 
 impl State {
-    /// Merges this state of a backup with that of the running machine; its next tokens and sessions
-    /// follow `last`.
+    /// Merges this backup state with the state of the running machine. New tokens and session ids
+    /// continue after `last`.
     /// - Live sessions keep their locks and their places in all queues. A session that exists in
     ///   both states keeps its current state: locks that it released since the backup do not come
     ///   back.
@@ -55,17 +56,17 @@ impl State {
     ///   back their locks, unless these conflict with a live session or a lock delay. If the id of
     ///   such a session is in use here, it gets a new one; clients that know its tokens do not
     ///   notice.
-    /// - If an older backup of the same cluster was restored before, this one replaces what that one
-    ///   brought, except for sessions that were used since.
+    /// - If an older backup of the same cluster was restored before, this backup replaces the
+    ///   sessions from that restore, except for those that were used since.
     /// - Requests that were waiting at the time of the backup are dropped: nobody waits for their
     ///   answers.
     pub(super) fn merge_with(mut self, running: &LockMachine, last: (Token, SessionId)) -> Self {
         let mut state = running.state.canonical();
         (state.last_token, state.last_session) = last;
-        let source = self.source(running.format);
-        let known = self.known_in(&running.state, source);
-        let earlier = state.make_way_for(&self);
-        self.move_to(state.now_ms);
+        let source = self.source_cluster(running.format);
+        let known = self.last_session_known_in(&running.state, source);
+        let earlier = state.replace_earlier_restores(&self);
+        self.shift_time_to(state.now_ms);
         let mut restored_from = RestoredSessions::new();
         for (id, session) in std::mem::take(&mut self.sessions) {
             let (mut now, promised) = match earlier.get(&id) {
@@ -78,7 +79,7 @@ impl State {
                 state.last_session.0 = state.last_session.0.saturating_add(1);
                 now = state.last_session;
             }
-            // A session that was left to the cluster has no client that could be alive.
+            // A session that is scheduled to close has no live client, so it gets no new lease.
             let is_left =
                 self.nesting.get(&id).is_some_and(|nesting| nesting.renewer == Renewer::Cluster);
             let full = state.now_ms.saturating_add(session.ttl_ms);
@@ -91,7 +92,7 @@ impl State {
         for (name, lock) in self.locks {
             let waited_for = waiting.get(&name).copied();
             let mut known = state.locks.remove(&name).unwrap_or_default();
-            for token in known.take_in(lock, &restored_from, waited_for) {
+            for token in known.merge_from(lock, &restored_from, waited_for) {
                 gone.locks.entry(token).or_default().insert(name.clone());
             }
             if !(known.holders.is_empty() && known.lost.is_empty()) {
@@ -100,7 +101,7 @@ impl State {
         }
         for (id, mut nesting) in self.nesting {
             let Some(now) = restored_from.get(&id) else { continue };
-            nesting.keep(|lock, token| {
+            nesting.retain_entered(|lock, token| {
                 let holds = |lock: &Lock| lock.holders.contains_key(&token);
                 !gone.has(lock, token) && state.locks.get(lock).is_some_and(holds)
             });
@@ -109,21 +110,22 @@ impl State {
         let is_gone = |grant: &Grant| gone.has(&grant.lock, grant.token);
         for id in restored_from.values() {
             if let Some(session) = state.sessions.get_mut(id) {
-                session.saved.lose(&is_gone);
+                session.saved.invalidate_lost_grants(&is_gone);
             }
         }
-        state.remembered.take_in(self.remembered, |key, outcome| {
-            let wanted = known == ALL || is_of_brought(key, outcome, &restored_from);
-            lose(outcome, &is_gone);
+        state.remembered.merge_from(self.remembered, |key, outcome| {
+            let wanted = known == ALL_SESSIONS || remap_restored_outcome(key, outcome, &restored_from);
+            invalidate_lost_grants(outcome, &is_gone);
             wanted
         });
-        state.note_brought(&restored_from, self.history.name, self.index);
-        state.note_taken_in(self.history.taken_in.into_iter().chain([(source, self.last_session)]));
+        state.record_restored_sessions(&restored_from, self.history.name, self.index);
+        state.record_source_clusters(self.history.taken_in.into_iter().chain([(source, self.last_session)]));
         state
     }
 
-    /// Remembers other clusters, with the last of their sessions that is known here.
-    fn note_taken_in(&mut self, clusters: impl Iterator<Item = (u64, SessionId)>) {
+    /// Records the clusters whose backups were restored here, each with its highest known session
+    /// id.
+    fn record_source_clusters(&mut self, clusters: impl Iterator<Item = (u64, SessionId)>) {
         for (other, upto) in clusters {
             if other != NAMELESS && other != self.history.name {
                 let known = self.history.taken_in.entry(other).or_default();
@@ -132,9 +134,9 @@ impl State {
         }
     }
 
-    /// The name of the cluster of this backup. One without a name gets that of its counters, so that
-    /// it is known if it is restored again.
-    fn source(&self, format: Format) -> u64 {
+    /// Returns the name of the cluster that made this backup. An unnamed backup gets a name derived
+    /// from its counters, so that it is recognized if it is restored again.
+    fn source_cluster(&self, format: Format) -> u64 {
         if self.history.name != NAMELESS || !format.has(Rule::NamedBackupSources) {
             return self.history.name;
         }
@@ -142,26 +144,26 @@ impl State {
         xxh3_64(counts.map(u64::to_le_bytes).as_flattened()) | 1
     }
 
-    /// Sessions of this backup up to this id are known in that state: if they are missing there,
-    /// they have ended.
-    fn known_in(&self, running: &Self, source: u64) -> SessionId {
+    /// Returns the highest session id of this backup that `running` already knows. Sessions up to
+    /// that id that are missing in `running` have ended.
+    fn last_session_known_in(&self, running: &Self, source: u64) -> SessionId {
         let taken_in = &running.history.taken_in;
         let is_own = if self.history.name == NAMELESS {
-            // Format 1 has no cluster names: assume that it is this cluster if that is possible, and
-            // this one is ahead in all counters.
+            // Format 1 has no cluster names. Assume that the backup is from the running cluster if
+            // that is possible, and if none of the running counters is behind the backup.
             let counts = |state: &Self| [state.index, state.last_session.0, state.last_token.0];
             !taken_in.contains_key(&NAMELESS)
                 && counts(running).into_iter().zip(counts(self)).all(|(now, then)| now >= then)
         } else {
             source == running.history.name
         };
-        if is_own { ALL } else { taken_in.get(&source).copied().unwrap_or_default() }
+        if is_own { ALL_SESSIONS } else { taken_in.get(&source).copied().unwrap_or_default() }
     }
 
-    /// Finds what earlier backups of the same cluster have brought. If `backup` is later, it knows
-    /// better: then all sessions that nobody has used since are removed, with their grants.
-    fn make_way_for(&mut self, backup: &Self) -> EarlierRestores {
-        let marks = self.marks();
+    /// Finds the sessions restored from earlier backups of the same cluster. If `backup` is newer,
+    /// those that were not used since are removed with their grants, so that it can replace them.
+    fn replace_earlier_restores(&mut self, backup: &Self) -> EarlierRestores {
+        let marks = self.session_checksums();
         let cluster = backup.history.name;
         let is_same = |here: &SessionId, one: &RestoredFrom| {
             // A cluster without a name is recognised by its clients.
@@ -200,13 +202,14 @@ impl State {
         kept.into_iter().map(|(_, one)| (one.session, None)).chain(replaced).collect()
     }
 
-    /// Remembers the sessions that a backup of this cluster, at this log index, has brought.
-    fn note_brought(&mut self, restored_from: &RestoredSessions, cluster: u64, index: u64) {
+    /// Records the sessions that were restored from a backup that `cluster` made at log index
+    /// `index`.
+    fn record_restored_sessions(&mut self, restored_from: &RestoredSessions, cluster: u64, index: u64) {
         for (session, now) in restored_from {
             let one = RestoredFrom { cluster, session: *session, index, mark: 0 };
             self.history.restored_from.insert(*now, one);
         }
-        let marks = self.marks();
+        let marks = self.session_checksums();
         for now in restored_from.values() {
             if let (Some(one), Some(mark)) =
                 (self.history.restored_from.get_mut(now), marks.get(now))
@@ -216,15 +219,15 @@ impl State {
         }
     }
 
-    /// A checksum for each session that a backup brought. It changes when the session is used, and
-    /// is missing while the session waits.
-    fn marks(&self) -> BTreeMap<SessionId, u64> {
+    /// Returns a checksum for each restored session. It changes when the session is used, and is
+    /// omitted while the session has a waiting request.
+    fn session_checksums(&self) -> BTreeMap<SessionId, u64> {
         let restored_from = self.history.restored_from.keys();
-        let decided = |id: &SessionId| Some((*id, self.sessions.get(id)?.saved.decided()));
+        let decided = |id: &SessionId| Some((*id, self.sessions.get(id)?.saved.decided_count()));
         let mut marks: BTreeMap<_, _> = restored_from.filter_map(decided).collect();
         for (token, held) in self.locks.values().flat_map(|lock| lock.holders.iter()) {
             if let Some(mark) = marks.get_mut(&held.session) {
-                *mark = mark.wrapping_add(held.mark(*token));
+                *mark = mark.wrapping_add(held.checksum(*token));
             }
         }
         for ticket in self.tickets.values() {
@@ -235,8 +238,8 @@ impl State {
 }
 
 impl HeldGrant {
-    /// A checksum of the grant, which changes when it is entered, converted or wanted by others.
-    fn mark(&self, token: Token) -> u64 {
+    /// Returns a checksum of the grant, which changes when it is re-entered, converted or wounded.
+    fn checksum(&self, token: Token) -> u64 {
         let (take, of) = match self.mode {
             Mode::Exclusive => (0, 0),
             Mode::Shared => (0, 1),
@@ -248,9 +251,9 @@ impl HeldGrant {
     }
 }
 
-/// Answers from another cluster are only useful for restored sessions: a repeated request to open
-/// one gets its new id.
-fn is_of_brought(
+/// Returns whether to keep a saved outcome from another cluster. An outcome that names a session is
+/// kept only if the session was restored, and is updated with its new id.
+fn remap_restored_outcome(
     key: &RequestKey,
     outcome: &mut Outcome,
     restored_from: &RestoredSessions,
@@ -268,7 +271,7 @@ fn is_of_brought(
 impl Lock {
     /// Restores the grants of restored sessions, as far as they do not conflict with the current
     /// state. Returns the tokens that are no longer valid.
-    fn take_in(
+    fn merge_from(
         &mut self,
         backup: Self,
         restored_from: &RestoredSessions,

@@ -1,4 +1,4 @@
-//! Compatibility of modes: the only place that defines it.
+//! Defines which lock modes are compatible. No other module does.
 
 use super::Mode;
 
@@ -16,7 +16,7 @@ impl Occupancy {
     /// Occupied by one shared holder.
     pub(super) const ONE_SHARER: Self = Self { exclusive: 0, shared: 1, permits: 0 };
 
-    /// True if another holder with `mode` is compatible.
+    /// Returns whether another holder with `mode` is compatible.
     pub(super) fn fits(self, mode: Mode) -> bool {
         match mode {
             Mode::Exclusive => self == Self::default(),
@@ -51,14 +51,14 @@ impl Occupancy {
         }
     }
 
-    /// Number of permits in use.
+    /// Returns the number of permits in use.
     pub(super) fn permits(self) -> u64 {
         self.permits
     }
 }
 
 impl Mode {
-    /// True if a holder of this mode can re-enter with the mode `wanted`.
+    /// Returns whether a holder of this mode can re-enter with the mode `wanted`.
     #[doc(hidden)]
     pub fn covers(self, wanted: Self) -> bool {
         match (self, wanted) {
@@ -70,13 +70,13 @@ impl Mode {
         }
     }
 
-    /// True if the two modes are incompatible, or (for permits) not always compatible.
+    /// Returns whether the two modes are incompatible, or (for permits) not always compatible.
     #[doc(hidden)]
     pub fn conflicts(self, other: Self) -> bool {
         (self, other) != (Self::Shared, Self::Shared)
     }
 
-    /// The number of permits that users of the lock must agree on.
+    /// Returns the number of permits that users of the lock must agree on.
     pub(super) fn permits_of(self) -> Option<u32> {
         match self {
             Self::Permits { of, .. } => Some(of),
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_goes_together() {
+    fn occupancy_admits_only_compatible_modes() {
         let permits = |take| Mode::Permits { take, of: 3 };
         let mut taken = Occupancy::default();
         assert!([Mode::Exclusive, Mode::Shared, permits(3)].into_iter().all(|m| taken.fits(m)));
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn who_may_enter_again() {
+    fn reentry_requires_a_mode_that_covers_the_request() {
         let permits = |take, of| Mode::Permits { take, of };
         assert!(Mode::Exclusive.covers(Mode::Shared) && Mode::Shared.covers(Mode::Shared));
         assert!(!Mode::Shared.covers(Mode::Exclusive));

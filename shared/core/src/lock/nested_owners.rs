@@ -24,15 +24,15 @@ use crate::compat::format::{Format, Rule};
 use crate::compat::record::Record;
 use crate::protocol::name::Name;
 
-/// What a `Take` adds to its session.
+/// The additional state of a session that belongs to a `Take` request.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Record)]
 #[record(stored)]
 pub(super) struct Nesting {
-    /// Ids of the commands around it, the outermost first, and its own last.
+    /// The ids of the enclosing commands, outermost first, followed by this command's id.
     ancestors: Vec<u128>,
-    /// The lease from the grant on, until it has begun; then 0.
+    /// The lease duration that applies after the grant, or 0 once that lease has begun.
     ttl_ms: u64,
-    /// Grants of other sessions that it has entered.
+    /// Grants of other sessions that this session has re-entered.
     entered: Tree<Name, Token>,
     #[serde(skip)]
     #[record(tag = 1, since = 3)]
@@ -43,7 +43,7 @@ pub(super) struct Nesting {
     pub(super) has_max_hold: bool,
 }
 
-/// The id of the owner that users call so, as with `dsctl lock acquire --id`.
+/// Returns the owner id for a user-supplied name, as in `dsctl lock acquire --id`.
 pub fn owner_id(name: &str) -> u128 {
     xxh3_128(name.as_bytes())
 }
@@ -51,19 +51,19 @@ pub fn owner_id(name: &str) -> u128 {
 /// The indexes of [`Nesting`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct NestingIndex {
-    /// Sessions by their own ids.
+    /// Sessions, indexed by the id of their own command.
     own: BTreeMap<u128, BTreeSet<SessionId>>,
-    /// Sessions by all ids of their lines.
+    /// Sessions, indexed by the ids of their own and all enclosing commands.
     inside: BTreeMap<u128, BTreeSet<SessionId>>,
-    /// Sessions that have entered a grant of another one.
+    /// For each grant, the other sessions that have re-entered it.
     reentrants: BTreeMap<(Token, Option<Name>), BTreeSet<SessionId>>,
-    /// Grants are known by their tokens alone, as by the rules of format 2.
+    /// Whether grants are identified by their token alone, as in format 2.
     by_token_alone: bool,
 }
 
 impl NestingIndex {
-    /// The indexes of these sessions.
-    pub(super) fn of(sessions: &Tree<SessionId, Nesting>, format: Format) -> Self {
+    /// Builds the indexes for these sessions.
+    pub(super) fn from_sessions(sessions: &Tree<SessionId, Nesting>, format: Format) -> Self {
         let mut nested = Self { by_token_alone: !format.has(Rule::Levels), ..Self::default() };
         for (id, nesting) in sessions {
             nested.add(*id, nesting);
@@ -71,7 +71,8 @@ impl NestingIndex {
         nested
     }
 
-    /// Names a grant. After a restore from another cluster, grants of two locks can have one token.
+    /// Returns the index key of a grant. After a restore from another cluster, grants of two locks
+    /// can have the same token.
     fn key(&self, lock: &Name, token: Token) -> (Token, Option<Name>) {
         (token, (!self.by_token_alone).then(|| lock.clone()))
     }
@@ -84,7 +85,7 @@ impl NestingIndex {
 
     fn remove_reentrant(&mut self, lock: &Name, token: Token, session: SessionId) {
         let key = self.key(lock, token);
-        take_out(&mut self.reentrants, &key, session);
+        remove_from_index(&mut self.reentrants, &key, session);
     }
 
     fn add(&mut self, session: SessionId, nesting: &Nesting) {
@@ -101,8 +102,8 @@ impl NestingIndex {
 
     fn remove(&mut self, session: SessionId, nesting: &Nesting) {
         for id in &nesting.ancestors {
-            take_out(&mut self.inside, id, session);
-            take_out(&mut self.own, id, session);
+            remove_from_index(&mut self.inside, id, session);
+            remove_from_index(&mut self.own, id, session);
         }
         for (lock, token) in &nesting.entered {
             self.remove_reentrant(lock, *token, session);
@@ -110,7 +111,7 @@ impl NestingIndex {
     }
 }
 
-fn take_out<K: Ord>(index: &mut BTreeMap<K, BTreeSet<SessionId>>, key: &K, session: SessionId) {
+fn remove_from_index<K: Ord>(index: &mut BTreeMap<K, BTreeSet<SessionId>>, key: &K, session: SessionId) {
     if let Some(sessions) = index.get_mut(key) {
         sessions.remove(&session);
         if sessions.is_empty() {
@@ -120,23 +121,23 @@ fn take_out<K: Ord>(index: &mut BTreeMap<K, BTreeSet<SessionId>>, key: &K, sessi
 }
 
 impl Nesting {
-    /// That of a request which asks for this lease.
+    /// Creates the state for a request with these command ids and this lease duration.
     pub(super) fn new(line: &[u128], ttl_ms: u64) -> Self {
         Self { ancestors: line.to_vec(), ttl_ms, ..Self::default() }
     }
 
     /// Drops entries whose grants no longer exist.
-    pub(super) fn keep(&mut self, exists: impl Fn(&Name, Token) -> bool) {
+    pub(super) fn retain_entered(&mut self, exists: impl Fn(&Name, Token) -> bool) {
         let entered = std::mem::take(&mut self.entered);
         self.entered = entered.into_iter().filter(|(lock, token)| exists(lock, *token)).collect();
     }
 
-    /// True if the session may depend on grants of others.
+    /// Returns whether the session may depend on grants of others.
     pub(super) fn has_ancestors(&self) -> bool {
         !self.ancestors.is_empty()
     }
 
-    /// The grants that its session has, or has entered.
+    /// Returns the grants that the session holds or has re-entered.
     pub(super) fn levels<'a>(
         &'a self,
         session: &'a Session,
@@ -144,33 +145,33 @@ impl Nesting {
         session.grants.values().chain([&self.entered]).flatten()
     }
 
-    /// The id of its own command.
+    /// Returns the id of the session's own command.
     pub(super) fn own_id(&self) -> Option<u128> {
         self.ancestors.last().copied()
     }
 
-    /// True if the session has the lease that it asked for.
-    pub(super) fn has_begun(&self) -> bool {
+    /// Returns whether the requested lease has replaced the short lease for waiting.
+    pub(super) fn has_lease_begun(&self) -> bool {
         self.ttl_ms == 0
     }
 
     /// Records that the client has exited and no longer renews the session.
-    pub(super) fn leave_to_cluster(&mut self) {
+    pub(super) fn mark_closed_by_cluster(&mut self) {
         (self.renewer, self.ttl_ms) = (Renewer::Cluster, 0);
     }
 }
 
 impl LockMachine {
-    /// Makes a session that of a `Take`. Returns the age of its owner, which is that of the owner's oldest
-    /// session.
-    pub(super) fn nest(&mut self, session: SessionId, nesting: Nesting) -> u64 {
+    /// Registers the session of a `Take`. Returns the age of its owner, which is the age of the
+    /// owner's oldest session.
+    pub(super) fn register_nesting(&mut self, session: SessionId, nesting: Nesting) -> u64 {
         self.nested.add(session, &nesting);
         self.state.nesting.insert(session, nesting);
         self.enclosing(session).min().map_or(session, |oldest| oldest.min(session)).0
     }
 
-    /// Begins the lease that a `Take` asked for, with the first keep-alive after the grant: the
-    /// client of a request that waited may be dead.
+    /// Starts the lease that a `Take` requested. This waits for the first keep-alive after the
+    /// grant, because the client may have died while the request was queued.
     pub(super) fn begin_lease(&mut self, id: SessionId) {
         if let Some(nesting) = self.state.nesting.get(&id)
             && nesting.ttl_ms > 0
@@ -190,7 +191,7 @@ impl LockMachine {
         }
     }
 
-    /// The sessions of the commands around this one.
+    /// Returns the sessions of the commands that enclose this session's command.
     fn enclosing(&self, session: SessionId) -> impl Iterator<Item = SessionId> {
         let ancestors = self
             .state
@@ -202,9 +203,9 @@ impl LockMachine {
         sessions.copied().filter(move |other| *other != session)
     }
 
-    /// The grants that an owner has or has entered, and those of the commands around it: nobody
-    /// gets these while it waits.
-    pub(super) fn kept_by<'a>(
+    /// Returns the grants that an owner or its enclosing commands hold or have re-entered. None of
+    /// them can be released while the owner waits.
+    pub(super) fn owner_and_enclosing_grants<'a>(
         &'a self,
         session: SessionId,
         owner: &Name,
@@ -218,12 +219,12 @@ impl LockMachine {
         own.into_iter().chain(entered(session)).chain(others)
     }
 
-    /// The grant with which an owner, or a command around it, holds a lock.
-    pub(super) fn entry(&self, session: SessionId, owner: &Name, lock: &Name) -> Option<Token> {
-        self.kept_by(session, owner).find_map(|grants| grants.get(lock)).copied()
+    /// Returns the token with which an owner, or one of its enclosing commands, holds a lock.
+    pub(super) fn held_token(&self, session: SessionId, owner: &Name, lock: &Name) -> Option<Token> {
+        self.owner_and_enclosing_grants(session, owner).find_map(|grants| grants.get(lock)).copied()
     }
 
-    /// Enters a grant one level deeper; one of another session only once.
+    /// Re-enters a grant one level deeper. A session can enter another session's grant only once.
     pub(super) fn enter(&mut self, session: SessionId, lock: &Name, token: Token) -> Option<Grant> {
         let held = self.held(lock, token)?;
         let holder = held.session;
@@ -241,9 +242,9 @@ impl LockMachine {
         self.enter_again(lock, token)
     }
 
-    /// Requests of commands inside those that have a level of a grant, but not of its holder: it
-    /// cannot be released before they end.
-    pub(super) fn waiting_inside(
+    /// Returns the waiting requests of commands nested in the levels of a grant, excluding the
+    /// holder's session. The grant cannot be released before they end.
+    pub(super) fn nested_tickets(
         &self,
         holder: SessionId,
         lock: &Name,
@@ -258,8 +259,9 @@ impl LockMachine {
         self.tickets_in(&sessions).collect()
     }
 
-    /// Requests of the commands that have this id, and of those inside them.
-    pub(super) fn waiting_with(&self, owner: u128) -> impl Iterator<Item = TicketId> {
+    /// Returns the waiting requests of the commands with this id, and of the commands nested in
+    /// them.
+    pub(super) fn tickets_with_command_id(&self, owner: u128) -> impl Iterator<Item = TicketId> {
         self.nested.inside.get(&owner).into_iter().flat_map(|sessions| self.tickets_in(sessions))
     }
 
@@ -268,17 +270,17 @@ impl LockMachine {
         sessions.flat_map(|session| session.tickets.values()).copied()
     }
 
-    /// The sessions that have entered a grant.
+    /// Returns the sessions that have entered a grant.
     pub(super) fn reentrants(&self, lock: &Name, token: Token) -> impl Iterator<Item = SessionId> {
         self.nested.reentrants.get(&self.nested.key(lock, token)).into_iter().flatten().copied()
     }
 
-    /// True if a session belongs to an owner that may span several.
+    /// Returns whether a session has command ids, so that its owner may span several sessions.
     pub(super) fn has_ancestors(&self, session: SessionId) -> bool {
         self.state.nesting.get(&session).is_some_and(Nesting::has_ancestors)
     }
 
-    /// True if a session has entered a grant of another one.
+    /// Returns whether a session has entered a grant of another one.
     pub(super) fn is_reentrant(&self, session: SessionId) -> bool {
         self.state.nesting.get(&session).is_some_and(|nesting| !nesting.entered.is_empty())
     }
@@ -293,37 +295,37 @@ impl LockMachine {
         self.nested.remove(session, &nesting);
         if !self.format.has(Rule::Levels) {
             for (lock, token) in nesting.entered {
-                self.leave(step, &lock, token, false, &EndReason::released());
+                self.release_one_or_all(step, &lock, token, false, &EndReason::released());
             }
             return;
         }
-        nesting.entered.iter().for_each(|(lock, token)| self.count_down(lock, *token));
+        nesting.entered.iter().for_each(|(lock, token)| self.decrement_level_count(lock, *token));
     }
 
-    /// The holder has released its level, and the lock stays with those that have entered it. Returns
-    /// false if there are none.
+    /// Transfers a grant to a re-entrant session after the holder has released its level. Returns
+    /// false if there is no such session.
     pub(super) fn pass_to_reentrant(&mut self, step: &mut Step, lock: &Name, token: Token) -> bool {
         let Some(held) = self.held(lock, token) else { return false };
         let holder = held.session;
         let owner = held.owner.clone();
-        let passed = self.pass_on(lock, token);
+        let passed = self.transfer_grant(lock, token);
         if passed && let Some(session) = self.state.sessions.get_mut(&holder) {
             session.forget_grant(&owner, lock);
             step.maybe_idle.insert(holder);
-            self.end_dependents(step, holder, &owner, lock, None);
+            self.end_dependent_request(step, holder, &owner, lock, None);
             self.level_changed(step, holder, lock);
         }
         passed
     }
 
-    /// A grant has ended, also for those that have entered it.
+    /// Removes all re-entrant sessions from a grant that has ended.
     pub(super) fn drop_reentrants(&mut self, step: &mut Step, lock: &Name, token: Token) {
         for reentrant in self.reentrants(lock, token).collect::<Vec<_>>() {
             self.leave_grant(step, lock, token, reentrant);
         }
     }
 
-    /// Takes a session out of a grant that it has entered.
+    /// Removes a session from a grant that it has re-entered.
     pub(super) fn leave_grant(
         &mut self,
         step: &mut Step,
@@ -339,9 +341,9 @@ impl LockMachine {
         step.maybe_idle.insert(reentrant);
     }
 
-    /// Passes a grant of an ended session on to one that has entered it. Returns false if there is
+    /// Transfers a grant to the oldest session that has re-entered it. Returns false if there is
     /// none.
-    pub(super) fn pass_on(&mut self, lock: &Name, token: Token) -> bool {
+    pub(super) fn transfer_grant(&mut self, lock: &Name, token: Token) -> bool {
         let reentrants = self.nested.reentrants.get(&self.nested.key(lock, token));
         let count = reentrants.map_or(0, BTreeSet::len);
         let heir = reentrants.and_then(BTreeSet::first);
@@ -358,13 +360,13 @@ impl LockMachine {
             nesting.entered.remove(lock);
         });
         if let Some(session) = self.state.sessions.get_mut(&heir) {
-            session.note_grant(&owner, lock, token);
+            session.record_grant(&owner, lock, token);
         }
         true
     }
 
-    /// A conversion has given a grant a new token.
-    pub(super) fn renumber(&mut self, lock: &Name, old: Token, new: Token) {
+    /// Updates the re-entrant sessions after a conversion has given their grant a new token.
+    pub(super) fn update_reentrant_tokens(&mut self, lock: &Name, old: Token, new: Token) {
         let old = self.nested.key(lock, old);
         let key = self.nested.key(lock, new);
         let Some(reentrants) = self.nested.reentrants.remove(&old) else { return };

@@ -1,5 +1,5 @@
-//! Waiting requests of commands inside others (`nested_owners.rs`), after a command around them has gained or
-//! lost a level.
+//! Rechecks the waiting requests of nested commands (`nested_owners.rs`) after an enclosing command
+//! has gained or lost a level.
 //!
 //! Other owners cannot gain locks while they wait. But a nested request may now be able to re-enter
 //! the lock that it waits for, or may have lost one that it expected to re-enter. And requests that
@@ -17,7 +17,8 @@ use crate::protocol::name::Name;
 /// The requests that must be checked again before a log entry is complete.
 #[derive(Debug, Default)]
 pub(super) struct Rechecks {
-    /// Ids of commands whose levels have changed; true if such a lock has waiters.
+    /// The ids of commands whose levels have changed, each with whether an affected lock has
+    /// waiters.
     owners: BTreeMap<u128, bool>,
     /// Requests whose status at their locks may have changed.
     statuses: BTreeSet<TicketId>,
@@ -26,14 +27,14 @@ pub(super) struct Rechecks {
 }
 
 impl Rechecks {
-    fn of_ticket(&mut self, id: TicketId) {
+    fn add_ticket(&mut self, id: TicketId) {
         self.statuses.insert(id);
         self.cycles.insert(id);
     }
 }
 
 impl LockMachine {
-    /// A session has gained a level of this lock, lost it, or has it in another mode.
+    /// Schedules a recheck after a session has gained, lost or converted a level of this lock.
     pub(super) fn level_changed(&self, step: &mut Step, session: SessionId, lock: &Name) {
         if self.format.has(Rule::NestedWaiters)
             && let Some(id) = self.state.nesting.get(&session).and_then(Nesting::own_id)
@@ -42,25 +43,26 @@ impl LockMachine {
         }
     }
 
-    /// A restore may have brought levels of any owner.
+    /// Schedules a recheck of all nested requests, because a restore may have added levels for any
+    /// owner.
     pub(super) fn recheck_all(&self, step: &mut Step) {
         let inside = self.state.tickets.iter().filter(|(_, t)| self.has_ancestors(t.session));
-        inside.for_each(|(id, _)| step.rechecks.of_ticket(*id));
+        inside.for_each(|(id, _)| step.rechecks.add_ticket(*id));
     }
 
-    /// Puts the next request right that needs it. Returns false if there is none; otherwise the queues
-    /// must be served again.
-    pub(super) fn reconsider(&mut self, step: &mut Step) -> bool {
+    /// Updates or refuses the next request that is affected by a change of levels. Returns false if
+    /// there is none. Otherwise the queues must be served again.
+    pub(super) fn recheck_next_request(&mut self, step: &mut Step) -> bool {
         for (owner, is_awaited) in std::mem::take(&mut step.rechecks.owners) {
-            for id in self.waiting_with(owner) {
-                let leans = |t: &Ticket| t.wants.iter().any(|w| !w.status.is_ordinary());
-                if is_awaited || self.state.tickets.get(&id).is_some_and(leans) {
-                    step.rechecks.of_ticket(id);
+            for id in self.tickets_with_command_id(owner) {
+                let depends_on_grant = |t: &Ticket| t.wants.iter().any(|w| !w.status.is_ordinary());
+                if is_awaited || self.state.tickets.get(&id).is_some_and(depends_on_grant) {
+                    step.rechecks.add_ticket(id);
                 }
             }
         }
         while let Some(id) = step.rechecks.statuses.pop_first() {
-            if self.stand_again(step, id) {
+            if self.update_lock_statuses(step, id) {
                 return true;
             }
         }
@@ -79,9 +81,9 @@ impl LockMachine {
         false
     }
 
-    /// Makes a request count on entering the locks that a command around it has gained since it began
-    /// to wait. Returns whether there are any.
-    pub(super) fn enter_what_it_can(&self, ticket: &mut Ticket) -> bool {
+    /// Marks the locks that an enclosing command has acquired since the request began to wait, so
+    /// that the request re-enters them. Returns whether there are any.
+    pub(super) fn mark_reentrant_locks(&self, ticket: &mut Ticket) -> bool {
         if !self.has_ancestors(ticket.session) {
             return false;
         }
@@ -94,17 +96,17 @@ impl LockMachine {
         enters.contains(&true)
     }
 
-    /// Refuses a request that cannot enter what it counted on, and takes one out of the queues of the
-    /// locks that it can enter. Returns whether it did either.
-    fn stand_again(&mut self, step: &mut Step, id: TicketId) -> bool {
+    /// Refuses a request if it can no longer re-enter a lock that it depends on, or removes it from
+    /// the queues of the locks that it can now re-enter. Returns whether it did either.
+    fn update_lock_statuses(&mut self, step: &mut Step, id: TicketId) -> bool {
         let Some(ticket) = self.state.tickets.get(&id) else { return false };
-        if let Some(lock) = self.lost_entry(ticket) {
+        if let Some(lock) = self.lost_reentrant_lock(ticket) {
             let outcome = self.not_holder(lock);
             self.settle(step, id, outcome);
             return true;
         }
         let mut ticket = ticket.clone();
-        if !self.enter_what_it_can(&mut ticket) {
+        if !self.mark_reentrant_locks(&mut ticket) {
             return false;
         }
         self.remove_ticket(step, id);

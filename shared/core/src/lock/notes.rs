@@ -1,5 +1,5 @@
-//! The note and the age of a grant. Clients of earlier versions cannot decode them, so they are in no
-//! outcome and no [`LockView`](super::LockView), and have a read of their own.
+//! The note and the age of a grant. Older clients cannot decode them, so they are read by a
+//! separate request, and are not part of any outcome or [`LockView`](super::LockView).
 
 use serde::{Deserialize, Serialize};
 
@@ -10,17 +10,17 @@ use crate::compat::format::{Format, Rule};
 use crate::compat::record::Record;
 use crate::protocol::name::Name;
 
-/// What a grant shows to others, besides its holder.
+/// The note and the start time of a grant, which are shown to other clients.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct GrantNote {
     text: Box<str>,
-    /// Cluster time of the grant, which is negative if a backup was restored into a younger cluster.
-    /// `None`: it was granted in an earlier format.
+    /// Cluster time of the grant, which is negative if a backup was restored into a younger
+    /// cluster. `None`: it was granted in an earlier format.
     since_ms: Option<i64>,
 }
 
 impl GrantNote {
-    /// That of a grant which is made now.
+    /// Creates the note of a grant that starts at `now_ms`.
     pub(super) fn new(text: &str, now_ms: u64, format: Format) -> Self {
         Self {
             text: text.into(),
@@ -43,7 +43,7 @@ impl GrantNote {
         }
     }
 
-    /// Keeps the age while cluster time is set from one value to another.
+    /// Preserves the grant's age when cluster time is shifted from `from_ms` to `to_ms`.
     pub(super) fn move_time(&mut self, from_ms: u64, to_ms: u64) {
         let by = to_ms.cast_signed().saturating_sub(from_ms.cast_signed());
         self.since_ms = self.since_ms.map(|since| since.saturating_add(by));
@@ -105,8 +105,10 @@ impl Weight for EventDetails {
 
 impl LockMachine {
     /// Returns a closure that computes the age of the oldest grant in milliseconds, skipping locks
-    /// whose first grant has no start time. The closure scans a copy of all locks, so the caller
-    /// can run it without blocking the state machine.
+    /// whose first grant has no start time.
+    ///
+    /// The closure scans a copy of all locks, so the caller can run it without blocking the state
+    /// machine.
     pub fn deferred_oldest_grant_age(&self, now_ms: u64) -> impl FnOnce() -> Option<u64> + use<> {
         let locks = self.state.locks.clone();
         move || {
@@ -117,8 +119,8 @@ impl LockMachine {
         }
     }
 
-    /// The holders of these locks, in their order: of each lock at most `each`, those with the smallest
-    /// tokens.
+    /// Returns the holders of `locks`, in that order. For each lock, at most `each` holders are
+    /// listed, starting with the smallest token.
     ///
     /// # Limits
     /// The list ends before it exceeds about [`PAGE_BYTES`].
@@ -137,6 +139,6 @@ impl LockMachine {
                 }
             })
         });
-        fitting(details, PAGE_BYTES)
+        take_fitting(details, PAGE_BYTES)
     }
 }

@@ -44,8 +44,10 @@ pub struct Holder {
 
 impl Holder {
     /// Returns the lease duration to assume when renewing this holder's session while a conversion
-    /// waits. For a re-entered grant only the latest expiry is known, so the result is capped at
-    /// the minimum lease.
+    /// waits.
+    ///
+    /// For a re-entered grant only the latest expiry is known, so the result is capped at the
+    /// minimum lease.
     #[doc(hidden)]
     pub fn shortest_lease_ms(&self) -> u64 {
         if self.count > 1 { self.expires_in_ms.min(MIN_TTL_MS) } else { self.expires_in_ms }
@@ -63,11 +65,11 @@ pub struct Waiter {
     pub mode: Mode,
     /// Position in the queue, from 1.
     pub position: u32,
-    /// Time since it started to wait.
+    /// How long the request has been waiting.
     pub waiting_ms: u64,
-    /// Names of the other locks of its group.
+    /// The other locks that the same request is waiting for.
     pub group: Vec<Name>,
-    /// True if it waits to upgrade its grant.
+    /// Whether the waiter is upgrading a grant that it already holds.
     pub upgrade: bool,
 }
 
@@ -78,9 +80,9 @@ pub struct CycleStep {
     pub waiter: Name,
     /// Session of the waiter.
     pub session: SessionId,
-    /// The lock it waits for.
+    /// The lock that the waiter is waiting for.
     pub lock: Name,
-    /// The owner it waits for.
+    /// The owner that blocks the waiter.
     pub holder: Name,
 }
 
@@ -147,7 +149,7 @@ pub enum Outcome {
     },
     /// The lease of the session was renewed.
     Renewed {
-        /// Time until it expires.
+        /// Time until the lease expires.
         expires_in_ms: u64,
         /// The session that holds the grant.
         session: SessionId,
@@ -201,7 +203,8 @@ pub enum Outcome {
 /// An event for waiters, watchers and logs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// Index of its log entry, plus the base of the cluster; several events can share it.
+    /// The index of the event's log entry, plus the base of the cluster. Several events can share
+    /// an index.
     pub index: u64,
     /// Cluster time.
     pub at_ms: u64,
@@ -285,12 +288,12 @@ pub struct SessionView {
     pub owner: Name,
     /// The description of the session.
     pub meta: String,
-    /// The length of its lease.
+    /// The lease duration of the session.
     pub ttl_ms: u64,
-    /// Time until it expires without a keep-alive.
+    /// Time until the session expires without a keep-alive.
     pub expires_in_ms: u64,
-    /// Number of locks it holds.
+    /// Number of locks that the session holds.
     pub grants: u32,
-    /// Number of requests it waits for.
+    /// Number of lock queues in which the session's requests are waiting.
     pub tickets: u32,
 }

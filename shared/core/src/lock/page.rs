@@ -8,9 +8,9 @@ pub const PAGE_BYTES: usize = 512 * 1024;
 /// Maximum size of the numbers, modes and lengths of one item.
 const FIXED: usize = 64;
 
-/// Estimates the size of an item in a reply, rather too large than too small.
+/// Estimates the size of an item in a reply, erring on the large side.
 pub trait Weight {
-    /// The estimate.
+    /// Returns the estimated size in bytes.
     fn weight(&self) -> usize;
 }
 
@@ -22,7 +22,7 @@ pub struct PageBudget {
 }
 
 impl PageBudget {
-    /// An empty page of this size.
+    /// Creates the budget of an empty page of this size.
     pub const fn new(bytes: usize) -> Self {
         Self { bytes, begun: false }
     }
@@ -38,8 +38,8 @@ impl PageBudget {
     }
 }
 
-/// The first items that fit into this size.
-pub(super) fn fitting<T: Weight>(items: impl Iterator<Item = T>, bytes: usize) -> Vec<T> {
+/// Returns the leading items that fit into a page of `bytes`.
+pub(super) fn take_fitting<T: Weight>(items: impl Iterator<Item = T>, bytes: usize) -> Vec<T> {
     let mut budget = PageBudget::new(bytes);
     items.take_while(|item| budget.take(item)).collect()
 }
@@ -113,9 +113,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_takes_what_fits_and_always_one() {
+    fn page_stops_at_its_size_limit_but_always_has_one_item() {
         let name = |length: usize| Name::parse("name", &"x".repeat(length)).unwrap();
-        let of = |lengths: &[usize], bytes| fitting(lengths.iter().map(|n| name(*n)), bytes).len();
+        let of = |lengths: &[usize], bytes| take_fitting(lengths.iter().map(|n| name(*n)), bytes).len();
         assert_eq!(of(&[8, 8, 8], 30), 3);
         assert_eq!(of(&[8, 8, 8], 29), 2);
         assert_eq!(of(&[8, 200, 8], 100), 1, "nothing passes one that does not fit");

@@ -11,8 +11,8 @@ use crate::compat::format::Rule;
 use crate::protocol::name::Name;
 
 impl LockMachine {
-    /// Wait-die: refuses the request if a holder or waiter in its way is older.
-    pub(super) fn elder_in_the_way(&self, ticket: &Ticket) -> Option<Outcome> {
+    /// Applies wait-die: refuses the request if a conflicting holder or waiter is older.
+    pub(super) fn refuse_if_blocked_by_older(&self, ticket: &Ticket) -> Option<Outcome> {
         for (name, mode, _) in ticket.positions(TicketId(0)) {
             let Some(lock) = self.state.locks.get(name).filter(|lock| !lock.open_to(mode)) else {
                 continue;
@@ -20,14 +20,14 @@ impl LockMachine {
             let holder = lock
                 .holders
                 .values()
-                .find(|held| held.age < ticket.age && stands_in_way(held, mode, ticket))
+                .find(|held| held.age < ticket.age && blocks_ticket(held, mode, ticket))
                 .map(|held| &held.owner);
             let waiter = || {
                 lock.queue
                     .iter()
                     .filter(|(_, ahead)| ahead.conflicts(mode))
                     .filter_map(|(position, _)| self.state.tickets.get(&position.ticket))
-                    .find(|ahead| ahead.age < ticket.age && ahead.who() != ticket.who())
+                    .find(|ahead| ahead.age < ticket.age && ahead.owner_key() != ticket.owner_key())
                     .map(|ahead| &ahead.owner)
             };
             if let Some(by) = holder.or_else(waiter) {
@@ -37,9 +37,9 @@ impl LockMachine {
         None
     }
 
-    /// Wound-wait: the grants to revoke for this request; for permits, no more than needed, the
-    /// youngest first. Stops as soon as they exceed [`VICTIMS_MAX`].
-    pub(super) fn younger_in_the_way(
+    /// Applies wound-wait: returns the grants to revoke for this request. For permits, it picks
+    /// only as many as needed, youngest first. Stops as soon as they exceed [`VICTIMS_MAX`].
+    pub(super) fn select_wound_victims(
         &self,
         ticket: &Ticket,
         spares_others: bool,
@@ -55,7 +55,7 @@ impl LockMachine {
                 .holders
                 .iter()
                 .filter(|(_, h)| {
-                    h.wound.is_none() && h.age > ticket.age && stands_in_way(h, mode, ticket)
+                    h.wound.is_none() && h.age > ticket.age && blocks_ticket(h, mode, ticket)
                 })
                 .filter(|(_, h)| !spares_others || meta(h.session) == meta(ticket.session))
                 .collect();
@@ -78,8 +78,10 @@ impl LockMachine {
     }
 
     /// Lets a wounded holder keep its grant if the older request has given up, and returns whether
-    /// it does. But not if this would complete a cycle: deadlock detection has ignored the grant,
-    /// because it was about to end.
+    /// it does.
+    ///
+    /// But not if this would complete a cycle: deadlock detection has ignored the grant, because it
+    /// was about to end.
     pub(super) fn lift_wound(&mut self, name: &Name, token: Token) -> bool {
         let Some(lock) = self.state.locks.get_mut(name) else { return false };
         let Some(held) = lock.holders.get_mut(&token) else { return false };
@@ -88,7 +90,7 @@ impl LockMachine {
                 let by_wound =
                     |w: &TicketLock| w.status == TicketStatus::Wounding && w.want.lock == *name;
                 ticket.age < held.age
-                    && stands_in_way(held, *mode, ticket)
+                    && blocks_ticket(held, *mode, ticket)
                     && ticket.wants.iter().any(by_wound)
             })
         };
@@ -105,7 +107,7 @@ impl LockMachine {
         false
     }
 
-    /// True if the holder of a grant, or a command inside it, waits in a cycle.
+    /// Returns whether the holder of a grant, or a command nested in it, waits in a cycle.
     fn is_on_a_cycle(&self, name: &Name, token: Token) -> bool {
         let Some(held) = self.held(name, token) else { return false };
         if self.format.has(Rule::NestedDeadlocks) {
@@ -115,8 +117,9 @@ impl LockMachine {
         own.is_some_and(|ticket| self.find_cycle(ticket, &BTreeSet::new()).is_some())
     }
 
-    /// Asks the victims to release their locks within the grace period, for the request `of`. The
-    /// requests of their owners end immediately, so that they can do it.
+    /// Asks the victims to release their locks within the grace period, on behalf of the request
+    /// `of`. Their owners' waiting requests end immediately, so that the owners are free to
+    /// release.
     pub(super) fn wound(
         &mut self,
         step: &mut Step,
@@ -151,12 +154,13 @@ impl LockMachine {
     }
 }
 
-/// True if the grant of another owner is incompatible with `mode`.
-fn stands_in_way(held: &HeldGrant, mode: Mode, ticket: &Ticket) -> bool {
-    held.mode.conflicts(mode) && held.who() != ticket.who()
+/// Returns whether a grant belongs to another owner and is incompatible with `mode`.
+fn blocks_ticket(held: &HeldGrant, mode: Mode, ticket: &Ticket) -> bool {
+    held.mode.conflicts(mode) && held.owner_key() != ticket.owner_key()
 }
 
-/// The number of permits that must be returned for `mode`; `None` if it is not about permits.
+/// Returns how many permits must be freed to grant `mode`, or `None` if `mode` or a holder does not
+/// use permits.
 fn missing_permits(lock: &Lock, mode: Mode) -> Option<u64> {
     let Mode::Permits { take, of } = mode else { return None };
     if lock.holders.values().any(|held| held.mode.permits_of().is_none()) {

@@ -24,16 +24,16 @@ impl LockMachine {
         policy: Policy,
         spares_others: bool,
     ) -> Outcome {
-        if let Some(refusal) = self.queue_full(&ticket) {
+        if let Some(refusal) = self.refuse_if_queue_full(&ticket) {
             return refusal;
         }
         if policy == Policy::WaitDie
-            && let Some(wounded) = self.elder_in_the_way(&ticket)
+            && let Some(wounded) = self.refuse_if_blocked_by_older(&ticket)
         {
             return wounded;
         }
         let victims = match policy {
-            Policy::WoundWait => self.younger_in_the_way(&ticket, spares_others),
+            Policy::WoundWait => self.select_wound_victims(&ticket, spares_others),
             Policy::Detect | Policy::WaitDie => BTreeSet::new(),
         };
         if victims.len() > VICTIMS_MAX && self.format.has(Rule::VictimLimit) {
@@ -62,17 +62,17 @@ impl LockMachine {
 
     /// Refuses a request of an owner that is already waiting: an owner is a thread of execution,
     /// and can wait for only one request at a time.
-    pub(super) fn already_waits(&self, session: SessionId, owner: &Name) -> Option<Outcome> {
+    pub(super) fn refuse_if_already_waiting(&self, session: SessionId, owner: &Name) -> Option<Outcome> {
         let session = self.state.sessions.get(&session)?;
         let other = self.state.tickets.get(session.tickets.get(owner)?)?;
         Some(Outcome::Invalid(format!(
             "{owner} waits already ({}): await or cancel that, or use another owner label",
-            key_words(other.key),
+            describe_key(other.key),
         )))
     }
 
     /// Refuses a request if a queue is full.
-    fn queue_full(&self, ticket: &Ticket) -> Option<Outcome> {
+    fn refuse_if_queue_full(&self, ticket: &Ticket) -> Option<Outcome> {
         for (name, _, _) in ticket.positions(TicketId(0)) {
             let waiters = self.state.locks.get(name).map_or(0, |lock| lock.queue.len());
             if waiters >= WAITERS_MAX {
@@ -152,17 +152,18 @@ impl LockMachine {
     pub(super) fn settle(&mut self, step: &mut Step, id: TicketId, outcome: Outcome) {
         if let Some(ticket) = self.remove_ticket(step, id) {
             step.applied.waited_ms.push(step.now_ms.saturating_sub(ticket.since_ms));
-            self.decided(step, ticket.key, outcome);
+            self.record_outcome(step, ticket.key, outcome);
         }
     }
 
-    fn decided(&mut self, step: &mut Step, key: RequestKey, outcome: Outcome) {
+    fn record_outcome(&mut self, step: &mut Step, key: RequestKey, outcome: Outcome) {
         step.applied.settled.push((key, outcome.clone()));
         let ended = match key {
             RequestKey::Session { session, .. } => !self.state.sessions.contains_key(&session),
             RequestKey::Detached(_) => false,
         };
-        // The end of a session answers all its requests.
+        // There is no need to save the outcome if the session has ended, because retries then get
+        // `SessionExpired`.
         if !ended {
             self.save(key, outcome);
         }
@@ -170,15 +171,16 @@ impl LockMachine {
 
     /// Grants waiting requests after locks were released, in the order of tickets (L5).
     ///
-    /// One pass is usually enough: the runs already count a granted ticket as a holder, so granting
-    /// it enables no others. But one that is refused, or enters a grant, leaves its places to those
-    /// behind it.
+    /// One pass is usually enough, because the compatible prefix of each queue already counts a
+    /// grantable ticket as a holder. But a ticket that is refused, or that re-enters a grant, frees
+    /// its queue positions for the tickets behind it.
     pub(super) fn serve(&mut self, step: &mut Step) {
         while !step.touched.is_empty() && self.serve_once(step) {}
         step.touched.clear();
     }
 
-    /// Returns whether a request has left a place unused. Its locks are among those still touched.
+    /// Serves the touched locks once. Returns whether a request left a queue position unused, in
+    /// which case its locks remain touched.
     fn serve_once(&mut self, step: &mut Step) -> bool {
         let mut candidates = BTreeSet::new();
         for name in &std::mem::take(&mut step.touched) {
@@ -194,7 +196,7 @@ impl LockMachine {
         }
         let mut unused = false;
         for id in candidates {
-            if self.is_clear(id) {
+            if self.is_grantable(id) {
                 unused |= !self.grant_ticket(step, id);
             }
         }
@@ -206,26 +208,28 @@ impl LockMachine {
         unused
     }
 
-    /// True if the ticket is in the run of every lock that it waits for.
-    fn is_clear(&self, id: TicketId) -> bool {
+    /// Returns whether the ticket is in the compatible prefix of every queue that it waits in.
+    fn is_grantable(&self, id: TicketId) -> bool {
         self.state.tickets.get(&id).is_some_and(|ticket| {
-            ticket.positions(id).all(|(name, _, position)| self.is_clear_at(name, position))
+            ticket.positions(id).all(|(name, _, position)| self.is_grantable_at(name, position))
         })
     }
 
-    /// True if the ticket at this place can be granted.
-    pub(super) fn is_clear_at(&self, lock: &Name, position: super::state::QueuePosition) -> bool {
+    /// Returns whether the ticket at this queue position can be granted.
+    pub(super) fn is_grantable_at(&self, lock: &Name, position: super::state::QueuePosition) -> bool {
         self.state.locks.get(lock).is_some_and(|lock| lock.run.end >= Some(position))
     }
 
-    /// Returns false if the request leaves a place unused: it enters what a command around it was just
-    /// granted, or is refused because that command has lost a lock that it needs, or has converted it.
+    /// Grants a waiting request. Returns false if it leaves a queue position unused.
+    ///
+    /// That happens if it re-enters a lock that an enclosing command was just granted, or is
+    /// refused because that command has lost or converted a lock that the request needs.
     pub(super) fn grant_ticket(&mut self, step: &mut Step, id: TicketId) -> bool {
         let Some(mut ticket) = self.remove_ticket(step, id) else { return true };
-        let enters = self.format.has(Rule::NestedWaiters) && self.enter_what_it_can(&mut ticket);
+        let enters = self.format.has(Rule::NestedWaiters) && self.mark_reentrant_locks(&mut ticket);
         let outcome = if ticket.is_upgrade() {
             self.finish_upgrade(step, &ticket)
-        } else if let Some(lock) = self.lost_entry(&ticket) {
+        } else if let Some(lock) = self.lost_reentrant_lock(&ticket) {
             self.not_holder(lock)
         } else {
             let to = Grantee {
@@ -237,26 +241,27 @@ impl LockMachine {
             };
             let grants = self.grant_all(step, &ticket.wants, to);
             if ticket.is_take() || ticket.options.lease == TicketLease::Short {
-                self.taken(ticket.session, grants)
+                self.taken_outcome(ticket.session, grants)
             } else {
                 Outcome::Granted(grants)
             }
         };
         let granted = !matches!(outcome, Outcome::NotHolder { .. });
         step.applied.waited_ms.push(step.now_ms.saturating_sub(ticket.since_ms));
-        self.decided(step, ticket.key, outcome);
+        self.record_outcome(step, ticket.key, outcome);
         granted && !enters
     }
 
-    /// True if the owner of a ticket, or a command around it, holds a lock as the ticket wants it.
+    /// Returns whether the ticket's owner, or an enclosing command, holds the lock in a mode that
+    /// covers `want`.
     pub(super) fn can_enter(&self, ticket: &Ticket, want: &LockSpec) -> bool {
-        let token = self.entry(ticket.session, &ticket.owner, &want.lock);
+        let token = self.held_token(ticket.session, &ticket.owner, &want.lock);
         let held = token.and_then(|token| self.held(&want.lock, token));
         held.is_some_and(|held| held.mode.covers(want.mode))
     }
 
-    /// A lock that a ticket counts on entering, and cannot any more.
-    pub(super) fn lost_entry<'a>(&self, ticket: &'a Ticket) -> Option<&'a Name> {
+    /// Returns a lock that the ticket expected to re-enter but no longer can, if any.
+    pub(super) fn lost_reentrant_lock<'a>(&self, ticket: &'a Ticket) -> Option<&'a Name> {
         let entered = ticket.wants.iter().filter(|w| w.status == TicketStatus::Held);
         entered.map(|w| &w.want).find(|want| !self.can_enter(ticket, want)).map(|want| &want.lock)
     }
@@ -291,7 +296,7 @@ impl LockMachine {
             self.deadlines.add(wound.until_ms, Deadline::Wound(name.clone(), token));
         }
         if let Some(session) = self.state.sessions.get_mut(&held.session) {
-            session.note_grant(&held.owner, name, token);
+            session.record_grant(&held.owner, name, token);
         }
         let grant = Grant { lock: name.clone(), mode: held.mode, token, count: held.count };
         step.event(EventKind::Granted {
@@ -302,14 +307,14 @@ impl LockMachine {
         held.note.publish_to_watchers(step, token);
         lock.holders.insert(token, held);
         lock.refresh_run();
-        self.renumber(name, old, token);
+        self.update_reentrant_tokens(name, old, token);
         self.levels(name, token).for_each(|level| self.level_changed(step, level, name));
         Some(grant)
     }
 }
 
-/// A request key as text.
-fn key_words(key: RequestKey) -> String {
+/// Formats a request key for error messages.
+fn describe_key(key: RequestKey) -> String {
     match key {
         RequestKey::Session { session, seq } => format!("request {seq} of session {}", session.0),
         RequestKey::Detached(id) => format!("request {id:032x}"),

@@ -30,20 +30,20 @@ impl LockMachine {
         if !all && self.format.has(Rule::Levels) && self.has_levels(lock, token) {
             return match session_of(key) {
                 Some(own) => self.end_level(step, lock, token, own),
-                None => self.release_first(step, lock, token),
+                None => self.release_earliest_level(step, lock, token),
             };
         }
-        if !all && !self.format.has(Rule::Levels) && self.is_kept_by_all(lock, token) {
+        if !all && !self.format.has(Rule::Levels) && self.all_levels_self_renew(lock, token) {
             return self.not_holder(lock);
         }
-        match self.leave(step, lock, token, all, &EndReason::released()) {
+        match self.release_one_or_all(step, lock, token, all, &EndReason::released()) {
             Some(remaining) => Outcome::Released { token, remaining },
             None => self.not_holder(lock),
         }
     }
 
-    /// The token, if it holds the lock and the caller may use it: a session can only use its own
-    /// grants; a request without a session can use any grant whose token it knows.
+    /// Returns the token if it holds the lock and the caller may use it. A session can use only its
+    /// own grants, but a request without a session can use any grant whose token it knows.
     pub(super) fn own_grant(
         &self,
         key: RequestKey,
@@ -72,7 +72,7 @@ impl LockMachine {
             return self.not_holder(lock);
         };
         if !self.format.has(Rule::Levels) {
-            return self.renew_with_guests(step, lock, token, held.session, ttl_ms);
+            return self.renew_with_reentrants(step, lock, token, held.session, ttl_ms);
         }
         match session_of(key) {
             Some(own) => self.renew_level(step, lock, token, own, ttl_ms),
@@ -98,7 +98,7 @@ impl LockMachine {
     }
 }
 
-/// The session of a key.
+/// Returns the session of a key.
 pub(super) fn session_of(key: RequestKey) -> Option<SessionId> {
     match key {
         RequestKey::Session { session, .. } => Some(session),

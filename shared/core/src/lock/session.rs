@@ -65,13 +65,13 @@ impl LockMachine {
         Some(self.within_max_hold(id, left_ms))
     }
 
-    /// True if a session ends with its last grant or waiting request.
+    /// Returns whether a session ends with its last grant or waiting request.
     pub(super) fn is_ephemeral(&self, id: SessionId) -> bool {
         self.state.sessions.get(&id).is_some_and(|session| session.ephemeral)
     }
 
-    /// Renews the lease with a new length. Others may rely on the old one, unless the request surely
-    /// comes from the session's `own` client.
+    /// Renews the lease with a new duration. It may be shortened only if the request certainly
+    /// comes from the session's `own` client, because other clients may rely on the old duration.
     pub(super) fn renew_session(
         &mut self,
         step: &Step,
@@ -79,7 +79,8 @@ impl LockMachine {
         ttl_ms: Option<u64>,
         own: bool,
     ) -> Option<u64> {
-        // What is asked for now counts, and not what was asked for before the grant.
+        // Start the pending lease first, so that the new duration overrides the one requested
+        // before the grant.
         self.begin_lease(id);
         if let Some(live) = self.state.sessions.get_mut(&id)
             && let Some(ttl_ms) = ttl_ms
@@ -90,10 +91,10 @@ impl LockMachine {
         self.keep_alive(id)
     }
 
-    /// Ends an expired session: first its tickets, so that none of them is granted.
+    /// Ends an expired session. Its tickets are removed first, so that none of them is granted.
     pub(super) fn expire_session(&mut self, step: &mut Step, id: SessionId) {
         if self.format.has(Rule::Levels) {
-            self.note_expired(id);
+            self.record_expired_levels(id);
         }
         let Some(session) = self.remove_session(step, id, &Outcome::SessionExpired) else { return };
         step.event(EventKind::SessionExpired { session: id, owner: session.owner });
@@ -103,7 +104,7 @@ impl LockMachine {
                 delay: Some(format!("lease of {owner} expired")),
             };
             for (lock, token) in locks {
-                if !self.pass_on(&lock, token) {
+                if !self.transfer_grant(&lock, token) {
                     self.end_grant(step, &lock, token, &end);
                 }
             }
@@ -126,7 +127,7 @@ impl LockMachine {
             return false;
         };
         for (lock, token) in session.grants.into_iter().flat_map(|(_, locks)| locks) {
-            if !self.pass_on(&lock, token) {
+            if !self.transfer_grant(&lock, token) {
                 self.end_grant(step, &lock, token, &EndReason::released());
             }
         }

@@ -12,33 +12,34 @@ use crate::limits::tunable_limit::TunableLimit;
 /// Maximum number of saved outcomes of a session whose client does not acknowledge them. When there
 /// are more, the older half is deleted. Current clients acknowledge after a few hundred.
 pub static SAVED_MAX: TunableLimit = TunableLimit::new("lock: saved outcomes", 64, 65_536);
-/// The same by the rules of format 1.
+/// Maximum number of saved outcomes of a session under the rules of format 1.
 const SAVED_MAX_FIRST: usize = 1_024;
 
-/// Used instead of the sequence number of an outcome, for a request below the floor that the client
-/// still waits for and that has not arrived yet.
+/// Replaces the decision order in the placeholder for a request below the floor that the client
+/// still awaits and that has not arrived yet.
 const OPEN: u64 = 0;
 
 /// Outcomes, by `seq`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct SessionReplies {
-    /// With the order in which they were decided, from 1.
+    /// Each outcome, with the order in which it was decided, starting at 1.
     outcomes: Arc<BTreeMap<u64, (u64, Outcome)>>,
     decided: u64,
-    /// Requests below this number are over, unless they are saved or waiting.
+    /// Requests below this sequence number are stale, unless they are saved or waiting.
     floor: u64,
 }
 
 impl SessionReplies {
-    /// Handles the information that the client waits for nothing below `first_outstanding`.
+    /// Raises the floor after the client has reported that it awaits nothing below
+    /// `first_outstanding`.
     pub(super) fn raise_floor(&mut self, first_outstanding: u64) {
         if first_outstanding > self.floor {
-            self.pass(first_outstanding);
+            self.discard_below(first_outstanding);
         }
     }
 
     /// Deletes everything below `first_outstanding`, including entries kept by an acknowledgement.
-    pub(super) fn pass(&mut self, first_outstanding: u64) {
+    pub(super) fn discard_below(&mut self, first_outstanding: u64) {
         self.floor = self.floor.max(first_outstanding);
         while self.outcomes.first_key_value().is_some_and(|(seq, _)| *seq < first_outstanding) {
             Arc::make_mut(&mut self.outcomes).pop_first();
@@ -54,9 +55,9 @@ impl SessionReplies {
         let outcomes = Arc::make_mut(&mut self.outcomes);
         let mut kept = outcomes.split_off(&seq);
         for one in awaited.iter().filter(|one| **one < seq) {
-            // Requests that were already over stay over.
+            // An acknowledgement must not revive a request that is already stale.
             let known = outcomes.remove(one);
-            if let Some(known) = known.or_else(|| (*one >= self.floor).then(open)) {
+            if let Some(known) = known.or_else(|| (*one >= self.floor).then(open_placeholder)) {
                 kept.entry(*one).or_insert(known);
             }
         }
@@ -65,23 +66,25 @@ impl SessionReplies {
     }
 
     /// Saves an outcome.
-    pub(super) fn keep(&mut self, seq: u64, outcome: Outcome) {
+    pub(super) fn store(&mut self, seq: u64, outcome: Outcome) {
         self.decided = self.decided.saturating_add(1);
         Arc::make_mut(&mut self.outcomes).insert(seq, (self.decided, outcome));
     }
 
-    /// Deletes the older half if there are too many.
-    pub(super) fn make_room(&mut self, format: Format) {
+    /// Deletes the older half of the outcomes if the capacity is exceeded.
+    pub(super) fn trim_to_capacity(&mut self, format: Format) {
         if format.has(Rule::LateSessionRequests) {
             let most = SAVED_MAX.get();
             self.keep_at_most(most, most / 4);
         } else {
-            // Requests that have not arrived yet count as over, as in the released version.
+            // Format 1 also treats requests that have not arrived yet as stale, and that must not
+            // change.
             self.keep_at_most(SAVED_MAX_FIRST, 0);
         }
     }
 
-    /// Keeps the last `unseen` missing numbers below the deleted ones open.
+    /// Deletes the older half if there are more than `most` outcomes. Up to `unseen` of the highest
+    /// missing sequence numbers in the deleted range stay open for late requests.
     fn keep_at_most(&mut self, most: usize, unseen: usize) {
         if self.outcomes.len() <= most {
             return;
@@ -96,11 +99,12 @@ impl SessionReplies {
         let unseen = self.unseen_below(last, unseen);
         let outcomes = Arc::make_mut(&mut self.outcomes);
         outcomes.retain(|_, (order, _)| *order != OPEN && !is_older(*order));
-        outcomes.extend(unseen.into_iter().map(|seq| (seq, open())));
+        outcomes.extend(unseen.into_iter().map(|seq| (seq, open_placeholder())));
         self.floor = self.floor.max(last.saturating_add(1));
     }
 
-    /// The last numbers below `above` that may still arrive, at most this many.
+    /// Returns up to `most` of the highest sequence numbers below `above` whose requests may still
+    /// arrive.
     fn unseen_below(&self, mut above: u64, most: usize) -> Vec<u64> {
         let mut found = Vec::new();
         let first = self.floor.max(1);
@@ -118,40 +122,40 @@ impl SessionReplies {
     }
 
     /// Replaces the outcomes of grants that no longer exist, so that a repetition learns this.
-    pub(super) fn lose(&mut self, is_gone: &impl Fn(&Grant) -> bool) {
+    pub(super) fn invalidate_lost_grants(&mut self, is_gone: &impl Fn(&Grant) -> bool) {
         for (_, outcome) in Arc::make_mut(&mut self.outcomes).values_mut() {
-            lose(outcome, is_gone);
+            invalidate_lost_grants(outcome, is_gone);
         }
     }
 
-    /// Number of outcomes that were ever saved.
-    pub(super) fn decided(&self) -> u64 {
+    /// Returns the number of outcomes that were ever saved.
+    pub(super) fn decided_count(&self) -> u64 {
         self.decided
     }
 
-    /// The outcome, if it is saved.
+    /// Returns the saved outcome of request `seq`, if any.
     pub(super) fn get(&self, seq: u64) -> Option<&Outcome> {
         self.outcomes.get(&seq).filter(|(order, _)| *order != OPEN).map(|(_, outcome)| outcome)
     }
 
-    /// True if a request with that number arrives too late to be executed.
+    /// Returns whether a request with that number arrives too late to be executed.
     pub(super) fn is_stale(&self, seq: u64) -> bool {
         seq < self.floor && !self.outcomes.contains_key(&seq)
     }
 
-    /// All outcomes.
+    /// Returns all saved outcomes with their sequence numbers.
     pub(super) fn into_outcomes(self) -> impl Iterator<Item = (u64, Outcome)> {
         let decided = |(seq, (order, outcome))| (order != OPEN).then_some((seq, outcome));
         Arc::unwrap_or_clone(self.outcomes).into_iter().filter_map(decided)
     }
 }
 
-fn open() -> (u64, Outcome) {
+fn open_placeholder() -> (u64, Outcome) {
     (OPEN, Outcome::StaleSeq)
 }
 
 /// Replaces the outcome of a grant that no longer exists.
-pub(super) fn lose(outcome: &mut Outcome, is_gone: &impl Fn(&Grant) -> bool) {
+pub(super) fn invalidate_lost_grants(outcome: &mut Outcome, is_gone: &impl Fn(&Grant) -> bool) {
     let grants = if let Outcome::Granted(grants) | Outcome::Taken { grants, .. } = outcome {
         grants.as_slice()
     } else if let Outcome::Converted(grant) = outcome {
@@ -171,12 +175,12 @@ mod tests {
 
     fn saved(seqs: impl IntoIterator<Item = u64>) -> SessionReplies {
         let mut saved = SessionReplies::default();
-        seqs.into_iter().for_each(|seq| saved.keep(seq, Outcome::Timeout));
+        seqs.into_iter().for_each(|seq| saved.store(seq, Outcome::Timeout));
         saved
     }
 
     #[test]
-    fn the_floor_drops_what_is_below() {
+    fn raising_the_floor_drops_earlier_outcomes() {
         let mut saved = saved(1..=4);
         saved.raise_floor(3);
         saved.raise_floor(2);
@@ -185,17 +189,17 @@ mod tests {
     }
 
     #[test]
-    fn by_the_first_format_what_was_decided_last_stays_though_its_number_is_low() {
+    fn format_1_keeps_the_latest_outcome_even_with_a_low_sequence_number() {
         let mut saved = saved(2..=1_025);
-        saved.keep(1, Outcome::Cancelled);
-        saved.make_room(Format::FIRST);
+        saved.store(1, Outcome::Cancelled);
+        saved.trim_to_capacity(Format::FIRST);
         assert_eq!(saved.get(1), Some(&Outcome::Cancelled));
         assert_eq!((saved.get(513), saved.get(514)), (None, Some(&Outcome::Timeout)));
         assert!(saved.is_stale(513) && !saved.is_stale(514));
     }
 
     #[test]
-    fn an_acknowledgement_drops_all_but_what_is_awaited() {
+    fn acknowledgement_drops_all_earlier_outcomes_except_awaited_ones() {
         let mut saved = saved((1..100).filter(|seq| *seq != 7));
         // 3 was decided, 7 was not seen yet.
         saved.acknowledge(90, &[3, 7]);
@@ -204,25 +208,25 @@ mod tests {
             saved.is_stale(4) && saved.is_stale(89) && !saved.is_stale(7) && !saved.is_stale(90)
         );
         assert_eq!((saved.get(7), saved.outcomes.len()), (None, 12));
-        saved.keep(7, Outcome::Cancelled);
+        saved.store(7, Outcome::Cancelled);
         assert_eq!(saved.get(7), Some(&Outcome::Cancelled));
-        // An older one that comes late opens nothing again.
+        // A delayed older acknowledgement does not revive stale requests.
         saved.acknowledge(50, &[4, 7]);
         assert!(saved.is_stale(4));
         saved.acknowledge(101, &[4, 7]);
         assert!(saved.is_stale(4) && saved.get(3).is_none() && saved.get(7).is_some());
-        saved.pass(8);
+        saved.discard_below(8);
         assert!(saved.is_stale(7) && saved.outcomes.is_empty());
     }
 
     #[test]
-    fn however_many_are_kept_what_was_not_seen_is_never_over() {
+    fn recent_unseen_requests_never_become_stale_at_any_capacity() {
         for seed in 1..200 {
             let _drawn = draw(seed);
             let mut saved = SessionReplies::default();
             for seq in (1..400).filter(|seq| seq % 10 != 0) {
-                saved.keep(seq, Outcome::Timeout);
-                saved.make_room(Format::LATEST);
+                saved.store(seq, Outcome::Timeout);
+                saved.trim_to_capacity(Format::LATEST);
                 assert!(saved.get(seq).is_some(), "the last one is always known");
             }
             let recent = 400 - u64::try_from(SAVED_MAX.get()).unwrap().min(390);

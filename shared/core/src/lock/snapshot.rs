@@ -61,7 +61,7 @@ impl Serialize for Snapshot {
             parts.serialize_element(&history.restored_from)?;
         }
         if self.version == 4 {
-            parts.serialize_element(&Format3::of(&self.state))?;
+            parts.serialize_element(&Format3::from_state(&self.state))?;
         } else if self.version > 4 {
             parts.serialize_element(
                 &encode_optional_fields(&self.state).map_err(ser::Error::custom)?,
@@ -90,7 +90,8 @@ impl<'de> Visitor<'de> for Parts {
         let missing = |part| de::Error::invalid_length(part, &self);
         let version: u16 = parts.next_element()?.ok_or_else(|| missing(0))?;
         let mut state: State = parts.next_element()?.ok_or_else(|| missing(1))?;
-        // The rest of a later version cannot be read; it is refused by its number.
+        // The remaining parts of a newer version cannot be read. `restore` rejects such a snapshot
+        // by its version number.
         if matches!(version, 2..=5) {
             state.history = parts.next_element()?.ok_or_else(|| missing(2))?;
             state.nesting = parts.next_element()?.ok_or_else(|| missing(3))?;
@@ -105,7 +106,7 @@ impl<'de> Visitor<'de> for Parts {
             let appendices = parts.next_element()?.ok_or_else(|| missing(5))?;
             restore_optional_fields(&mut state, appendices).map_err(de::Error::custom)?;
         } else {
-            state.read_renewers();
+            state.infer_renewers();
         }
         Ok(Snapshot { version, state })
     }
@@ -137,8 +138,8 @@ fn latest_version(format: Format) -> u16 {
 }
 
 impl Snapshot {
-    /// The snapshot of a state, in the lowest version that has all of it.
-    pub(super) fn of(format: Format, state: State) -> Self {
+    /// Creates a snapshot of `state`, using the lowest version that can represent it.
+    pub(super) fn from_state(format: Format, state: State) -> Self {
         let version = match latest_version(format) {
             3 if state.history.restored_from.is_empty() => 2,
             latest => latest,
@@ -148,25 +149,25 @@ impl Snapshot {
 }
 
 impl LockMachine {
-    /// A snapshot of the current state; equal states give equal snapshots.
+    /// Returns a snapshot of the current state. Equal states give equal snapshots.
     pub fn snapshot(&self) -> Snapshot {
-        Snapshot::of(self.format, self.state.canonical())
+        Snapshot::from_state(self.format, self.state.canonical())
     }
 
     /// Freezes the current state for serialisation, with the same bytes as a
     /// [`snapshot`](Self::snapshot).
     pub fn frozen(&self) -> Frozen {
-        Frozen(Snapshot::of(self.format, self.state.frozen()))
+        Frozen(Snapshot::from_state(self.format, self.state.frozen()))
     }
 
-    /// A snapshot for a backup at cluster time `now_ms`: the time since the last entry counts as
-    /// elapsed.
+    /// Returns a snapshot for a backup at cluster time `now_ms`. The time since the last entry
+    /// counts as elapsed.
     pub fn backup(&self, now_ms: u64) -> Frozen {
         let state = State { now_ms: self.state.now_ms.max(now_ms), ..self.state.frozen() };
-        Frozen(Snapshot::of(self.format, state))
+        Frozen(Snapshot::from_state(self.format, state))
     }
 
-    /// The highest version of snapshots in the active format.
+    /// Returns the highest version of snapshots in the active format.
     pub(super) fn latest_version(&self) -> u16 {
         latest_version(self.format)
     }
@@ -174,8 +175,8 @@ impl LockMachine {
     /// Creates a machine from a snapshot.
     ///
     /// # Errors
-    /// `Incompatible` for another format, `Internal` for an impossible state; the message has the
-    /// problem.
+    /// Returns `Incompatible` for an unsupported version, and `Internal` for an inconsistent state.
+    /// The message describes the problem.
     pub fn restore(snapshot: Snapshot) -> Result<Self, Fault> {
         let Snapshot { version, state } = snapshot;
         if !(1..=SNAPSHOT_VERSION).contains(&version) {
@@ -186,7 +187,7 @@ impl LockMachine {
             return Err(Fault::new(Code::Incompatible, message)
                 .hint("use a snapshot from this version of dsd, or run the version that made it"));
         }
-        consistent(&state)?;
+        check_consistency(&state)?;
         let mut machine = Self { state, ..Self::default() };
         machine.reindex();
         Ok(machine)
@@ -215,7 +216,7 @@ impl LockMachine {
                     deadlines.add(wound.until_ms, Deadline::Wound(name.clone(), *token));
                 }
                 if let Some(session) = self.state.sessions.get_mut(&held.session) {
-                    session.note_grant(&held.owner, name, *token);
+                    session.record_grant(&held.owner, name, *token);
                 }
             }
             for (token, lost) in &lock.lost {
@@ -231,7 +232,7 @@ impl LockMachine {
             lock.refresh_run();
         }
         self.deadlines = deadlines;
-        self.nested = NestingIndex::of(&self.state.nesting, self.format);
+        self.nested = NestingIndex::from_sessions(&self.state.nesting, self.format);
         let tickets = std::mem::take(&mut self.state.tickets);
         for (id, ticket) in &tickets {
             self.index_ticket(*id, ticket);
@@ -241,7 +242,7 @@ impl LockMachine {
 }
 
 /// Checks that all references are valid.
-fn consistent(state: &State) -> Result<(), Fault> {
+fn check_consistency(state: &State) -> Result<(), Fault> {
     let wrong = |what: String| {
         Fault::new(Code::Internal, format!("the lock snapshot is inconsistent: {what}"))
             .hint("use another snapshot; this one was changed, or comes from a faulty node")
@@ -271,12 +272,12 @@ fn consistent(state: &State) -> Result<(), Fault> {
         if waiting.insert((ticket.session, &ticket.owner), id).is_some() {
             return Err(wrong(format!("{} has two waiting requests", ticket.owner)));
         }
-        let leans = |w: &super::state::TicketLock| {
+        let has_required_grant = |w: &super::state::TicketLock| {
             w.status.is_ordinary()
                 || state.nesting.get(&ticket.session).is_some_and(Nesting::has_ancestors)
                 || owners.contains_key(&(ticket.session, &ticket.owner, &w.want.lock))
         };
-        if !ticket.wants.iter().all(leans) {
+        if !ticket.wants.iter().all(has_required_grant) {
             return Err(wrong(format!("ticket {} refers to a grant that does not exist", id.0)));
         }
     }
@@ -295,7 +296,7 @@ mod tests {
     use crate::protocol::name::Name;
     use crate::raft::LogPosition;
 
-    /// One session that holds `x`, and another owner of it that waits.
+    /// Returns a machine with one session, in which one owner holds `x` and another waits for it.
     fn machine() -> LockMachine {
         let name = |text| Name::parse("name", text).unwrap();
         let acquire = |owner| Command::Acquire {
@@ -324,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_copied_to_freeze_a_state() {
+    fn freezing_shares_the_state_without_copying() {
         let machine = machine();
         let here = &machine.state;
         let Frozen(frozen) = machine.frozen();
@@ -335,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn another_format_is_refused() {
+    fn unsupported_snapshot_version_is_refused() {
         let mut snapshot = machine().snapshot();
         snapshot.version = SNAPSHOT_VERSION + 1;
         let fault = LockMachine::restore(snapshot).unwrap_err();
@@ -344,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_that_cannot_be_is_refused() {
+    fn inconsistent_snapshot_is_refused() {
         type Harm = fn(&mut State);
         let harms: [(Harm, &str); 4] = [
             (|state| state.sessions = Tree::default(), "held by session 1, which does not exist"),
@@ -367,7 +368,7 @@ mod tests {
         assert_eq!(LockMachine::restore(machine().snapshot()), Ok(machine()));
     }
 
-    /// Opens a session and takes a lock in it; gives the session and the token.
+    /// Opens a session and acquires a lock in it. Returns the session and the token.
     fn grant(machine: &mut LockMachine, index: u64, key: u128) -> (SessionId, Token) {
         let owner = Name::parse("owner", "o").unwrap();
         let mut execute_command = |index: u64, key, command| {
@@ -399,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn one_backup_restored_twice_gives_no_token_and_no_session_twice() {
+    fn repeated_restores_never_reuse_tokens_or_session_ids() {
         let mut machine = LockMachine::new();
         let mut given = vec![grant(&mut machine, 1, 1)];
         let backup = machine.snapshot();

@@ -11,12 +11,13 @@ use super::{SessionId, Token};
 use crate::collections::tree::Tree;
 use crate::protocol::name::Name;
 
-/// The additions to sessions, grants and tickets. Except for notes, only those that have any are listed.
+/// The fields that format 3 adds to sessions, grants and tickets. Except for notes, only
+/// non-default values are listed.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Format3 {
     renewers: Vec<(SessionId, Renewer)>,
     expired: Vec<(Name, Token, Expired)>,
-    /// One for each grant, in the order of locks and tokens.
+    /// The note of each grant, ordered by lock and token.
     notes: Vec<GrantNote>,
     with_max_hold: Vec<SessionId>,
     tickets: Vec<(TicketId, TicketOptions)>,
@@ -24,7 +25,7 @@ pub(super) struct Format3 {
 }
 
 impl Format3 {
-    pub(super) fn of(state: &State) -> Self {
+    pub(super) fn from_state(state: &State) -> Self {
         let renewers = state.nesting.iter().map(|(id, nesting)| (*id, nesting.renewer));
         let expired = state.locks.iter().flat_map(|(name, lock)| {
             let grants = lock.holders.iter().filter(|(_, held)| held.expired != Expired::default());

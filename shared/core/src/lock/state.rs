@@ -23,7 +23,7 @@ use crate::protocol::name::Name;
 pub(super) struct State {
     /// Log index of the last entry applied.
     pub(super) index: u64,
-    /// Its term.
+    /// Term of the last entry applied.
     pub(super) term: u64,
     /// Cluster time.
     pub(super) now_ms: u64,
@@ -39,10 +39,10 @@ pub(super) struct State {
     pub(super) locks: Tree<Name, Lock>,
     pub(super) tickets: Tree<TicketId, Ticket>,
     pub(super) remembered: DetachedReplies,
-    /// Since format 2, stored after the rest.
+    /// Added in format 2, and serialized after the other fields.
     #[serde(skip)]
     pub(super) history: History,
-    /// Since format 2, stored after that.
+    /// Added in format 2, and serialized after `history`.
     #[serde(skip)]
     pub(super) nesting: Tree<SessionId, Nesting>,
     #[serde(skip)]
@@ -50,28 +50,31 @@ pub(super) struct State {
     pub(super) waiting_leases: Tree<SessionId, WaitingLease>,
 }
 
-/// Origin of the sessions, because different clusters use the same ids.
+/// Tracks which cluster each session came from, because different clusters use the same ids.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct History {
-    /// Name of this cluster, derived from the random key of its first session; 0: no name yet.
+    /// The name of this cluster, taken from its origin or derived from the random key of its first
+    /// session. 0 means that it has no name yet.
     pub(super) name: u64,
     /// Other clusters whose backups were restored here, with their last sessions.
     pub(super) taken_in: BTreeMap<u64, SessionId>,
-    /// Live sessions that such a backup brought; stored after the rest of the state.
+    /// Live sessions that were restored from another cluster's backup. Serialized after the rest of
+    /// the state.
     #[serde(skip)]
     pub(super) restored_from: Tree<SessionId, RestoredFrom>,
 }
 
-/// The origin of a session that a backup of another cluster brought.
+/// The origin of a session that was restored from another cluster's backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RestoredFrom {
-    /// Name of that cluster; 0: it had none.
+    /// The name of the source cluster, or 0 if it had none.
     pub(super) cluster: u64,
-    /// Its id there.
+    /// The id of the session in the source cluster.
     pub(super) session: SessionId,
     /// Log index of the backup.
     pub(super) index: u64,
-    /// A checksum of what it had after the restore; another one shows that it was used since.
+    /// A checksum of the session's state after the restore. A mismatch shows that the session has
+    /// been used since.
     pub(super) mark: u64,
 }
 
@@ -135,7 +138,7 @@ pub(super) struct HeldGrant {
     pub(super) owner: Name,
     pub(super) mode: Mode,
     pub(super) count: u32,
-    /// Smaller is older.
+    /// The age for wound-wait and wait-die. A smaller number is older.
     pub(super) age: u64,
     pub(super) hold_until_ms: Option<u64>,
     pub(super) wound: Option<Wound>,
@@ -179,10 +182,10 @@ pub(super) struct Ticket {
     pub(super) options: TicketOptions,
 }
 
-/// What a request of format 3 adds to its ticket.
+/// The ticket fields that were added in format 3.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct TicketOptions {
-    /// The note of its grants.
+    /// The note to attach to the request's grants.
     pub(super) note: Box<str>,
     pub(super) lease: TicketLease,
 }
@@ -190,12 +193,12 @@ pub(super) struct TicketOptions {
 /// Which lease a request with a session's key has while it waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) enum TicketLease {
-    /// That of its session.
+    /// The request uses the lease of its session.
     #[default]
     Session,
-    /// A short one beside that of its session.
+    /// The request has a short lease in addition to the lease of its session.
     Short,
-    /// That of its session, which is short until the grant.
+    /// The request uses the lease of its session, which is short until the grant.
     Take,
 }
 
@@ -209,14 +212,14 @@ pub(super) struct TicketLock {
 /// How a ticket relates to one of its locks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum TicketStatus {
-    /// It waits in the queue.
+    /// The ticket waits in the queue.
     Queued,
-    /// It waits at the head of the queue, to upgrade the grant of its owner.
+    /// The ticket waits at the head of the queue to upgrade its owner's grant.
     Upgrade,
-    /// Its owner already holds the lock, and will re-enter it.
+    /// The ticket's owner already holds the lock, and will re-enter it.
     Held,
-    /// It waits in the queue, and takes the lock from younger holders by wound-wait. Since format
-    /// 2.
+    /// The ticket waits in the queue, and takes the lock from younger holders by wound-wait. Added
+    /// in format 2.
     Wounding,
 }
 
@@ -232,14 +235,15 @@ pub(super) struct QueuePosition {
 /// Granting one of them does not affect the others, so one pass over a queue is enough.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct CompatiblePrefix {
-    /// Its last place.
+    /// The last queue position in the prefix.
     pub(super) end: Option<QueuePosition>,
-    /// The occupancy by the holders and the run together.
+    /// The combined occupancy of the holders and the waiters in the prefix.
     pub(super) occupancy: Occupancy,
 }
 
 impl State {
-    /// A cheap copy, to be serialised while the original changes. It may contain derived data.
+    /// Returns a cheap copy that can be serialized while the original changes. It may contain
+    /// derived data.
     pub(super) fn frozen(&self) -> Self {
         Self {
             sessions: self.sessions.clone(),
@@ -253,7 +257,7 @@ impl State {
         }
     }
 
-    /// A copy without derived data.
+    /// Returns a copy without derived data.
     pub(super) fn canonical(&self) -> Self {
         let session = |s: &Session| Session {
             owner: s.owner.clone(),
@@ -276,13 +280,13 @@ impl State {
 }
 
 impl Session {
-    /// The token with which an owner holds a lock.
+    /// Returns the token with which an owner holds a lock.
     pub(super) fn token(&self, owner: &Name, lock: &Name) -> Option<Token> {
         self.grants.get(owner)?.get(lock).copied()
     }
 
     /// Records a grant, or its new token.
-    pub(super) fn note_grant(&mut self, owner: &Name, lock: &Name, token: Token) {
+    pub(super) fn record_grant(&mut self, owner: &Name, lock: &Name, token: Token) {
         let known = self.grants.change(owner.clone(), |locks| locks.insert(lock.clone(), token));
         if known.is_none() {
             self.held += 1;
@@ -300,19 +304,19 @@ impl Session {
         }
     }
 
-    /// True if it has no grants and waits for nothing.
+    /// Returns whether the session has no grants and no waiting requests.
     pub(super) fn is_idle(&self) -> bool {
         self.grants.is_empty() && self.tickets.is_empty()
     }
 }
 
 impl TicketStatus {
-    /// True if it does not depend on a grant of its owner.
+    /// Returns whether the ticket queues normally, without depending on a grant of its owner.
     pub(super) fn is_ordinary(self) -> bool {
         matches!(self, Self::Queued | Self::Wounding)
     }
 
-    /// The place in the queue, if there is one.
+    /// Returns the place in the queue, if there is one.
     pub(super) fn position(self, ticket: TicketId) -> Option<QueuePosition> {
         match self {
             Self::Queued | Self::Wounding => Some(QueuePosition { ordinary: true, ticket }),
@@ -323,7 +327,7 @@ impl TicketStatus {
 }
 
 impl Ticket {
-    /// The locks in whose queues it waits, with mode and place.
+    /// Returns the locks that the ticket is queued for, each with the mode and the queue position.
     pub(super) fn positions(
         &self,
         id: TicketId,
@@ -333,44 +337,44 @@ impl Ticket {
             .filter_map(move |w| Some((&w.want.lock, w.want.mode, w.status.position(id)?)))
     }
 
-    /// True when it is an upgrade.
+    /// Returns whether the ticket upgrades a shared grant.
     pub(super) fn is_upgrade(&self) -> bool {
         self.wants.iter().any(|w| w.status == TicketStatus::Upgrade)
     }
 
-    /// True when it is the request of a `Take`.
+    /// Returns whether the ticket belongs to a `Take` request.
     pub(super) fn is_take(&self) -> bool {
         self.options.lease == TicketLease::Take
             || matches!(self.key, RequestKey::Detached(_)) && !self.is_upgrade()
     }
 
-    /// The waiter: (session, owner label).
-    pub(super) fn who(&self) -> (SessionId, &Name) {
+    /// Returns the session and the owner label of the waiter.
+    pub(super) fn owner_key(&self) -> (SessionId, &Name) {
         (self.session, &self.owner)
     }
 }
 
 impl HeldGrant {
-    /// The holder: (session, owner label).
-    pub(super) fn who(&self) -> (SessionId, &Name) {
+    /// Returns the session and the owner label of the holder.
+    pub(super) fn owner_key(&self) -> (SessionId, &Name) {
         (self.session, &self.owner)
     }
 }
 
 impl Lock {
-    /// True if the lock can be removed.
+    /// Returns whether the lock can be removed.
     pub(super) fn is_empty(&self) -> bool {
         self.holders.is_empty() && self.lost.is_empty() && self.queue.is_empty()
     }
 
-    /// True if a new request need not wait: it is compatible with all holders and waiters, as if
-    /// these were holders.
+    /// Returns whether a new request can be granted immediately. It must be compatible with all
+    /// holders, and with all waiters as if they were holders.
     pub(super) fn open_to(&self, mode: Mode) -> bool {
         let whole = self.queue.last_key_value().is_none_or(|(last, _)| self.run.end >= Some(*last));
         whole && self.run.occupancy.fits(mode)
     }
 
-    /// Recalculates the run.
+    /// Recalculates the compatible prefix of the queue.
     pub(super) fn refresh_run(&mut self) {
         let mut run = CompatiblePrefix { end: None, occupancy: self.occupancy };
         for (position, mode) in &self.queue {
@@ -386,7 +390,8 @@ impl Lock {
         self.run = run;
     }
 
-    /// Counts a user, so that all agree on the number of permits.
+    /// Counts a holder or waiter that uses permits, so that later requests can be checked against
+    /// its total.
     pub(super) fn count_user(&mut self, mode: Mode) {
         if let Some(of) = mode.permits_of() {
             self.permit_users += 1;
@@ -394,7 +399,7 @@ impl Lock {
         }
     }
 
-    /// Removes a user from that count.
+    /// Removes a holder or waiter from the count of permit users.
     pub(super) fn uncount_user(&mut self, mode: Mode) {
         if mode.permits_of().is_some() {
             self.permit_users = self.permit_users.saturating_sub(1);
@@ -404,7 +409,7 @@ impl Lock {
         }
     }
 
-    /// The number of permits in use, if `mode` has a different one.
+    /// Returns the lock's total number of permits if `mode` specifies a different total.
     pub(super) fn disagrees_on_permits(&self, mode: Mode) -> Option<u32> {
         let of = mode.permits_of()?;
         (self.permit_users > 0 && self.permits_of != of).then_some(self.permits_of)

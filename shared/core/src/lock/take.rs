@@ -1,4 +1,5 @@
-//! Takes: sessions with a single request, whose lease is short until the client has learned of the grant.
+//! `Take` requests, which have a dedicated session whose lease is short until the client has
+//! learned of the grant.
 
 use super::acquire::AcquireRequest;
 use super::deadlines::Deadline;
@@ -28,11 +29,11 @@ impl LockMachine {
         let mut nesting = Nesting::new(line, ttl_ms);
         nesting.has_max_hold = ask.max_hold_ms > 0;
         if let Some(new) = ask.new_session().filter(|_| !self.format.has(Rule::SelfRenewingTake)) {
-            nesting.read_renewer(&new.meta);
+            nesting.infer_renewer(&new.meta);
         } else if self_renewing {
             nesting.renewer = Renewer::Client;
         }
-        let age = self.nest(session, nesting);
+        let age = self.register_nesting(session, nesting);
         // `Ticket::is_take` recognizes a request that opened its own session by its detached key,
         // so only a request in an existing session needs `TicketLease::Take`.
         let lease =
@@ -41,7 +42,7 @@ impl LockMachine {
             self.acquire(step, &AcquireRequest { ask, key, session, owner: &owner, age, lease });
         if let Outcome::Granted(grants) = outcome {
             self.keep_alive(session);
-            return self.taken(session, grants);
+            return self.taken_outcome(session, grants);
         }
         if !matches!(outcome, Outcome::Waits { .. }) {
             self.remove_session(step, session, &Outcome::Cancelled);
@@ -74,7 +75,7 @@ impl LockMachine {
             return Err(Outcome::Invalid(text.to_owned()));
         }
         let ttl_ms = session.ttl_ms;
-        // Nothing is held, so nobody relies on the lease that was promised.
+        // The session holds no locks, so its lease can safely be shortened.
         self.deadlines.remove(session.expires_at_ms, Deadline::Session(id));
         session.ttl_ms = ttl_ms.min(ask.waiting_ttl_ms.max(min_ttl_ms));
         session.expires_at_ms = step.now_ms.saturating_add(session.ttl_ms);
@@ -82,14 +83,14 @@ impl LockMachine {
         Ok((id, session.owner.clone(), ttl_ms))
     }
 
-    /// The outcome of a granted `Take`.
-    pub(super) fn taken(&self, session: SessionId, grants: Vec<Grant>) -> Outcome {
+    /// Returns the outcome of a granted `Take`.
+    pub(super) fn taken_outcome(&self, session: SessionId, grants: Vec<Grant>) -> Outcome {
         let ttl_ms = self.state.sessions.get(&session).map_or(0, |session| session.ttl_ms);
         Outcome::Taken { session, ttl_ms: self.within_max_hold(session, ttl_ms), grants }
     }
 
-    /// As much of a lease as a take can be promised. Its client relies on that alone, and may not know
-    /// that a grant which it has entered has a maximum hold time.
+    /// Caps the lease reported to a `Take` at the maximum hold time of its grants. The client
+    /// relies only on the lease, and may not know that a re-entered grant has such a limit.
     pub(super) fn within_max_hold(&self, id: SessionId, lease_ms: u64) -> u64 {
         let nesting =
             self.state.nesting.get(&id).filter(|_| self.format.has(Rule::LeaseWithinMaxHold));

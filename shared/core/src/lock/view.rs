@@ -18,11 +18,13 @@ const VIEW_HOLDERS_MAX: usize = 1_000;
 /// Maximum size of the holders, and of the waiters, in the view of one lock: together they fill a
 /// page.
 const VIEW_BYTES: usize = PAGE_BYTES / 2;
-/// The same in a list, where one lock must not fill the page.
+/// Maximum size of the holders, and of the waiters, of one lock in a list, where a single lock must
+/// not fill the page.
 const LISTED_BYTES: usize = PAGE_BYTES / 16;
 /// Maximum number of steps in the wait-for graph.
 pub const WAIT_GRAPH_MAX: usize = 10_000;
-/// Maximum number of queue positions that are scanned for it, which takes some milliseconds.
+/// Maximum number of queue positions scanned to build the wait-for graph, which takes a few
+/// milliseconds.
 const SCAN_MAX: usize = 200_000;
 
 /// Number of objects in the state.
@@ -43,7 +45,7 @@ pub struct Counts {
 }
 
 impl LockMachine {
-    /// The view of one lock; `None`: it is free without waiters.
+    /// Returns the view of one lock, or `None` if it is free and has no waiters.
     ///
     /// # Limits
     /// Lists at most 1 000 holders, those with the smallest tokens, and about 256 KiB each of
@@ -58,8 +60,8 @@ impl LockMachine {
         self.awaited.contains(lock)
     }
 
-    /// Locks with this `prefix` after `after`, sorted by name, and whether there are more. With
-    /// `waiting`, only locks with waiters.
+    /// Returns the locks with this `prefix` after `after`, sorted by name, and whether there are
+    /// more. With `waiting`, only locks with waiters are listed.
     ///
     /// # Limits
     /// A page ends early, with `true`, before it exceeds about [`PAGE_BYTES`]. Each lock lists
@@ -99,7 +101,8 @@ impl LockMachine {
         (items, false)
     }
 
-    /// The holder, if this token holds the lock. If an older request wants it, it expires with the grace period.
+    /// Returns the holder if this token holds the lock. If the grant is wounded, its expiry is
+    /// capped at the grace period.
     pub fn validate(&self, lock: &str, token: Token) -> Option<Holder> {
         let (name, lock) = self.state.locks.get_key_value(lock)?;
         let holder = self.holder_view(name, token, lock.holders.get(&token)?);
@@ -107,12 +110,13 @@ impl LockMachine {
         Some(Holder { expires_in_ms, ..holder })
     }
 
-    /// The wait-for graph, and whether there is more. A waiter that is blocked by holders waits for
-    /// them; one further back in the queue waits for the nearest incompatible waiter ahead.
+    /// Returns the wait-for graph, and whether there is more. A waiter that is blocked by holders
+    /// waits for them; one further back in the queue waits for the nearest incompatible waiter
+    /// ahead.
     ///
     /// # Limits
-    /// At most [`WAIT_GRAPH_MAX`] steps, about [`PAGE_BYTES`], and what is found within a few milliseconds; the
-    /// longest waiting requests come first.
+    /// The result has at most [`WAIT_GRAPH_MAX`] steps and about [`PAGE_BYTES`], and the scan stops
+    /// after a few milliseconds. The longest waiting requests come first.
     pub fn wait_graph(&self) -> (Vec<CycleStep>, bool) {
         let mut steps = Vec::new();
         let mut budget = PageBudget::new(PAGE_BYTES);
@@ -120,7 +124,7 @@ impl LockMachine {
         for (id, ticket) in &self.state.tickets {
             for (name, mode, position) in ticket.positions(*id) {
                 let Some(lock) = self.state.locks.get(name) else { continue };
-                if self.is_clear_at(name, position) {
+                if self.is_grantable_at(name, position) {
                     continue;
                 }
                 let ahead = self.nearest_ahead(lock, position, mode, &mut looks);
@@ -131,7 +135,7 @@ impl LockMachine {
                     .holders
                     .values()
                     .filter(|h| {
-                        ahead.is_none() && h.mode.conflicts(mode) && h.who() != ticket.who()
+                        ahead.is_none() && h.mode.conflicts(mode) && h.owner_key() != ticket.owner_key()
                     })
                     .map(|h| &h.owner);
                 for holder in ahead.into_iter().chain(holders) {
@@ -151,7 +155,7 @@ impl LockMachine {
         (steps, false)
     }
 
-    /// Live sessions with an id above `after`, and whether there are more.
+    /// Returns the live sessions with an id above `after`, and whether there are more.
     ///
     /// # Limits
     /// A page ends early, with `true`, before it exceeds about [`PAGE_BYTES`].
@@ -163,16 +167,16 @@ impl LockMachine {
             meta: session.meta.clone(),
             ttl_ms: session.ttl_ms,
             expires_in_ms: self.lease_left(*id),
-            grants: counted(session.held),
-            tickets: counted(session.positions),
+            grants: saturating_u32(session.held),
+            tickets: saturating_u32(session.positions),
         });
-        let items = fitting(views, PAGE_BYTES);
+        let items = take_fitting(views, PAGE_BYTES);
         let last = items.last().map_or(after, |view| view.session);
         let mut rest = self.state.sessions.range_from(Bound::Excluded(&last));
         (items, rest.next().is_some())
     }
 
-    /// Number of objects in the state.
+    /// Returns the number of objects in the state.
     pub fn counts(&self) -> Counts {
         Counts {
             sessions: self.state.sessions.len(),
@@ -184,32 +188,32 @@ impl LockMachine {
         }
     }
 
-    /// The view of a lock, with this size limit for holders and for waiters.
+    /// Returns the view of a lock, with this size limit for holders and for waiters.
     fn lock_view(&self, name: &Name, lock: &Lock, bytes: usize) -> LockView {
         let holders = lock.holders.iter().map(|(token, held)| self.holder_view(name, *token, held));
-        let holders = fitting(holders.take(VIEW_HOLDERS_MAX), bytes);
+        let holders = take_fitting(holders.take(VIEW_HOLDERS_MAX), bytes);
         let queue = lock.queue.keys().zip(1_u32..);
         let waiters = queue.filter_map(|(position, at)| self.waiter_view(name, *position, at));
-        let waiters = fitting(waiters, bytes);
+        let waiters = take_fitting(waiters, bytes);
         LockView {
             name: name.clone(),
             mode: lock.holders.values().next().map(|held| held.mode),
-            more_holders: counted(lock.holders.len().saturating_sub(holders.len())),
-            more_waiters: counted(lock.queue.len().saturating_sub(waiters.len())),
+            more_holders: saturating_u32(lock.holders.len().saturating_sub(holders.len())),
+            more_waiters: saturating_u32(lock.queue.len().saturating_sub(waiters.len())),
             holders,
             waiters,
             delay: self.delay_view(lock),
         }
     }
 
-    /// The view of a grant.
+    /// Returns the view of a grant.
     pub(super) fn holder_view(&self, lock: &Name, token: Token, held: &HeldGrant) -> Holder {
         let mut lease = self.lease_left(held.session);
         if held.count > 1 && self.format.has(Rule::Levels) {
             lease =
                 self.reentrants(lock, token).map(|id| self.lease_left(id)).fold(lease, u64::max);
         }
-        let hold = held.hold_until_ms.map(|until| self.left(until));
+        let hold = held.hold_until_ms.map(|until| self.time_left(until));
         Holder {
             owner: held.owner.clone(),
             session: held.session,
@@ -243,18 +247,18 @@ impl LockMachine {
         })
     }
 
-    /// Time until the lease of that session expires.
+    /// Returns the time until the lease of `session` expires.
     pub(super) fn lease_left(&self, session: SessionId) -> u64 {
-        self.state.sessions.get(&session).map_or(0, |s| self.left(s.expires_at_ms))
+        self.state.sessions.get(&session).map_or(0, |s| self.time_left(s.expires_at_ms))
     }
 
-    /// Time until a deadline that is postponed by the grace period of a new term.
-    fn left(&self, until_ms: u64) -> u64 {
+    /// Returns the time until a deadline, allowing for the grace period of a new term.
+    fn time_left(&self, until_ms: u64) -> u64 {
         until_ms.max(self.state.no_expiry_before_ms).saturating_sub(self.state.now_ms)
     }
 
-    /// The nearest waiter ahead in the queue that is incompatible with `mode`; counts the scanned
-    /// positions.
+    /// Returns the nearest waiter ahead in the queue that is incompatible with `mode`; counts the
+    /// scanned positions.
     fn nearest_ahead(
         &self,
         lock: &Lock,
@@ -267,7 +271,8 @@ impl LockMachine {
         self.state.tickets.get(&ahead.ticket).map(|ticket| &ticket.owner)
     }
 
-    /// The outcome of a request for a grant that is not the caller's, with the first holders.
+    /// Returns the outcome of a request for a grant that is not the caller's, with the first
+    /// holders.
     pub(super) fn not_holder(&self, name: &Name) -> Outcome {
         Outcome::NotHolder { current: self.truncated_holder_list(name) }
     }
@@ -278,14 +283,14 @@ impl LockMachine {
         first.map(|(token, held)| self.holder_view(name, *token, held)).collect()
     }
 
-    /// The current outcome of a waiting request.
+    /// Returns the current outcome of a waiting request.
     pub(super) fn queued(&self, id: TicketId) -> Outcome {
         let position = self.position(id);
         let Some(ticket) = self.state.tickets.get(&id) else {
             return Outcome::Queued { position, blockers: Vec::new() };
         };
         let session = ticket.session;
-        let blockers = self.in_the_way(ticket.who(), &ticket.wants);
+        let blockers = self.blocking_holders(ticket.owner_key(), &ticket.wants);
         if ticket.is_take() {
             let ttl_ms = self.state.sessions.get(&session).map_or(0, |session| session.ttl_ms);
             return Outcome::Waits { session, ttl_ms, position, blockers };
@@ -293,34 +298,35 @@ impl LockMachine {
         Outcome::Queued { position, blockers }
     }
 
-    /// The outcome of a request that would have to wait but may not.
+    /// Returns the outcome of a request that would have to wait but may not.
     pub(super) fn would_block(
         &self,
         session: SessionId,
         owner: &Name,
         wants: &[TicketLock],
     ) -> Outcome {
-        let holders = self.in_the_way((session, owner), wants);
+        let holders = self.blocking_holders((session, owner), wants);
         let delays = wants.iter().filter_map(|w| self.state.locks.get(&w.want.lock));
         let delay = delays.filter_map(|lock| self.delay_view(lock)).max_by_key(|d| d.remaining_ms);
         let delay = if holders.is_empty() { delay } else { None };
         Outcome::WouldBlock { holders, delay }
     }
 
-    /// The first incompatible holders.
-    fn in_the_way(&self, who: (SessionId, &Name), wants: &[TicketLock]) -> Vec<Holder> {
+    /// Returns the first few holders that block a request.
+    fn blocking_holders(&self, who: (SessionId, &Name), wants: &[TicketLock]) -> Vec<Holder> {
         wants
             .iter()
             .filter(|w| w.status != TicketStatus::Held)
             .filter_map(|w| Some((&w.want, self.state.locks.get(&w.want.lock)?)))
             .flat_map(|(want, lock)| lock.holders.iter().map(move |holder| (want, holder)))
-            .filter(|(want, (_, held))| held.mode.conflicts(want.mode) && held.who() != who)
+            .filter(|(want, (_, held))| held.mode.conflicts(want.mode) && held.owner_key() != who)
             .take(HOLDERS_SHOWN_MAX)
             .map(|(want, (token, held))| self.holder_view(&want.lock, *token, held))
             .collect()
     }
 
-    /// Position in the first queue where the ticket is not at the head, from 1.
+    /// Returns the ticket's position, starting at 1, in the first queue where it is not at the
+    /// head.
     pub(super) fn position(&self, id: TicketId) -> u32 {
         let Some(ticket) = self.state.tickets.get(&id) else { return 1 };
         ticket
@@ -334,6 +340,6 @@ impl LockMachine {
     }
 }
 
-fn counted(number: usize) -> u32 {
+fn saturating_u32(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }

@@ -7,7 +7,7 @@ use super::{Delay, Holder, LockView, SessionView, Waiter};
 
 /// A view whose times can be adjusted.
 pub trait AdjustAge {
-    /// The same view `by_ms` later, if nothing happens meanwhile.
+    /// Returns the view as it will be `by_ms` later if nothing else changes.
     #[must_use]
     fn aged(self, by_ms: u64) -> Self;
 }
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_runs_out_stops_at_zero_and_what_lasts_grows() {
+    fn aging_reduces_the_remaining_delay_and_stops_at_zero() {
         let delay = Delay { remaining_ms: 100, reason: "lease expired".into() };
         assert_eq!(delay.clone().aged(40).remaining_ms, 60);
         assert_eq!(Some(delay).aged(400).unwrap().remaining_ms, 0);

@@ -1,8 +1,9 @@
 //! The short lease of waiting requests in a session whose own lease is long.
 //!
-//! Without it, a free lock would go to a dead client for the rest of that session's lease. A keep-alive
-//! shows that the client lives: it renews this lease for the requests that still wait, and confirms the
-//! grants of the others. If this lease ends, both kinds are cancelled, and the session keeps the rest.
+//! Without this lease, a lock could be granted to a dead client for the rest of its session's
+//! lease. A keep-alive shows that the client is alive: it renews this lease for the requests that
+//! still wait, and confirms the grants of the others. If this lease expires, waiting and
+//! unconfirmed requests are cancelled, and the session keeps its other grants.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,7 @@ pub(super) struct WaitingLease {
 }
 
 impl LockMachine {
-    /// Puts a queued request under the lease, which never ends before a time that was promised.
+    /// Adds a queued request to the session's waiting lease. The lease is never shortened.
     pub(super) fn begin_waiting_lease(
         &mut self,
         step: &Step,
@@ -37,7 +38,7 @@ impl LockMachine {
         self.extend_waiting_lease(session, lease);
     }
 
-    /// Handles a keep-alive.
+    /// Handles a keep-alive: renews the waiting lease, or removes it if no request is still queued.
     pub(super) fn renew_waiting_lease(&mut self, session: SessionId) {
         let Some(mut lease) = self.remove_waiting_lease(session) else { return };
         let waits =
@@ -54,7 +55,8 @@ impl LockMachine {
         self.state.waiting_leases.insert(session, lease);
     }
 
-    /// Handles the end of the lease. No lock delay follows: a client confirms a grant before it uses it.
+    /// Cancels the requests of an expired waiting lease. No lock delay follows, because a client
+    /// confirms a grant before it uses it.
     pub(super) fn end_waiting_lease(&mut self, step: &mut Step, session: SessionId) {
         let Some(lease) = self.remove_waiting_lease(session) else { return };
         let end = EndReason { why: "not confirmed by its waiter".to_owned(), delay: None };
@@ -63,7 +65,7 @@ impl LockMachine {
         }
     }
 
-    /// Removes the lease, and leaves its requests as they are.
+    /// Removes the waiting lease without cancelling its requests.
     pub(super) fn remove_waiting_lease(&mut self, session: SessionId) -> Option<WaitingLease> {
         let lease = self.state.waiting_leases.remove(&session)?;
         self.deadlines.remove(lease.until_ms, Deadline::WaitingLease(session));

@@ -1,7 +1,8 @@
-//! The client side of a lock request that may have to wait. This is a pure state machine, driven by
-//! the library, `dsctl` and the HTTP gateway. [`Wait::next`] returns what to send, and the driver
-//! reports each reply. All times come from one clock, which should keep running while the computer
-//! is suspended.
+//! The client side of a lock request that may have to wait.
+//!
+//! This is a pure state machine, driven by the library, `dsctl` and the HTTP gateway.
+//! [`Wait::next`] returns what to send, and the driver reports each reply. All times come from one
+//! clock, which should keep running while the computer is suspended.
 //!
 //! # Rules
 //! - **W1 Poll.** A queued request is polled until it is decided, or until [`Limits::until`]. A
