@@ -1,4 +1,4 @@
-//! Whether a leader accepts a request to add or remove members. A refusal changes nothing.
+//! Decides whether a leader accepts a request to add or remove members. A refusal changes nothing.
 
 use super::change::{Blocker, Seat, Seats};
 use super::formation::PeerAnswer;
@@ -8,40 +8,43 @@ use crate::doctor::is_loopback;
 use crate::node::{Hello, same_node};
 use crate::protocol::fault::{Code, Fault};
 
-/// Maximum number of voters: each further one slows every write down, and adds next to no safety.
+/// Maximum number of voters. Each additional voter slows down every write, and adds almost no
+/// safety.
 pub const VOTERS_MAX: usize = 9;
 
-fn conflict(text: String, hint: impl Into<String>) -> Fault {
+fn conflict_error(text: String, hint: impl Into<String>) -> Fault {
     Fault::new(Code::Conflict, text).hint(hint)
 }
 
-/// The group that a request is about.
+/// The Raft group whose membership a request would change.
 #[derive(Debug, Clone, Copy)]
 pub struct Admission<'a> {
-    /// The greeting of its leader.
+    /// The leader's own hello.
     pub me: &'a Hello,
-    /// Its members.
+    /// The current members of the group.
     pub seats: &'a Seats,
-    /// The requests so far.
+    /// The membership changes requested so far.
     pub roster: &'a Roster,
-    /// Its active format.
+    /// The active format of the group.
     pub format: Format,
 }
 
 impl Admission<'_> {
-    /// The request to add the nodes that gave these answers; `None`: all vote already.
+    /// Returns the intent to add the nodes that gave these answers, or `None` if all are already
+    /// voters.
     ///
     /// # Errors
-    /// `Unavailable`: one does not answer. `Conflict`: one cannot be a member. `LimitReached`: too many.
+    /// Returns `Unavailable` if a node does not answer, `Conflict` if a node cannot become a
+    /// member, and `LimitReached` if there would be too many voters.
     pub fn add(&self, answers: &[PeerAnswer]) -> Result<Option<Intent>, Fault> {
         let mut newcomers: Vec<Newcomer> = Vec::new();
         for answer in answers {
-            let new = self.newcomer(answer)?;
+            let new = self.validate_newcomer(answer)?;
             newcomers.extend(new.filter(|new| newcomers.iter().all(|one| one.node != new.node)));
         }
         let is_other = |one: &&Newcomer| newcomers.iter().all(|new| new.node != one.node);
         let earlier = self.roster.joining().iter().filter(is_other).count();
-        let voters = self.staying(&[]).len() + earlier + newcomers.len();
+        let voters = self.remaining_voters(&[]).len() + earlier + newcomers.len();
         if voters > VOTERS_MAX {
             let text =
                 format!("the cluster would have {voters} voters, but the limit is {VOTERS_MAX}");
@@ -50,7 +53,7 @@ impl Admission<'_> {
         Ok((!newcomers.is_empty()).then_some(Intent::Add(newcomers)))
     }
 
-    fn newcomer(&self, answer: &PeerAnswer) -> Result<Option<Newcomer>, Fault> {
+    fn validate_newcomer(&self, answer: &PeerAnswer) -> Result<Option<Newcomer>, Fault> {
         let me = self.me;
         let address = answer.address.clone();
         let hello = answer.hello.as_ref().map_err(|why| {
@@ -73,7 +76,7 @@ impl Admission<'_> {
             (format!("{node} has the data of a member that was removed"), anew)
         } else if namesakes().any(|seat| seat.votes && seat.id == id) {
             return Ok(None);
-        } else if namesakes().any(|seat| seat.leaves(self.roster)) {
+        } else if namesakes().any(|seat| seat.is_leaving(self.roster)) {
             (
                 format!("a member called {node} is being removed"),
                 "wait until the removal has finished".to_owned(),
@@ -105,19 +108,21 @@ impl Admission<'_> {
         } else {
             return Ok(Some(Newcomer { id, node, address }));
         };
-        Err(conflict(text, hint))
+        Err(conflict_error(text, hint))
     }
 
-    /// The voters that are not being removed, without these.
-    fn staying(&self, without: &[String]) -> Vec<&Seat> {
-        let stays = |seat: &&Seat| !seat.leaves(self.roster) && !without.contains(&seat.node);
+    /// Returns the voters that are not being removed, excluding those named in `without`.
+    fn remaining_voters(&self, without: &[String]) -> Vec<&Seat> {
+        let stays = |seat: &&Seat| !seat.is_leaving(self.roster) && !without.contains(&seat.node);
         self.seats.all.iter().filter(|seat| seat.votes).filter(stays).collect()
     }
 
-    /// The request to remove the members with these names or addresses; `None`: all were removed before.
+    /// Returns the intent to remove the members with these names or addresses, or `None` if all
+    /// were already removed.
     ///
     /// # Errors
-    /// `NotFound`: one is no member. `Conflict`: the others would have no majority.
+    /// Returns `NotFound` if a node is not a member, and `Conflict` if an address is ambiguous or
+    /// the remaining voters would have no majority.
     pub fn remove(&self, given: &[String]) -> Result<Option<Intent>, Fault> {
         let seats = self.seats.all.iter().map(|seat| (seat.id, &seat.node, &seat.address));
         let joining = self.roster.joining().iter().map(|one| (one.id, &one.node, &one.address));
@@ -130,7 +135,7 @@ impl Admission<'_> {
             if let Some((_, first, _)) = exact
                 && let Some((_, other, _)) = exactly.find(|(_, node, _)| node != first)
             {
-                return Err(conflict(
+                return Err(conflict_error(
                     format!("both {first} and {other} have the address {one}"),
                     "specify the member by its NODE_ID",
                 ));
@@ -148,11 +153,11 @@ impl Admission<'_> {
         if nodes.is_empty() {
             return Ok(None);
         }
-        let staying = self.staying(&nodes);
+        let staying = self.remaining_voters(&nodes);
         if staying.is_empty() {
-            return Err(conflict("no voter would remain".to_owned(), "add other nodes first"));
+            return Err(conflict_error("no voter would remain".to_owned(), "add other nodes first"));
         }
-        let has_voter = staying.len() < self.staying(&[]).len();
+        let has_voter = staying.len() < self.remaining_voters(&[]).len();
         let blocker =
             self.seats.voter_change_blocker(&staying.iter().map(|seat| seat.id).collect());
         if let Some(Blocker { why, fix }) = blocker.filter(|_| has_voter) {
@@ -160,7 +165,7 @@ impl Admission<'_> {
                 "nothing was changed; {}",
                 fix.as_deref().unwrap_or("try again when they have caught up")
             );
-            return Err(conflict(format!("the group would lose its majority: {why}"), hint));
+            return Err(conflict_error(format!("the group would lose its majority: {why}"), hint));
         }
         let leaving = all.iter().filter(|(_, node, _)| nodes.contains(node));
         if !self.format.has(Rule::Rivals) {
@@ -175,11 +180,12 @@ impl Admission<'_> {
         Ok(Some(Intent::Retire(leaving.map(member).collect())))
     }
 
-    /// What an operator should know, once a request is in the roster. `peers`: the answers of the other members.
+    /// Returns warnings for the operator after a request was added to the roster. `peers` holds the
+    /// answers of the other members.
     pub fn advice(&self, peers: &[PeerAnswer]) -> Vec<String> {
         let joining = self.roster.joining().iter();
         let mut voters: Vec<&String> =
-            self.staying(&[]).into_iter().map(|seat| &seat.node).collect();
+            self.remaining_voters(&[]).into_iter().map(|seat| &seat.node).collect();
         voters.extend(
             joining.map(|one| &one.node).filter(|node| !voters.contains(node)).collect::<Vec<_>>(),
         );
@@ -202,9 +208,9 @@ impl Admission<'_> {
     }
 }
 
-/// The danger of a member whose file is from the time when it was alone.
+/// The warning for a member whose configuration still describes a single-node cluster.
 pub const NO_PEERS: &str = "it has no JOIN, and its PEER_ADDRESSES is empty, so if it loses its disk and no member reaches it, it creates a second cluster";
-/// What to do about that.
+/// The suggested fix for `NO_PEERS`.
 pub const NAME_PEERS: &str =
     "replace PEER_ADDRESSES with JOIN, listing the addresses of the members";
 
@@ -232,7 +238,7 @@ mod tests {
         }
     }
 
-    fn with<T>(letters: &str, removed: &[u64], ask: impl FnOnce(Admission<'_>) -> T) -> T {
+    fn with_admission<T>(letters: &str, removed: &[u64], ask: impl FnOnce(Admission<'_>) -> T) -> T {
         let me = Hello { cluster: Some(ClusterId(6)), ..hello(1) };
         ask(Admission {
             me: &me,
@@ -247,8 +253,8 @@ mod tests {
     }
 
     #[test]
-    fn only_an_empty_node_of_the_same_kind_is_added() {
-        let add = |answer| with("vvv", &[7], |group| group.add(&[answer]));
+    fn only_an_empty_compatible_node_can_be_added() {
+        let add = |answer| with_admission("vvv", &[7], |group| group.add(&[answer]));
         assert!(matches!(add(answer(hello(4))), Ok(Some(Intent::Add(_)))));
         assert_eq!(add(answer(hello(2))), Ok(None));
         let voters = vec![("n4".to_owned(), 4)];
@@ -278,15 +284,15 @@ mod tests {
         }
         let many: Vec<_> = (4..=10).map(|id| answer(hello(id))).collect();
         assert_eq!(
-            with("vvv", &[], |group| group.add(&many)).unwrap_err().code,
+            with_admission("vvv", &[], |group| group.add(&many)).unwrap_err().code,
             Code::LimitReached
         );
     }
 
     #[test]
-    fn a_removal_must_leave_a_majority_that_answers() {
+    fn removal_must_leave_a_reachable_majority() {
         let remove = |letters, before: &[u64], node: &str| {
-            let asked = with(letters, before, |group| group.remove(&[node.to_owned()]));
+            let asked = with_admission(letters, before, |group| group.remove(&[node.to_owned()]));
             asked.map(|intent| intent.is_some()).map_err(|fault| fault.code)
         };
         assert_eq!(remove("vvV", &[], "n3:1"), Ok(true));
@@ -298,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_of_two_members_removes_neither() {
+    fn removal_by_an_ambiguous_address_is_refused() {
         let mut seats = seats("vvVv");
         seats.all.iter_mut().skip(2).for_each(|seat| seat.address = "old:1".to_owned());
         let group = Admission {
@@ -313,9 +319,9 @@ mod tests {
     }
 
     #[test]
-    fn an_even_number_and_an_empty_list_are_pointed_out() {
+    fn advice_warns_of_an_even_voter_count_and_an_empty_peer_list() {
         let counts =
-            ["v", "vv", "vvv"].map(|letters| with(letters, &[], |group| group.advice(&[]).len()));
+            ["v", "vv", "vvv"].map(|letters| with_admission(letters, &[], |group| group.advice(&[]).len()));
         assert_eq!(counts, [0, 2, 1]);
     }
 }

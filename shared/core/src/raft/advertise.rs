@@ -8,8 +8,8 @@ use super::formation::PeerAnswer;
 use crate::config::spelt;
 use crate::node::Hello;
 
-/// The address that these peers use for this node, if it differs from the advertised one. Before a
-/// node adopts it, it must have reached itself at that address, because a list may be wrong.
+/// Returns the address that the peers use for this node, if it differs from the advertised one. A
+/// list may be wrong, so the node must reach itself at that address before adopting it.
 ///
 /// Before a cluster exists, every peer must have answered, and all must agree. So two lists with
 /// different names for this node cannot both be accepted by all their members.
@@ -27,13 +27,13 @@ pub fn observed_address(me: &Hello, peers: &[PeerAnswer]) -> Option<String> {
     names.all(|name| name.as_ref() == Some(&first)).then_some(first)
 }
 
-/// True if this same process answered.
+/// Returns whether `hello` came from this very process.
 pub fn is_itself(me: &Hello, hello: &Hello) -> bool {
     hello.node == me.node && hello.incarnation == me.incarnation && hello.raft_id == me.raft_id
 }
 
-/// The only address in the peer's list that is missing in this node's list, unless the peer lists
-/// the node's own address.
+/// Returns the address that `peer` appears to use for this node: the only one in its list that this
+/// node does not list. Returns `None` if the peer lists this node's advertised address.
 pub fn address_used_by(me: &Hello, peer: &Hello) -> Option<String> {
     let mine = spelt(&me.address);
     let theirs = spelt(&peer.address);
@@ -54,7 +54,7 @@ mod tests {
     use crate::protocol::name::Name;
     use crate::raft::formation::{Decision, decide, fingerprint};
 
-    /// A node that takes `own` for its address and has these peers.
+    /// Returns the hello of a node that advertises `own` and has these peers.
     fn hello(node: &str, own: &str, peers: &[&str]) -> Hello {
         let members: Vec<String> = [own].iter().chain(peers).map(|one| (*one).to_owned()).collect();
         Hello {
@@ -77,9 +77,10 @@ mod tests {
         PeerAnswer { address: address.to_owned(), hello: Ok(hello.clone()), format: Format::LATEST }
     }
 
-    /// Names of services, and machines that are called otherwise: each learns its own, and then all agree.
+    /// The peer lists use service names that differ from the host names. Each node learns its
+    /// service name, and then all lists agree.
     #[test]
-    fn three_services_learn_their_names() {
+    fn three_nodes_learn_their_service_names_from_peers() {
         const SERVICES: [&str; 3] = ["n1:1", "n2:2", "n3:3"];
         let peers = |at: usize| -> Vec<&str> {
             SERVICES.iter().enumerate().filter(|(i, _)| *i != at).map(|(_, one)| *one).collect()
@@ -101,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_certain_is_not_learned() {
+    fn ambiguous_or_unconfirmed_address_is_not_adopted() {
         let me = hello("a", "4f:1", &["n2:2", "n3:3"]);
         let second = hello("b", "n2:2", &["n1:1", "n3:3"]);
         let third = |peers: &[&str]| answer("n3:3", &hello("c", "n3:3", peers));
@@ -121,7 +122,7 @@ mod tests {
             observed_address(&me, &[answer("n2:2", &queue), third(&["n1:1", "n2:2"])]),
             None
         );
-        // One list for all nodes: the node's own name is in it.
+        // All nodes share one list, which includes this node's own address.
         let listed = hello("a", "4f:1", &["n1:1", "n2:2"]);
         assert_eq!(observed_address(&listed, &[answer("n1:1", &listed)]).as_deref(), Some("n1:1"));
     }

@@ -1,17 +1,20 @@
-//! Decides which requests a leader drops when more arrive than its log takes.
+//! Decides which requests a leader drops when they arrive faster than its log can commit them.
 //!
-//! Requests are served in order. Once they wait as long as their callers do, each is carried out just after its caller has
-//! given up and sent it again: nobody gets an answer, and the repetitions keep it so. Only then do newer requests go first.
-//! While most callers are patient, all keep their place: a bulk import may fill the queue.
+//! Requests are served in order. Once the queueing delay reaches the callers' timeout, each request
+//! is executed just after its caller has given up and retried. No caller gets an answer, and the
+//! retries sustain the overload. Only then do newer requests take priority. As long as most callers
+//! keep waiting, all requests keep their position, so a bulk import may fill the queue.
 
 /// A request that has waited for less than this is always proposed.
-const LONG_MS: u64 = 250;
-/// The log works in vain if so many more answers found no caller than found one.
-const IN_VAIN: usize = 8;
-/// For so long after that, all requests that have waited long are refused.
+const LONG_WAIT_MS: u64 = 250;
+/// Load shedding starts when undelivered answers outnumber delivered ones by this much.
+const UNDELIVERED_THRESHOLD: usize = 8;
+/// How long load shedding lasts. During this time, all requests that have waited for `LONG_WAIT_MS`
+/// are refused.
 const SHEDDING_MS: u64 = 2_000;
 
-/// The requests that bring new work. Those that keep or free something are never dropped, and do not count here.
+/// Load-shedding state for requests that add new work. Requests that renew or free something are
+/// never dropped, and are not counted here.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Backlog {
     in_vain: usize,
@@ -19,16 +22,17 @@ pub struct Backlog {
 }
 
 impl Backlog {
-    /// Whether a request is proposed whose turn has come. `is_abandoned`: its caller no longer waits.
+    /// Returns whether to propose the request at the head of the queue. `is_abandoned` means that
+    /// its caller is no longer waiting.
     pub fn admits(self, since_ms: u64, is_abandoned: bool, now_ms: u64) -> bool {
-        let is_recent = now_ms.saturating_sub(since_ms) < LONG_MS;
+        let is_recent = now_ms.saturating_sub(since_ms) < LONG_WAIT_MS;
         is_recent || !(is_abandoned || now_ms < self.sheds_until_ms)
     }
 
-    /// Notes how many answers of an entry have reached their callers, and how many have not.
+    /// Records how many answers of an entry were delivered to their callers, and how many were not.
     pub fn answered(&mut self, heard: usize, unheard: usize, now_ms: u64) {
         self.in_vain = (self.in_vain + unheard).saturating_sub(heard);
-        if self.in_vain >= IN_VAIN {
+        if self.in_vain >= UNDELIVERED_THRESHOLD {
             *self = Self { in_vain: 0, sheds_until_ms: now_ms.saturating_add(SHEDDING_MS) };
         }
     }
@@ -39,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_caller_that_waits_keeps_its_place_beside_some_that_give_up() {
+    fn waiting_caller_is_admitted_while_some_others_give_up() {
         let mut backlog = Backlog::default();
         assert!(backlog.admits(900, true, 1_000), "a caller may send a job and leave");
         assert!(!backlog.admits(0, true, 1_000));
@@ -50,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn long_waits_are_refused_for_a_while_when_nobody_hears_the_answers() {
+    fn old_requests_are_shed_temporarily_when_answers_go_undelivered() {
         let mut backlog = Backlog::default();
         backlog.answered(1_000, 0, 0);
         backlog.answered(1, 6, 59_000);

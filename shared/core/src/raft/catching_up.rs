@@ -1,35 +1,38 @@
-//! Decides how much of a leader's commit index a follower believes.
+//! Decides how far a follower trusts a leader's commit index.
 //!
-//! openraft keeps that index, also beyond the end of the log, and passes it on if the follower leads next. A former
-//! only voter that was put back to an old image commits by itself, and stops at once: its index would make the others
-//! apply entries that nobody has. So a follower believes it only once it has caught up with that leader.
+//! openraft stores that index even if it is beyond the end of the log, and passes it on if the
+//! follower becomes the next leader. A former sole voter that was restored from an old disk image
+//! commits on its own, and then stops immediately. Its commit index would make the others apply
+//! entries that no node has. So a follower trusts the index only after it has caught up with that
+//! leader.
 
-/// An append from a leader whose log this follower has not caught up with yet. All are log indexes.
+/// An append request from a leader that this follower has not caught up with yet. All fields are
+/// log indexes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CatchingUp {
     /// The end of the follower's log.
     pub last: u64,
-    /// The entry before those of the append.
+    /// The entry that precedes the entries of the append request.
     pub previous: Option<u64>,
-    /// What the leader has committed.
+    /// The leader's commit index.
     pub committed: u64,
 }
 
-/// What a follower notes as committed.
+/// The commit index that a follower accepts from an append request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Believed {
-    /// Nothing new.
+    /// The follower's commit index does not change.
     Nothing,
-    /// The entry before those of the append.
+    /// The entry that precedes the entries of the append request.
     Previous,
-    /// What this append says.
+    /// The commit index of this append request.
     All,
-    /// What this append says, and every later one of this term.
+    /// The commit index of this append request, and of all later ones in this term.
     AllFromNowOn,
 }
 
 impl CatchingUp {
-    /// Decides it.
+    /// Returns which commit index the follower accepts.
     pub fn believed(self) -> Believed {
         let previous = self.previous.filter(|previous| *previous <= self.last);
         match previous {
@@ -47,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_beyond_the_log_is_believed() {
+    fn commit_index_beyond_the_log_is_not_trusted() {
         let believed = |committed| {
             [None, Some(20), Some(5), Some(12)]
                 .map(|previous| CatchingUp { last: 12, previous, committed }.believed())

@@ -2,8 +2,9 @@
 //!
 //! - M1 The voters change only to a set of which a majority has caught up
 //!   ([`Seats::voter_change_blocker`]): a change that has begun cannot be undone.
-//! - M2 Newcomers vote only after all of them have caught up, so that one node becomes three in one step.
-//! - M3 A leader hands its lead over before it is removed.
+//! - M2 Newcomers vote only after all of them have caught up, so that one node becomes three in one
+//!   step.
+//! - M3 A leader transfers leadership before it is removed.
 
 use std::collections::BTreeSet;
 
@@ -15,17 +16,17 @@ use crate::node::RaftId;
 /// A voter or learner, as the leader sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Seat {
-    /// Its raft id.
+    /// The Raft id of the member.
     pub id: RaftId,
-    /// NODE_ID.
+    /// The NODE_ID of the member.
     pub node: String,
-    /// Its address in the log.
+    /// The member's address, as recorded in the log.
     pub address: String,
-    /// It is a voter.
+    /// Whether the member is a voter.
     pub votes: bool,
-    /// It answers.
+    /// Whether the member responds to the leader.
     pub is_live: bool,
-    /// The last entry that it is known to have.
+    /// The index of the last entry that the member is known to have.
     pub matched: Option<u64>,
     /// Why the leader's entries failed to reach this member, if none has arrived since.
     pub stall: Option<String>,
@@ -38,43 +39,45 @@ pub struct Seats {
     pub leader: RaftId,
     /// All members.
     pub all: Vec<Seat>,
-    /// Both the old and the new voters decide.
+    /// Whether the group is in joint consensus, where commits need a majority of both the old and
+    /// the new voters.
     pub is_joint: bool,
-    /// A member with this entry has caught up.
+    /// The log index that a member must have reached to count as caught up.
     pub recent: u64,
 }
 
 /// What the leader does next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Make these learners.
+    /// Add these nodes as learners.
     Enter(Vec<Newcomer>),
     /// Remove these learners.
     Dismiss(BTreeSet<RaftId>),
-    /// Make these the voters, and remove the other voters.
+    /// Make these nodes the voters, and remove all other voters.
     Voters(BTreeSet<RaftId>),
-    /// Transfer the lead to this node.
+    /// Transfer leadership to this node.
     HandOver(String),
-    /// Nothing: it goes on by itself.
+    /// Do nothing, because the change progresses on its own.
     Wait,
     /// No step is possible, because a required node does not answer or receives no entries. Holds
     /// the suggested fix.
     Stuck(String),
 }
 
-/// A change that is under way.
+/// A membership change in progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pending {
-    /// Its state, for people.
+    /// A human-readable description of the change's progress.
     pub what: String,
     /// The next step.
     pub step: Step,
 }
 
-/// What an operator asks about the members. Append only: it is sent.
+/// An operator's request to list or change the members. Variants may only be appended, because this
+/// type is sent over the network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberRequest {
-    /// Changes nothing.
+    /// Lists the members without changing them.
     Show,
     /// Adds the waiting nodes with these addresses or names.
     Add(Vec<String>),
@@ -82,48 +85,49 @@ pub enum MemberRequest {
     Remove(Vec<String>),
 }
 
-/// What a member is in its group. Append only: it is sent.
+/// The state of a member in its group. Variants may only be appended, because this type is sent
+/// over the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberState {
-    /// It votes.
+    /// The member is a voter.
     Voter,
-    /// It will vote once it has caught up.
+    /// The member becomes a voter once it has caught up.
     Joining,
-    /// It will be removed.
+    /// The member is being removed.
     Leaving,
 }
 
-/// One member.
+/// A member of a Raft group, as shown to operators.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberView {
-    /// NODE_ID.
+    /// The NODE_ID of the member.
     pub node: String,
-    /// Its address in the log.
+    /// The member's address, as recorded in the log.
     pub address: String,
-    /// Its state.
+    /// Whether the member is a voter, joining or leaving.
     pub state: MemberState,
-    /// It answers the leader.
+    /// Whether the member responds to the leader.
     pub is_live: bool,
-    /// The last entry that it is known to have.
+    /// The index of the last entry that the member is known to have.
     pub matched: Option<u64>,
 }
 
 /// The members of a Raft group, as its leader sees them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberList {
-    /// Sorted by name.
+    /// The members, sorted by name.
     pub members: Vec<MemberView>,
     /// The last entry of the log.
     pub last_index: u64,
     /// The state of the change that is under way, if there is one.
     pub pending: Option<String>,
-    /// If that change is stuck: what an operator can do.
+    /// The suggested fix if the pending change is stuck.
     pub stuck: Option<String>,
-    /// What an operator should know after this request.
+    /// Warnings for the operator about the result of this request.
     pub advice: Vec<String>,
 }
 
-fn names<'a>(seats: impl IntoIterator<Item = &'a Seat>) -> String {
+fn join_names<'a>(seats: impl IntoIterator<Item = &'a Seat>) -> String {
     let sorted: BTreeSet<&str> = seats.into_iter().map(|seat| seat.node.as_str()).collect();
     sorted.into_iter().collect::<Vec<_>>().join(", ")
 }
@@ -151,13 +155,14 @@ impl Blocker {
 }
 
 impl Seat {
-    pub(super) fn leaves(&self, roster: &Roster) -> bool {
+    pub(super) fn is_leaving(&self, roster: &Roster) -> bool {
         roster.has_removed_id(self.id) || roster.has_removed_node(&self.node)
     }
 }
 
 impl Seats {
-    /// The change that is under way. Adding goes on while removing is stuck, which it may mend.
+    /// Returns the membership change in progress. Additions continue while a removal is stuck,
+    /// because a new voter may unblock it.
     pub fn pending(&self, roster: &Roster) -> Option<Pending> {
         if self.is_joint {
             let what =
@@ -165,7 +170,7 @@ impl Seats {
             return Some(Pending { what, step: Step::Wait });
         }
         let acts = |one: &Pending| !matches!(one.step, Step::Wait | Step::Stuck(_));
-        match (self.removing(roster), self.adding(roster)) {
+        match (self.pending_removal(roster), self.pending_addition(roster)) {
             (Some(removing), Some(adding)) if !acts(&removing) && acts(&adding) => Some(adding),
             (removing, adding) => removing.or(adding),
         }
@@ -182,7 +187,7 @@ impl Seats {
         let live = seats().filter(|seat| seat.is_live).count();
         let all = voters.len();
         if 2 * live <= all {
-            let silent = names(seats().filter(|seat| !seat.is_live));
+            let silent = join_names(seats().filter(|seat| !seat.is_live));
             let why = format!(
                 "only {live} of the {all} voters that would remain are reachable; no answer from {silent}"
             );
@@ -200,10 +205,10 @@ impl Seats {
         let behind: Vec<&Seat> = seats.filter(|seat| !self.has_caught_up(seat)).collect();
         let Some((seat, stall)) = behind.iter().find_map(|seat| Some((seat, seat.stall.as_ref()?)))
         else {
-            let why = format!("waiting for {} to catch up", names(behind.iter().copied()));
+            let why = format!("waiting for {} to catch up", join_names(behind.iter().copied()));
             return (!behind.is_empty()).then_some(Blocker { why, fix: None });
         };
-        let leader = names(self.all.iter().filter(|seat| seat.id == self.leader));
+        let leader = join_names(self.all.iter().filter(|seat| seat.id == self.leader));
         let Seat { node, address, .. } = seat;
         Some(Blocker {
             why: format!(
@@ -222,10 +227,10 @@ impl Seats {
         self.lag_blocker(self.all.iter().filter(|seat| !seat.votes && seat.is_live))
     }
 
-    fn removing(&self, roster: &Roster) -> Option<Pending> {
+    fn pending_removal(&self, roster: &Roster) -> Option<Pending> {
         let (leaving, staying): (Vec<&Seat>, Vec<_>) =
-            self.all.iter().partition(|seat| seat.leaves(roster));
-        let mut what = format!("removing {}", names(leaving.iter().copied()));
+            self.all.iter().partition(|seat| seat.is_leaving(roster));
+        let mut what = format!("removing {}", join_names(leaving.iter().copied()));
         let learners = ids(leaving.iter().copied().filter(|seat| !seat.votes));
         let voters = || staying.iter().copied().filter(|seat| seat.votes);
         let step = if leaving.is_empty() {
@@ -245,7 +250,7 @@ impl Seats {
         Some(Pending { what, step })
     }
 
-    fn adding(&self, roster: &Roster) -> Option<Pending> {
+    fn pending_addition(&self, roster: &Roster) -> Option<Pending> {
         let joins = |seat: &&Seat| roster.joining().iter().any(|one| one.id == seat.id);
         let is_outside = |one: &&Newcomer| self.all.iter().all(|seat| seat.id != one.id);
         let outside: Vec<_> = roster.joining().iter().filter(is_outside).cloned().collect();
@@ -256,7 +261,7 @@ impl Seats {
         }
         let learners = || self.all.iter().filter(joins).filter(|seat| !seat.votes);
         learners().next()?;
-        let silent = names(learners().filter(|seat| !seat.is_live));
+        let silent = join_names(learners().filter(|seat| !seat.is_live));
         let is_silent = (!silent.is_empty()).then(|| Blocker {
             why: format!("no answer from {silent}"),
             fix: Some(format!(
@@ -273,12 +278,12 @@ impl Seats {
         })
     }
 
-    /// The members and the change, for an operator.
+    /// Returns the members and the pending change, for display to an operator.
     pub fn list(&self, roster: &Roster, last_index: u64) -> MemberList {
         let view = |seat: &Seat| MemberView {
             node: seat.node.clone(),
             address: seat.address.clone(),
-            state: match (seat.leaves(roster), seat.votes) {
+            state: match (seat.is_leaving(roster), seat.votes) {
                 (true, _) => MemberState::Leaving,
                 (false, true) => MemberState::Voter,
                 (false, false) => MemberState::Joining,
@@ -299,9 +304,10 @@ pub(super) mod tests {
     use super::super::roster::Intent;
     use super::*;
 
-    /// A letter for each member, from 1, which leads: a voter, a learner, or in upper case one that does not answer;
-    /// `b` is a learner that is behind, `s` one that gets no entries, and `c` a voter that catches
-    /// up.
+    /// Builds a group with one member for each letter. Ids start at 1, which is the leader.
+    ///
+    /// `v` is a voter and `l` a learner, in upper case if it does not answer. `b` is a learner that
+    /// is behind, `s` a learner that receives no entries, and `c` a voter that is catching up.
     pub(in crate::raft) fn seats(letters: &str) -> Seats {
         let seat = |(letter, id): (char, RaftId)| Seat {
             id,
@@ -354,7 +360,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_voter_leaves_only_if_a_majority_of_the_others_answers() {
+    fn voter_is_removed_only_if_a_majority_of_the_rest_is_reachable() {
         assert_eq!(step("vvV", &[], &[3]), Some(Step::Voters([1, 2].into())));
         assert_eq!(step("vvV", &[], &[2]), STUCK);
         assert_eq!(step("vvV", &[], &[2, 3]), Some(Step::Voters([1].into())));
@@ -375,14 +381,14 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_newcomer_that_gets_no_entries_is_stuck_and_its_link_is_named() {
+    fn stalled_learner_is_reported_as_stuck_with_its_network_link() {
         let pending = seats("vls").pending(&roster(&[2, 3], &[])).unwrap();
         assert!(pending.what.ends_with("the log of n1 does not reach it at n3:1: no reply"));
         assert!(matches!(pending.step, Step::Stuck(fix) if fix.contains("from n1 to n3:1")));
     }
 
     #[test]
-    fn a_leader_hands_over_to_one_that_stays() {
+    fn leaving_leader_transfers_leadership_to_a_remaining_voter() {
         assert_eq!(step("vvv", &[], &[1, 3]), Some(Step::HandOver("n2".to_owned())));
         let joint = Seats { is_joint: true, ..seats("vvv") };
         assert_eq!(joint.pending(&roster(&[], &[1])).map(|it| it.step), Some(Step::Wait));

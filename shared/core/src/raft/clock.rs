@@ -1,17 +1,17 @@
 //! Cluster time: a monotonic clock, driven by the leader, and included in every log entry.
 //!
-//! - It never goes back in the log. A new leader continues from [`ObservedTime`]: the last entry that
-//!   it has applied, and the times in the previous leader's appends.
+//! - It never goes back in the log. A new leader continues from [`ObservedTime`]: the last entry
+//!   that it has applied, and the times in the previous leader's appends.
 //! - It never runs faster than real time. It advances only up to one election timeout beyond the
 //!   last acknowledgement of a quorum, and stands still without a leader. So elections, partitions
 //!   and pauses never shorten a lease.
 //! - Heartbeats carry it too. So a new leader does not set the time back to the last entry, which
 //!   would prolong all leases.
-//! - Only the log outlasts a restart of all nodes. So an entry carries the time when a node stops,
-//!   and now and then while leases run ([`Ticks`](super::Ticks)).
+//! - Only the log survives a restart of all nodes. So the time is written to the log when a node
+//!   stops, and periodically while leases are running ([`Ticks`](super::Ticks)).
 
-/// Shifts points in time, so that their distance to `to_ms` is the same as before to `from_ms`;
-/// `u64::MAX` means never.
+/// Returns a function that shifts a timestamp by the difference between `from_ms` and `to_ms`.
+/// `u64::MAX` means never, and is not shifted.
 pub fn moved(from_ms: u64, to_ms: u64) -> impl Fn(u64) -> u64 + Copy {
     move |at| match at {
         u64::MAX => at,
@@ -35,8 +35,8 @@ impl LeaderClock {
         Self { t_ms: base_ms, local_ms, election_timeout_ms }
     }
 
-    /// The current cluster time, given the last time a quorum acknowledged this leader (`None`: not
-    /// yet).
+    /// Returns the current cluster time, given the last time a quorum acknowledged this leader
+    /// (`None`: not yet).
     pub fn read(&mut self, local_ms: u64, last_quorum_ack_ms: Option<u64>) -> u64 {
         let trusted_until = last_quorum_ack_ms
             .map_or(self.local_ms, |ack| ack.saturating_add(self.election_timeout_ms));
@@ -85,7 +85,7 @@ impl ObservedTime {
         }
     }
 
-    /// The latest known cluster time.
+    /// Returns the latest known cluster time.
     pub const fn now_ms(&self) -> u64 {
         if self.told_ms > self.applied_ms { self.told_ms } else { self.applied_ms }
     }
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_leader_is_right_even_if_it_is_behind() {
+    fn time_from_the_newest_term_wins_even_if_it_is_earlier() {
         let mut seen = ObservedTime::default();
         seen.applied(1_000);
         seen.told(3, 600_000);
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_with_contact_and_stands_still_without() {
+    fn clock_advances_only_while_a_quorum_responds() {
         let mut clock = LeaderClock::new(1_000, 0, 300);
         assert_eq!(clock.read(50, None), 1_000, "no quorum has acknowledged yet");
         assert_eq!(clock.read(100, Some(90)), 1_050);
@@ -119,12 +119,12 @@ mod tests {
         // Contact lost at 190: trusted until 490.
         assert_eq!(clock.read(5_000, Some(190)), 1_440);
         assert_eq!(clock.read(6_000, Some(190)), 1_440);
-        // Contact back: the gap is not made up for.
+        // Contact is restored, but the time without a quorum is not counted.
         assert_eq!(clock.read(6_100, Some(6_090)), 1_540);
     }
 
     #[test]
-    fn a_later_state_moves_it_on() {
+    fn catch_up_only_moves_the_clock_forward() {
         let mut clock = LeaderClock::new(1_000, 0, 300);
         assert_eq!(clock.catch_up(900), 1_000);
         assert_eq!(clock.catch_up(5_000), 5_000);
@@ -132,14 +132,14 @@ mod tests {
     }
 
     #[test]
-    fn stands_still_at_the_end_of_its_range() {
+    fn clock_saturates_instead_of_overflowing() {
         let mut clock = LeaderClock::new(u64::MAX - 10, 0, u64::MAX);
         assert_eq!(clock.read(100, Some(90)), u64::MAX);
         assert_eq!(clock.read(200, Some(u64::MAX)), u64::MAX);
     }
 
     #[test]
-    fn never_goes_back() {
+    fn clock_never_goes_backwards() {
         let mut clock = LeaderClock::new(7, 100, 300);
         assert_eq!(clock.read(90, Some(95)), 7);
         assert_eq!(clock.read(110, Some(105)), 17);

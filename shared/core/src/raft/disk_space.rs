@@ -10,24 +10,25 @@ const SPARE: u64 = 32 << 20;
 /// The space of a disk, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Space {
-    /// Available to this process.
+    /// The space available to this process.
     pub free: u64,
     /// Total size.
     pub total: u64,
 }
 
 impl Space {
-    /// Space that is reserved for the log.
+    /// Returns the space that is reserved for the log.
     pub fn spare(self) -> u64 {
         SPARE.min(self.total / 8)
     }
 
-    /// True if a snapshot of this size can be written, with space left for the log.
+    /// Returns whether a snapshot of this size can be written, with space left for the log.
     pub fn takes(self, snapshot: u64) -> bool {
         self.free >= snapshot.saturating_add(self.spare() / 4)
     }
 
-    /// True if new work would use the space that the next snapshot needs, for a state of this size.
+    /// Returns whether new work would use the space that the next snapshot needs, for a state of
+    /// this size.
     pub fn is_short(self, state: u64) -> bool {
         self.free < state.saturating_add(self.spare())
     }
@@ -49,12 +50,14 @@ impl VoterDiskSpace {
         self.voters - short.min(self.voters) < self.voters / 2 + 1
     }
 
-    /// True if no majority has space: new work is refused, so that not all nodes stop.
+    /// Returns whether too few voters have space to form a majority. New work is then refused, so
+    /// that the nodes do not all stop.
     pub fn is_full(self) -> bool {
         self.lacks_majority(self.short)
     }
 
-    /// True if perhaps no majority has space: new work waits until this is known.
+    /// Returns whether the voters known to have space are too few for a majority. New work then
+    /// waits for more reports.
     pub fn may_be_full(self) -> bool {
         self.lacks_majority(self.short + self.unsure)
     }
@@ -65,10 +68,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn work_is_refused_while_the_next_snapshot_still_fits() {
+    fn new_work_is_refused_before_the_next_snapshot_stops_fitting() {
         let mb = 1 << 20;
         let disk = |free: u64| Space { free: free * mb, total: 250 * mb };
-        // A backlog that grows: its last snapshot and its log are on the disk already.
+        // A growing backlog, whose last snapshot and log are already on the disk.
         assert!(!disk(200).is_short(20 * mb));
         assert!(disk(130).is_short(100 * mb));
         assert!(disk(130).takes(100 * mb), "and the log can be made short");
@@ -78,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_must_have_room() {
+    fn group_is_full_unless_a_majority_has_disk_space() {
         let full = |voters, short| VoterDiskSpace { voters, short, unsure: 0 }.is_full();
         assert_eq!([full(3, 0), full(3, 1), full(3, 2), full(3, 3)], [false, false, true, true]);
         assert_eq!([full(1, 0), full(1, 1), full(5, 2), full(5, 3)], [false, true, false, true]);

@@ -1,4 +1,4 @@
-//! Cluster formation: a pure decision based on the greetings of the configured peers.
+//! Decides whether to form a cluster, based only on the hellos of the configured peers.
 //!
 //! Two nodes that initialise a cluster from their own lists would form two clusters without any
 //! error. So:
@@ -23,15 +23,15 @@ use crate::protocol::fault::{Code, Fault};
 /// The answer of a configured peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerAnswer {
-    /// Its address as configured.
+    /// The peer's address, as configured.
     pub address: String,
-    /// Its greeting, or why there is none.
+    /// The peer's hello, or the reason why it did not answer.
     pub hello: Result<Hello, String>,
-    /// The format that it last announced; the first one if it never announced any.
+    /// The format that the peer last announced, or the first format if it never announced one.
     pub format: Format,
 }
 
-/// What to do now.
+/// The next step of a node that is not yet a member of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
     /// Try again later; the text has the reason.
@@ -44,21 +44,22 @@ pub enum Decision {
     Join(String),
 }
 
-/// Fingerprint of a member list, independent of its order.
+/// Returns a fingerprint of a member list that does not depend on its order.
 pub fn fingerprint(members: &[String]) -> u64 {
     let sorted: VecSet<&str> = members.iter().map(String::as_str).collect();
     let joined = sorted.into_iter().collect::<Vec<_>>().join("\n");
     xxhash_rust::xxh3::xxh3_64(joined.as_bytes())
 }
 
-/// The format of a new cluster of this node and these peers: the highest one that all support.
+/// Returns the format of a new cluster of this node and these peers: the highest one that all
+/// support.
 pub fn common_format(peers: &[PeerAnswer]) -> Format {
     peers.iter().map(|peer| peer.format).fold(Format::LATEST, Format::min)
 }
 
-/// Decides for a node without a membership in its log.
+/// Decides the next step for a node that has no membership in its log.
 pub fn decide(me: &Hello, peers: &[PeerAnswer]) -> Decision {
-    if let Some(member) = initialized(me.role, peers) {
+    if let Some(member) = find_initialized_peer(me.role, peers) {
         return Decision::Join(member);
     }
     if me.uses_join_list() {
@@ -73,7 +74,7 @@ pub fn decide(me: &Hello, peers: &[PeerAnswer]) -> Decision {
             silent.collect::<String>()
         ));
     }
-    let obstacles: Vec<String> = peers.iter().filter_map(|peer| obstacle(me, peer)).collect();
+    let obstacles: Vec<String> = peers.iter().filter_map(|peer| formation_obstacle(me, peer)).collect();
     if !obstacles.is_empty() {
         let ready = peers.len() - obstacles.len();
         return Decision::Wait(format!(
@@ -99,7 +100,7 @@ pub fn decide(me: &Hello, peers: &[PeerAnswer]) -> Decision {
     }
 }
 
-/// Members in the log: raft id and NODE_ID.
+/// The members recorded in the log, as maps from Raft id to NODE_ID.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Members {
     /// The voters.
@@ -108,8 +109,8 @@ pub struct Members {
     pub learners: BTreeMap<RaftId, String>,
 }
 
-/// Voters whose node now answers with another raft id: it lost its data, and its new instance must
-/// replace the old one. Returns the old id and the new greeting.
+/// Finds voters that now answer with another Raft id. Such a node has lost its data, and its new
+/// instance must replace the old one. Returns the old id and the new hello of each.
 ///
 /// The new instance is empty, or has already joined this cluster: then a leader died after adding
 /// it as a learner and before making it a voter, perhaps before anybody else knew about it. The
@@ -184,14 +185,15 @@ pub fn find_replacement<'a>(
     Err(Fault::new(Code::Conflict, why))
 }
 
-/// Learners with that name other than `kept`: old instances of a node that lost its data again.
+/// Returns the learners named `node` other than `kept`. They are old instances of a node that lost
+/// its data again.
 pub fn stale_learners(members: &Members, node: &str, kept: RaftId) -> BTreeSet<RaftId> {
     let of_node = members.learners.iter().filter(|(id, name)| **id != kept && *name == node);
     of_node.map(|(id, _)| *id).collect()
 }
 
-/// Learners that are old instances of a node whose current instance votes: a leader died before it
-/// removed them.
+/// Returns the learners that are old instances of a node whose current instance is a voter. They
+/// remain if a leader died before removing them.
 pub fn left_over<'a>(
     members: &Members,
     answered: impl IntoIterator<Item = &'a Hello>,
@@ -201,7 +203,7 @@ pub fn left_over<'a>(
     voters.flat_map(|hello| stale_learners(members, hello.node.as_str(), hello.raft_id)).collect()
 }
 
-fn initialized(role: Role, peers: &[PeerAnswer]) -> Option<String> {
+fn find_initialized_peer(role: Role, peers: &[PeerAnswer]) -> Option<String> {
     peers
         .iter()
         .filter_map(|peer| peer.hello.as_ref().ok().map(|hello| (peer, hello)))
@@ -209,8 +211,8 @@ fn initialized(role: Role, peers: &[PeerAnswer]) -> Option<String> {
         .map(|(peer, hello)| format!("{} at {}", hello.node, peer.address))
 }
 
-/// Why this peer prevents the formation of the cluster.
-fn obstacle(me: &Hello, peer: &PeerAnswer) -> Option<String> {
+/// Returns why this peer prevents the formation of the cluster, if it does.
+fn formation_obstacle(me: &Hello, peer: &PeerAnswer) -> Option<String> {
     let at = &peer.address;
     let hello = match &peer.hello {
         Err(why) => return Some(format!("{at}: {why}")),
@@ -241,14 +243,14 @@ fn obstacle(me: &Hello, peer: &PeerAnswer) -> Option<String> {
         });
         return Some(format!(
             "{who} at {at} lists other members: it has [{}], this node has [{}]{meant}",
-            sorted(&hello.members),
-            sorted(&me.members)
+            join_sorted(&hello.members),
+            join_sorted(&me.members)
         ));
     }
     None
 }
 
-fn sorted(members: &[String]) -> String {
+fn join_sorted(members: &[String]) -> String {
     let set: VecSet<&str> = members.iter().map(String::as_str).collect();
     set.into_iter().collect::<Vec<_>>().join(", ")
 }
@@ -283,11 +285,11 @@ mod tests {
         PeerAnswer { address: format!("{node}:1"), hello: Ok(hello), format: Format::LATEST }
     }
 
-    fn two_good() -> Vec<PeerAnswer> {
+    fn two_agreeing_peers() -> Vec<PeerAnswer> {
         vec![answer("b", hello("b", &ALL)), answer("c", hello("c", &["c:1", "a:1", "b:1"]))]
     }
 
-    fn waits(peers: &[PeerAnswer]) -> String {
+    fn wait_reason(peers: &[PeerAnswer]) -> String {
         let decision = decide(&hello("a", &ALL), peers);
         let Decision::Wait(why) = decision else { panic!("{decision:?}") };
         why
@@ -295,7 +297,7 @@ mod tests {
 
     #[test]
     fn the_smallest_name_initializes_when_all_agree() {
-        assert_eq!(decide(&hello("a", &ALL), &two_good()), Decision::Initialize);
+        assert_eq!(decide(&hello("a", &ALL), &two_agreeing_peers()), Decision::Initialize);
         let peers = [answer("a", hello("a", &ALL)), answer("c", hello("c", &ALL))];
         assert_eq!(decide(&hello("b", &ALL), &peers), Decision::LeaveTo("a".into()));
     }
@@ -306,9 +308,9 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_formed_at_the_highest_format_that_all_know() {
+    fn cluster_forms_at_the_highest_format_that_all_nodes_support() {
         assert_eq!(common_format(&[]), Format::LATEST);
-        let mut peers = two_good();
+        let mut peers = two_agreeing_peers();
         assert_eq!(common_format(&peers), Format::LATEST);
         peers[1].format = Format::FIRST;
         assert_eq!(common_format(&peers), Format::FIRST);
@@ -321,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_initializes_with_or_beside_a_join() {
+    fn no_node_initializes_if_it_or_a_peer_has_join_set() {
         let joining = |node| Hello {
             fingerprint: !fingerprint(&hello(node, &ALL).members),
             ..hello(node, &ALL)
@@ -331,44 +333,44 @@ mod tests {
             matches!(decide(&joining("a"), &peers), Decision::Wait(why) if why.contains("cluster init"))
         );
         assert!(matches!(decide(&joining("a"), &[]), Decision::Wait(_)));
-        assert!(waits(&peers).contains("b at b:1 has JOIN"));
+        assert!(wait_reason(&peers).contains("b at b:1 has JOIN"));
     }
 
     #[test]
-    fn one_silent_peer_is_enough_to_wait_and_is_named() {
-        let mut peers = two_good();
+    fn one_unreachable_peer_blocks_formation_and_is_named() {
+        let mut peers = two_agreeing_peers();
         peers[1].hello = Err("connection refused".into());
-        let why = waits(&peers);
+        let why = wait_reason(&peers);
         assert_eq!(why, "1 of 2 peers are ready to form the cluster; c:1: connection refused");
     }
 
     #[test]
-    fn an_initialized_peer_means_join_whatever_else_is_wrong() {
-        let mut peers = two_good();
+    fn node_joins_an_initialized_peer_even_if_others_are_unreachable() {
+        let mut peers = two_agreeing_peers();
         peers[0].hello = Err("timed out".into());
         peers[1].hello.as_mut().unwrap().initialized = true;
         assert_eq!(decide(&hello("a", &ALL), &peers), Decision::Join("c at c:1".into()));
     }
 
     #[test]
-    fn another_list_another_role_the_same_name_and_oneself_are_told_apart() {
-        let mut peers = two_good();
+    fn each_kind_of_peer_misconfiguration_has_its_own_message() {
+        let mut peers = two_agreeing_peers();
         peers[0] = answer("b", hello("b", &["b:1", "c:1", "d:1"]));
-        assert!(waits(&peers).contains("it has [b:1, c:1, d:1], this node has [a:1, b:1, c:1]"));
+        assert!(wait_reason(&peers).contains("it has [b:1, c:1, d:1], this node has [a:1, b:1, c:1]"));
         let mut queue = hello("b", &ALL);
         queue.role = Role::Queue;
         peers[0] = answer("b", queue);
-        assert!(waits(&peers).contains("is a queue node"));
+        assert!(wait_reason(&peers).contains("is a queue node"));
         let mut twin = hello("a", &ALL);
         twin.raft_id = 5;
         peers[0] = answer("b", twin);
-        assert!(waits(&peers).contains("own NODE_ID a"));
+        assert!(wait_reason(&peers).contains("own NODE_ID a"));
         peers[0] = answer("b", hello("a", &ALL));
-        assert!(waits(&peers).contains("this node itself"));
+        assert!(wait_reason(&peers).contains("this node itself"));
     }
 
     #[test]
-    fn a_wiped_voter_is_found_empty_and_half_way_and_nobody_else_is() {
+    fn wiped_voter_is_detected_only_when_empty_or_partly_rejoined() {
         let b = || hello("b", &ALL);
         let named = |pairs: &[(RaftId, &str)]| -> BTreeMap<RaftId, String> {
             pairs.iter().map(|(id, name)| (*id, (*name).to_owned())).collect()
@@ -395,7 +397,7 @@ mod tests {
         members.learners = named(&[(20, "b"), (21, "b"), (30, "c")]);
         assert_eq!(found(&members, of(20, true)), [2], "half way");
         assert_eq!(stale_learners(&members, "b", 20), BTreeSet::from([21]));
-        // Removed only once its present self votes.
+        // A stale learner is removed only after the node's current instance has become a voter.
         let mut now = hello("b", &ALL);
         now.raft_id = 20;
         assert_eq!(left_over(&members, [&now]), BTreeSet::new());
@@ -404,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn no_two_nodes_of_any_lists_both_initialize() {
+    fn nodes_with_overlapping_peer_lists_never_both_initialize() {
         // Every way to give three of four nodes a list of two peers each.
         let names = ["a", "b", "c", "d"];
         for lists in 0..(1 << 12) {

@@ -1,6 +1,6 @@
-//! Plans the creation of clusters on request, using the greetings from all addresses in `JOIN`.
+//! Plans the creation of clusters on request, using the hellos from all addresses in `JOIN`.
 //!
-//! - Every address must answer: one that cannot be reached may be the cluster.
+//! - Every address must answer, because an unreachable node may belong to an existing cluster.
 //! - The listed nodes of a role are its founders, if all are empty and have the same `JOIN`.
 //! - Only the founder with the smallest name acts, so concurrent requests create a single cluster.
 
@@ -139,7 +139,7 @@ mod tests {
     use crate::node::{ClusterId, raft_id};
     use crate::protocol::name::Name;
 
-    fn empty(node: &str, role: Role) -> Hello {
+    fn empty_node(node: &str, role: Role) -> Hello {
         let members = vec!["all".to_owned()];
         Hello {
             node: Name::parse("node", node).unwrap(),
@@ -157,12 +157,12 @@ mod tests {
         }
     }
 
-    fn lock(node: &str) -> Hello {
-        empty(node, Role::Lock)
+    fn lock_node(node: &str) -> Hello {
+        empty_node(node, Role::Lock)
     }
 
-    /// The first founder and the number of the others, for each role.
-    fn planned(
+    /// Returns, for each role, the address of the first founder and the number of other founders.
+    fn plan_summary(
         hellos: Vec<Result<Hello, String>>,
         member: Option<&str>,
     ) -> Result<Vec<(String, usize)>, Fault> {
@@ -172,7 +172,7 @@ mod tests {
             format: Format::LATEST,
         };
         let answers: Vec<_> = hellos.into_iter().map(answer).collect();
-        let plan = plan_new_clusters(&lock("b"), &answers, |role| {
+        let plan = plan_new_clusters(&lock_node("b"), &answers, |role| {
             member.filter(|_| role == Role::Lock).map(str::to_owned)
         })?;
         Ok(plan
@@ -182,39 +182,39 @@ mod tests {
     }
 
     #[test]
-    fn each_role_on_raft_is_founded_by_its_smallest_name() {
-        let on_redis = Hello { raft_id: 0, initialized: true, ..empty("c", Role::Cache) };
-        let all = [lock("b"), empty("q", Role::Queue), lock("a"), on_redis, lock("b")].map(Ok);
+    fn each_raft_role_is_founded_by_the_node_with_the_smallest_name() {
+        let on_redis = Hello { raft_id: 0, initialized: true, ..empty_node("c", Role::Cache) };
+        let all = [lock_node("b"), empty_node("q", Role::Queue), lock_node("a"), on_redis, lock_node("b")].map(Ok);
         assert_eq!(
-            planned(all.to_vec(), None).unwrap(),
+            plan_summary(all.to_vec(), None).unwrap(),
             [("a:1".to_owned(), 1), ("q:1".to_owned(), 0)]
         );
-        assert_eq!(planned(all.to_vec(), Some("z")).unwrap(), [("q:1".to_owned(), 0)]);
+        assert_eq!(plan_summary(all.to_vec(), Some("z")).unwrap(), [("q:1".to_owned(), 0)]);
     }
 
     #[test]
-    fn nothing_is_founded_unless_all_answer_agree_and_are_empty() {
+    fn founding_requires_all_nodes_to_answer_agree_and_be_empty() {
         for (other, code, why) in [
             (Err("refused".to_owned()), Code::Unavailable, "x:1: refused"),
             (
-                Ok(Hello { initialized: true, ..lock("c") }),
+                Ok(Hello { initialized: true, ..lock_node("c") }),
                 Code::Conflict,
                 "c at c:1 belongs to a lock cluster",
             ),
-            (Ok(Hello { cluster: Some(ClusterId(8)), ..lock("c") }), Code::Conflict, "belongs to"),
-            (Ok(Hello { fingerprint: 1, ..lock("c") }), Code::Conflict, "c at c:1 has no JOIN"),
-            (Ok(Hello { address: "b:1".to_owned(), ..lock("c") }), Code::Conflict, "advertise b:1"),
-            (Ok(Hello { raft_id: 0, ..lock("c") }), Code::Conflict, "in Redis"),
+            (Ok(Hello { cluster: Some(ClusterId(8)), ..lock_node("c") }), Code::Conflict, "belongs to"),
+            (Ok(Hello { fingerprint: 1, ..lock_node("c") }), Code::Conflict, "c at c:1 has no JOIN"),
+            (Ok(Hello { address: "b:1".to_owned(), ..lock_node("c") }), Code::Conflict, "advertise b:1"),
+            (Ok(Hello { raft_id: 0, ..lock_node("c") }), Code::Conflict, "in Redis"),
             (
-                Ok(Hello { raft_id: raft_id("b", 2), ..lock("b") }),
+                Ok(Hello { raft_id: raft_id("b", 2), ..lock_node("b") }),
                 Code::Conflict,
                 "have the NODE_ID b",
             ),
         ] {
-            let fault = planned(vec![Ok(lock("b")), other], None).unwrap_err();
+            let fault = plan_summary(vec![Ok(lock_node("b")), other], None).unwrap_err();
             assert!(fault.code == code && fault.message.contains(why), "{fault:?}");
         }
-        let retired = planned(vec![Ok(lock("b")), Err("refused".to_owned())], Some("z at z:1"));
+        let retired = plan_summary(vec![Ok(lock_node("b")), Err("refused".to_owned())], Some("z at z:1"));
         assert_eq!(retired.unwrap_err().message, "z at z:1 belongs to a lock cluster");
     }
 }

@@ -1,4 +1,5 @@
-//! Decisions about Raft: cluster formation, changes of members, cluster time, and periodic actions of a leader.
+//! Decisions about Raft: cluster formation, changes of members, cluster time, and periodic actions
+//! of a leader.
 
 pub mod admission;
 pub mod advertise;

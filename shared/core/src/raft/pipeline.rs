@@ -8,25 +8,27 @@ const SLOW_COMMIT: Duration = Duration::from_millis(300);
 /// Maximum number of entries in progress: one being written, and the next one.
 const IN_FLIGHT: usize = 2;
 
-/// The entries of a leader.
+/// The state of a leader's replication pipeline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pipeline {
-    /// Entries in progress.
+    /// The number of entries being replicated.
     pub in_flight: usize,
-    /// Requests in the latest of them.
+    /// The number of requests in the most recent entry.
     pub last: usize,
-    /// Requests that wait for the next one.
+    /// The number of requests waiting for the next entry.
     pub waiting: usize,
-    /// The next one takes no more requests.
+    /// Whether the next entry has reached its capacity.
     pub is_full: bool,
     /// How long the last commit took.
     pub last_commit: Duration,
 }
 
 impl Pipeline {
-    /// Whether the next entry may leave. A small one waits for a larger one before it: it would cost
-    /// every node as much, and save its few requests little time. Keep-alives and deadlines then wait
-    /// with them, for one commit at most; an entry that has only these is not held back.
+    /// Returns whether the next entry may be proposed now.
+    ///
+    /// A small entry waits for a larger one in flight, because it would cost every node as much,
+    /// and save its few requests little time. Keep-alives and deadlines then wait with those
+    /// requests, for at most one commit. An entry without requests is not held back.
     ///
     /// On a slow disk, a second entry would only wait for the sync of the first. Keeping it open
     /// until then saves later requests a whole sync.
@@ -41,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_entry_leaves_unless_it_is_smaller_and_can_grow() {
+    fn second_entry_is_proposed_unless_it_is_smaller_and_can_grow() {
         let has_room = |in_flight, waiting, is_full| {
             Pipeline { in_flight, last: 10, waiting, is_full, last_commit: Duration::ZERO }
                 .has_room()
@@ -56,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn on_a_slow_disk_a_second_entry_leaves_only_when_full() {
+    fn second_entry_on_a_slow_disk_is_proposed_only_when_full() {
         let slow = Pipeline {
             in_flight: 1,
             last: 1,

@@ -1,8 +1,8 @@
-//! How replicas that differ are found: by the entries of their logs, and by hashes of their states.
+//! Detects diverged replicas by comparing their log entries and the hashes of their states.
 //!
-//! Hashes can only be compared at equal indexes. Nodes need no message to agree on these: each hashes
-//! its state after the entries at which cluster time enters a new period, and after the last entry
-//! when no more follow.
+//! Hashes can only be compared at equal indexes. Nodes need no message to agree on these: each
+//! hashes its state after the entries at which cluster time enters a new period, and after the last
+//! entry when no more follow.
 
 use std::cmp::Ordering;
 use std::collections::VecDeque;
@@ -12,15 +12,17 @@ use serde::{Deserialize, Serialize};
 use crate::collections::vec_map::VecMap;
 use crate::node::RaftId;
 
-/// The shortest period of hashes.
+/// The minimum interval between two state hashes.
 const PERIOD_MS: u64 = 1 << 12;
-/// Bytes of state per millisecond between two hashes, so that hashing takes some thousandths of a
-/// core.
+/// The interval between two hashes grows by one millisecond for this many bytes of state, so that
+/// hashing uses well under one percent of a core.
 const BYTES_PER_MS: u64 = 100;
-/// Number of hashes that a node remembers: members that lag by fewer can be compared.
-const KEPT: usize = 8;
+/// The number of recent hashes that a node keeps. A member that lags by fewer hashes can still be
+/// compared.
+const HASHES_KEPT: usize = 8;
 
-/// True if one log can have both entries, each given as term and index: terms never fall.
+/// Returns whether both entries, each given as `(term, index)`, can be in the same log. Terms never
+/// decrease within a log.
 pub fn fit_one_log(one: (u64, u64), other: (u64, u64)) -> bool {
     match one.1.cmp(&other.1) {
         Ordering::Less => one.0 <= other.0,
@@ -53,16 +55,17 @@ impl Terms {
     }
 }
 
-/// The time between two hashes of a state of this size. A power of two, so that nodes whose states
-/// differ in size still hash some of the same indexes.
+/// Returns the interval between two hashes of a state of this size. It is a power of two, so that
+/// nodes whose states differ in size still hash some of the same indexes.
 pub fn period_ms(state_bytes: u64) -> u64 {
     (state_bytes / BYTES_PER_MS).max(PERIOD_MS).next_power_of_two()
 }
 
-/// True if all nodes hash their state after an entry that moved cluster time so.
+/// Returns whether an entry that advances cluster time from `before_ms` to `after_ms` starts a new
+/// period, so that all nodes hash their state after it.
 pub fn begins_period(before_ms: u64, after_ms: u64, state_bytes: impl FnOnce() -> u64) -> bool {
     let begins = |period| before_ms / period != after_ms / period;
-    // Few entries have to ask for the size.
+    // Check the shortest period first, so that the state size is rarely computed.
     begins(PERIOD_MS) && begins(period_ms(state_bytes()))
 }
 
@@ -86,19 +89,19 @@ pub struct Comparisons {
 impl Comparisons {
     /// Adds the latest hash of this node.
     pub fn add(&mut self, hash: StateHash) {
-        if self.own.len() == KEPT {
+        if self.own.len() == HASHES_KEPT {
             self.own.pop_front();
         }
         self.own.push_back(hash);
     }
 
-    /// The latest hashes of this node, oldest first.
+    /// Returns the latest hashes of this node, oldest first.
     pub fn own(&self) -> impl DoubleEndedIterator<Item = StateHash> {
         self.own.iter().copied()
     }
 
-    /// Compares at the last index that both have hashed; without one, the last result stands. Returns
-    /// the index if that member differs now, and did not before.
+    /// Compares this node with `member` at the last index that both have hashed. Without such an
+    /// index, the previous result is kept. Returns the index if the member has newly diverged.
     pub fn compare(&mut self, member: RaftId, theirs: &[StateHash]) -> Option<u64> {
         let (other, equal) = self.own().rev().find_map(|own| {
             let other = theirs.iter().find(|other| other.index == own.index)?;
@@ -113,7 +116,7 @@ impl Comparisons {
         self.members.retain(|id, _| is_member(*id));
     }
 
-    /// The members that had another state when they were last compared, and at which index.
+    /// Returns the members that had another state when they were last compared, and at which index.
     pub fn differing(&self) -> impl Iterator<Item = (RaftId, u64)> {
         let other = self.members.iter().filter(|(_, (_, equal))| !equal);
         other.map(|(id, (theirs, _))| (*id, theirs.index))
@@ -129,7 +132,7 @@ impl Comparisons {
         hashes.iter().find(|one| 2 * agreeing(one) > voters.len()).map(|one| one.index)
     }
 
-    /// The last index at which any member was compared; 0 if there is none.
+    /// Returns the last index at which any member was compared; 0 if there is none.
     pub fn compared(&self) -> u64 {
         self.members.values().map(|(theirs, _)| theirs.index).max().unwrap_or(0)
     }
@@ -178,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_ends_of_each_term_tell_another_history() {
+    fn term_boundaries_reveal_a_conflicting_log() {
         let mut terms = Terms::default();
         for entry in [(1, 2), (1, 50), (1, 100), (1, 90), (5, 101), (5, 200)] {
             terms.record_committed(entry);
@@ -191,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_leader_shows_its_majority_by_its_clock_within_one_term() {
+    fn time_led_by_a_refused_leader_is_measured_within_one_term() {
         let mut refused = Contradictions::default();
         let mut call =
             |term, t_ms| refused.record_refusal(7, format!("in term {term}"), term, t_ms);
@@ -207,9 +210,9 @@ mod tests {
     fn only_a_majority_that_agrees_outvotes_a_node() {
         let outvoted = |theirs: &[u64], voters: &[RaftId]| {
             let mut compared = Comparisons::default();
-            compared.add(at(5, 1));
+            compared.add(hash_at(5, 1));
             for (id, hash) in (2..).zip(theirs) {
-                compared.compare(id, &[at(5, *hash)]);
+                compared.compare(id, &[hash_at(5, *hash)]);
             }
             compared.index_differing_from_majority(voters)
         };
@@ -224,12 +227,12 @@ mod tests {
         }
     }
 
-    fn at(index: u64, hash: u64) -> StateHash {
+    fn hash_at(index: u64, hash: u64) -> StateHash {
         StateHash { index, hash }
     }
 
     #[test]
-    fn terms_of_one_log_never_fall() {
+    fn entries_fit_one_log_only_if_terms_do_not_decrease() {
         for (other, fits) in [((3, 9), true), ((2, 9), true), ((4, 9), false), ((3, 10), true)] {
             assert_eq!([fit_one_log((3, 10), other), fit_one_log(other, (3, 10))], [fits; 2]);
         }
@@ -237,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_state_is_hashed_seldom_and_when_smaller_ones_are() {
+    fn large_state_is_hashed_rarely_and_at_times_shared_with_small_states() {
         let hashed = |bytes: u64| -> Vec<u64> {
             let day = (0..86_400_000).step_by(700);
             day.filter(|t| begins_period(*t, t + 700, || bytes)).collect()
@@ -251,21 +254,21 @@ mod tests {
     }
 
     #[test]
-    fn the_last_common_index_decides_until_there_is_another() {
+    fn replicas_are_compared_at_their_latest_common_index() {
         let mut all = Comparisons::default();
-        all.add(at(5, 50));
-        all.add(at(9, 90));
-        assert_eq!((all.compare(1, &[at(6, 1), at(10, 2)]), all.compared()), (None, 0));
-        assert_eq!((all.compare(1, &[at(5, 50), at(10, 2)]), all.compared()), (None, 5));
-        assert_eq!(all.compare(1, &[at(5, 50), at(9, 91)]), Some(9));
-        assert_eq!(all.compare(1, &[at(9, 91)]), None, "it is no news");
-        assert_eq!(all.compare(2, &[at(5, 51)]), Some(5));
+        all.add(hash_at(5, 50));
+        all.add(hash_at(9, 90));
+        assert_eq!((all.compare(1, &[hash_at(6, 1), hash_at(10, 2)]), all.compared()), (None, 0));
+        assert_eq!((all.compare(1, &[hash_at(5, 50), hash_at(10, 2)]), all.compared()), (None, 5));
+        assert_eq!(all.compare(1, &[hash_at(5, 50), hash_at(9, 91)]), Some(9));
+        assert_eq!(all.compare(1, &[hash_at(9, 91)]), None, "it is no news");
+        assert_eq!(all.compare(2, &[hash_at(5, 51)]), Some(5));
         all.compare(1, &[]);
         assert_eq!(all.differing().collect::<Vec<_>>(), [(1, 9), (2, 5)]);
-        all.compare(1, &[at(9, 90)]);
+        all.compare(1, &[hash_at(9, 90)]);
         all.keep_members(|id| id != 2);
         assert_eq!(all.differing().count(), 0, "one is mended, and the other one replaced");
-        (10..30).for_each(|index| all.add(at(index, 0)));
+        (10..30).for_each(|index| all.add(hash_at(index, 0)));
         assert_eq!(
             all.own().map(|own| own.index).collect::<Vec<_>>(),
             (22..30).collect::<Vec<_>>()

@@ -1,5 +1,7 @@
-//! What operators have asked of the members of a Raft group. It is replicated state, so whichever node leads carries it
-//! out ([`change`](super::change)), and every member can tell a node that it was removed.
+//! The membership changes that operators have requested for a Raft group.
+//!
+//! The roster is replicated, so any leader can carry out the changes ([`change`](super::change)),
+//! and every member can inform a node that it was removed.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,30 +10,31 @@ use crate::compat::format::Rule;
 use crate::compat::record::Record;
 use crate::node::RaftId;
 
-/// Maximum number of removed names, and of removed raft ids. Older ones are forgotten: such a node is ignored, but not told.
+/// Maximum number of removed names, and of removed Raft ids, to remember. A node whose removal was
+/// forgotten is ignored, but not informed of its removal.
 const REMOVED_MAX: usize = 1_000;
 
 /// A node that is to become a voter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Newcomer {
-    /// Its raft id.
+    /// The Raft id of the node.
     pub id: RaftId,
-    /// NODE_ID.
+    /// The NODE_ID of the node.
     pub node: String,
-    /// Its advertised address.
+    /// The address that the node advertises.
     pub address: String,
 }
 
-/// A request of an operator, as it is in the log. Append only.
+/// An operator's membership request, as stored in the log. Variants may only be appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Intent {
-    /// These become voters together, once all have caught up.
+    /// Adds these nodes, which become voters together once all have caught up.
     Add(Vec<Newcomer>),
-    /// No member has one of these names any more, until it is added again.
+    /// Removes all members with these names, until a name is added again.
     Remove {
-        /// Their names.
+        /// The names of the members to remove.
         nodes: Vec<String>,
-        /// The raft ids that they have now.
+        /// The current Raft ids of those members.
         ids: Vec<RaftId>,
     },
     /// Like `Remove`, but also records the members' addresses. This variant and `Rival` require
@@ -42,7 +45,7 @@ pub enum Intent {
     Rival(RaftId),
 }
 
-/// The requests so far.
+/// The accumulated membership requests of a group.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Record)]
 #[record(stored)]
 pub struct Roster {
@@ -61,22 +64,23 @@ pub struct Roster {
 }
 
 impl Roster {
-    /// Applies a request. A repetition does no harm.
+    /// Applies a request. It is safe to apply the same request again.
     pub fn apply(&mut self, intent: Intent) {
         match intent {
-            Intent::Rival(id) => return remember(&mut self.rivals, id),
+            Intent::Rival(id) => return push_unique_bounded(&mut self.rivals, id),
             Intent::Retire(members) => {
                 for Newcomer { id, node, address } in members {
-                    remember(&mut self.last_addresses, (node.clone(), address));
+                    push_unique_bounded(&mut self.last_addresses, (node.clone(), address));
                     self.remove(vec![node], vec![id]);
                 }
             }
             Intent::Add(newcomers) => {
                 for new in newcomers {
-                    // It has lost its disk on the way.
+                    // A joining node with the same name but another id lost its disk before it
+                    // became a voter.
                     let earlier = |old: &Newcomer| old.node == new.node && old.id != new.id;
                     for old in self.joining.iter().filter(|old| earlier(old)) {
-                        remember(&mut self.removed_ids, old.id);
+                        push_unique_bounded(&mut self.removed_ids, old.id);
                     }
                     self.joining.retain(|old| old.node != new.node);
                     self.removed_nodes.retain(|node| *node != new.node);
@@ -92,14 +96,14 @@ impl Roster {
     fn remove(&mut self, nodes: Vec<String>, ids: Vec<RaftId>) {
         self.joining.retain(|one| !nodes.contains(&one.node));
         for node in nodes {
-            remember(&mut self.removed_nodes, node);
+            push_unique_bounded(&mut self.removed_nodes, node);
         }
         for id in ids {
-            remember(&mut self.removed_ids, id);
+            push_unique_bounded(&mut self.removed_ids, id);
         }
     }
 
-    /// Takes note of a committed membership: its members with their names, and its sets of voters.
+    /// Updates the roster from a committed membership, given as its members and its sets of voters.
     pub fn note<'a>(
         &mut self,
         members: impl Iterator<Item = (RaftId, &'a str)>,
@@ -107,7 +111,7 @@ impl Roster {
     ) {
         for (id, node) in members {
             if self.removed_nodes.iter().any(|removed| removed == node) {
-                remember(&mut self.removed_ids, id);
+                push_unique_bounded(&mut self.removed_ids, id);
             }
         }
         match voters {
@@ -117,17 +121,17 @@ impl Roster {
         }
     }
 
-    /// The nodes that do not vote yet.
+    /// Returns the added nodes that are not voters yet.
     pub fn joining(&self) -> &[Newcomer] {
         &self.joining
     }
 
-    /// Whether this name was removed, and not added since.
+    /// Returns whether this name was removed, and not added since.
     pub fn has_removed_node(&self, node: &str) -> bool {
         self.removed_nodes.iter().any(|removed| removed == node)
     }
 
-    /// Whether the data with this raft id must never be a member again.
+    /// Returns whether this Raft id was removed, and so must never be a member again.
     pub fn has_removed_id(&self, id: RaftId) -> bool {
         self.removed_ids.contains(&id)
     }
@@ -145,18 +149,20 @@ impl Roster {
         self.rivals.contains(&id)
     }
 
-    /// Whether a member was ever added or removed. Then the files of the nodes may be out of date.
+    /// Returns whether a member was ever added or removed, in which case the nodes' configuration
+    /// files may be out of date.
     pub const fn is_edited(&self) -> bool {
         self.is_edited
     }
 
-    /// The number of requests, and of changes of the voters. No node knows more of them than the leader.
+    /// Returns the number of requests and voter changes so far. No node has a higher count than the
+    /// leader.
     pub const fn changes(&self) -> u64 {
         self.changes
     }
 }
 
-fn remember<T: PartialEq>(all: &mut Vec<T>, one: T) {
+fn push_unique_bounded<T: PartialEq>(all: &mut Vec<T>, one: T) {
     if !all.contains(&one) {
         all.drain(..all.len().saturating_sub(REMOVED_MAX - 1));
         all.push(one);
@@ -178,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newcomer_joins_until_it_votes_in_the_only_set_of_voters() {
+    fn newcomer_is_joining_until_joint_consensus_ends() {
         let mut roster = Roster::default();
         roster.apply(add(2, "b"));
         roster.apply(add(3, "b"));
@@ -192,10 +198,10 @@ mod tests {
     }
 
     #[test]
-    fn a_name_can_be_added_again_and_its_data_cannot() {
+    fn removed_name_can_be_added_again_but_its_raft_id_cannot() {
         let mut roster = Roster::default();
         roster.apply(remove(2, "b"));
-        // Its replacement had begun.
+        // A replacement of `b`, with id 3, was already in progress.
         roster.note([(1, "a"), (2, "b"), (3, "b")].into_iter(), &[BTreeSet::from([1, 2])]);
         roster.apply(add(4, "b"));
         assert!(!roster.has_removed_node("b"));
@@ -203,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rival_is_no_change_of_members_and_an_address_is_kept_until_its_name_is_back() {
+    fn rival_is_not_an_edit_and_removed_address_is_kept_until_the_node_is_readded() {
         let mut roster = Roster::default();
         roster.apply(Intent::Rival(9));
         assert!(roster.is_rival(9) && !roster.is_edited() && roster.changes() == 0);

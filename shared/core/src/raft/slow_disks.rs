@@ -8,7 +8,7 @@ use std::time::Duration;
 /// How long a write may take to reach a slow disk: one second for the sync in progress, another for
 /// its own, and a margin.
 pub const WRITE_TIMEOUT: Duration = Duration::from_millis(2_500);
-/// A leader that keeps this many bytes waiting for its disk is about to delay writes.
+/// A leader with this many bytes queued for its disk is about to delay writes.
 const BACKLOG_BYTES: usize = 3 << 20;
 /// Maximum number of times that the election backoff doubles.
 const DOUBLINGS_MAX: u64 = 3;
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn neither_an_idle_nor_an_advancing_log_is_stalled() {
+    fn idle_or_advancing_log_is_not_stalled() {
         let mut stall = CommitStall::default();
         let readings = [(0, 5, 5), (9_000, 5, 5), (9_250, 5, 6), (11_500, 5, 7), (11_750, 6, 7)];
         let stalled = readings.map(|(now, applied, last)| stall.is_stalled(ms(now), applied, last));
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_hands_over_only_if_its_followers_stay_ahead() {
+    fn leadership_is_transferred_only_if_followers_stay_ahead_of_the_leaders_disk() {
         let first_handover = |queued_bytes, positions: fn(u64) -> (u64, u64)| {
             let mut lag = LeaderLag::default();
             (0..60).find(|second| {

@@ -1,4 +1,4 @@
-//! A leader whose heartbeats arrive, but whose entries do not.
+//! Detects a leader whose heartbeats reach its followers, but whose entries do not.
 
 /// The text that a node reports, before the names of the peers; released doctors search for it.
 pub const LARGE_PACKETS_LOST: &str = "its small packets arrive, but large ones do not, at";
@@ -6,11 +6,11 @@ pub const LARGE_PACKETS_LOST: &str = "its small packets arrive, but large ones d
 /// The voters, as seen by a leader that commits nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stall {
-    /// Number of voters, with the leader.
+    /// The number of voters, including the leader.
     pub voters: usize,
     /// Followers that answer heartbeats.
     pub answering: usize,
-    /// The number of those that do not receive large messages.
+    /// The number of answering followers that do not receive large messages.
     pub cut: usize,
 }
 
@@ -19,14 +19,14 @@ impl Stall {
         self.voters / 2 + 1
     }
 
-    /// True if a majority answers, but entries cannot reach one.
+    /// Returns whether a majority answers heartbeats, but entries do not reach a majority.
     pub fn is_by_network(self) -> bool {
         let reached = self.answering.saturating_sub(self.cut);
         self.answering + 1 >= self.majority() && reached + 1 < self.majority()
     }
 
-    /// True if the leader should resign. The others need a majority without it: it has the longest
-    /// log, so it votes for none of them.
+    /// Returns whether the leader should resign. The followers must form a majority without it,
+    /// because it has the longest log and so votes for none of them.
     pub fn needs_another_leader(self) -> bool {
         self.is_by_network() && self.answering >= self.majority()
     }

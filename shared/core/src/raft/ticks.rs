@@ -1,20 +1,21 @@
-//! Decides when a leader proposes an empty entry, so that expired deadlines are processed, and so
-//! that the log knows how much time has passed: after a crash of all nodes, the clock continues from
-//! the last entry.
+//! Decides when a leader proposes an empty entry.
+//!
+//! Such entries process expired deadlines, and record how much time has passed. That matters after
+//! a crash of all nodes, when the clock continues from the last entry.
 
-/// An entry for the same deadline is not repeated for this time.
-const AGAIN_MS: u64 = 1_000;
-/// The cluster clock may stand still: check again after this time.
+/// The delay before another entry is proposed for the same deadline.
+const RETRY_MS: u64 = 1_000;
+/// The longest pause before a deadline is checked again, because the cluster clock may stand still.
 const RECHECK_MS: u64 = 1_000;
-/// The elapsed time that is not yet in the log is at most this fraction of the time to the next
-/// deadline, so that a cluster with long leases rarely writes.
-const UNNOTED_PART: u64 = 100;
-/// The limits of that time.
-const UNNOTED_MIN_MS: u64 = 2_000;
-const UNNOTED_MAX_MS: u64 = 60_000;
+/// The time not yet recorded in the log may reach the time to the next deadline divided by this
+/// number, so that a cluster with long leases rarely writes.
+const UNRECORDED_DIVISOR: u64 = 100;
+/// The lower and upper bounds on how much unrecorded time triggers an entry.
+const UNRECORDED_MIN_MS: u64 = 2_000;
+const UNRECORDED_MAX_MS: u64 = 60_000;
 
-/// The entries proposed for deadlines. `deadline` and `t` are in cluster time, `now_ms` is any
-/// monotonic clock of the node.
+/// Tracks the empty entries proposed for deadlines. In its methods, `deadline` and `t` are cluster
+/// times, and `now_ms` is any monotonic clock of the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Ticks {
     /// The deadline of the last proposed entry, and when it was proposed.
@@ -24,11 +25,11 @@ pub struct Ticks {
 }
 
 impl Ticks {
-    /// True if an entry should be proposed now: it would have an effect at cluster time `t`, and
-    /// none is in flight.
+    /// Returns whether an entry should be proposed now: it would have an effect at cluster time
+    /// `t`, and none is in flight.
     pub fn is_due(&mut self, deadline: Option<u64>, t: u64, now_ms: u64) -> bool {
         let Some(deadline) = deadline.filter(|deadline| *deadline <= t) else { return false };
-        let is_new = |(of, at): (u64, u64)| of != deadline || now_ms >= at.saturating_add(AGAIN_MS);
+        let is_new = |(of, at): (u64, u64)| of != deadline || now_ms >= at.saturating_add(RETRY_MS);
         let due = self.last.is_none_or(is_new);
         if due {
             self.last = Some((deadline, now_ms));
@@ -36,13 +37,13 @@ impl Ticks {
         due
     }
 
-    /// True if an entry should be proposed only to carry the time `t`: something is counting down,
-    /// and the last entry is long ago. Without deadlines, an idle cluster writes nothing.
+    /// Returns whether to propose an entry just to record the time `t`, because a deadline is
+    /// pending and the last entry is old. Without deadlines, an idle cluster writes nothing.
     pub fn is_unnoted(&self, deadline: Option<u64>, t: u64) -> bool {
         deadline.is_some_and(|deadline| {
-            let part = deadline.saturating_sub(t) / UNNOTED_PART;
+            let part = deadline.saturating_sub(t) / UNRECORDED_DIVISOR;
             // The clock of a later term may be behind.
-            t.abs_diff(self.noted) >= part.clamp(UNNOTED_MIN_MS, UNNOTED_MAX_MS)
+            t.abs_diff(self.noted) >= part.clamp(UNRECORDED_MIN_MS, UNRECORDED_MAX_MS)
         })
     }
 
@@ -51,7 +52,7 @@ impl Ticks {
         self.noted = t;
     }
 
-    /// The deadline of the last proposed entry.
+    /// Returns the deadline of the last proposed entry.
     pub fn last(&self) -> Option<u64> {
         self.last.map(|(of, _)| of)
     }
@@ -65,7 +66,7 @@ impl Ticks {
     }
 }
 
-/// How long to wait for that deadline at cluster time `t`, in milliseconds.
+/// Returns how long to wait for `deadline` at cluster time `t`, in milliseconds.
 pub fn pause_ms(deadline: u64, t: u64) -> u64 {
     match deadline.saturating_sub(t) {
         0 => RECHECK_MS,
@@ -88,9 +89,9 @@ mod tests {
         Request { queue: Name::parse("queue", queue).unwrap(), command }
     }
 
-    /// A leader that proposes an entry whenever one is due, and else lets time pass.
+    /// Simulates a leader that proposes an entry whenever one is due, and otherwise lets time pass.
     #[test]
-    fn what_is_due_at_once_is_done_at_once_though_one_entry_does_a_part_of_it() {
+    fn jobs_due_together_are_processed_in_consecutive_entries_without_delay() {
         const JOBS: usize = 30_000;
         let [many, one] = ["many", "one"].map(|name| Name::parse("queue", name).unwrap());
         let mut machine = QueueMachine::new();
@@ -118,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_is_noted_while_something_counts_down_and_seldom_if_that_takes_long() {
+    fn time_is_logged_only_with_a_deadline_and_less_often_if_it_is_distant() {
         const HOUR: u64 = 3_600_000;
         let mut ticks = Ticks::default();
         ticks.note(HOUR);
@@ -130,13 +131,13 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_that_got_lost_is_repeated_after_a_while() {
+    fn lost_tick_is_proposed_again_after_the_retry_delay() {
         let mut ticks = Ticks::default();
         assert!(!ticks.is_due(Some(6), 5, 0) && !ticks.is_due(None, 5, 0));
         assert!(ticks.is_due(Some(5), 5, 0));
-        assert!(!ticks.is_due(Some(5), 5, AGAIN_MS - 1));
-        assert!(ticks.is_due(Some(5), 5, AGAIN_MS));
-        // Another deadline does not wait for it.
-        assert!(ticks.is_due(Some(4), 5, AGAIN_MS));
+        assert!(!ticks.is_due(Some(5), 5, RETRY_MS - 1));
+        assert!(ticks.is_due(Some(5), 5, RETRY_MS));
+        // A different deadline is not subject to the retry delay.
+        assert!(ticks.is_due(Some(4), 5, RETRY_MS));
     }
 }
