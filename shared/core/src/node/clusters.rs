@@ -1,8 +1,8 @@
 //! Tracks which cluster each node belongs to, and which cluster this node serves (forwards requests
 //! to) for each other role.
 //!
-//! The directory is based on gossip and identifies nodes by name. This module uses only the
-//! greetings received directly from each node.
+//! The directory is based on gossip and identifies nodes by name. This module uses only the hellos
+//! received directly from each node.
 //! - C1 The first time that a node sees exactly one cluster of a role, it chooses that cluster and
 //!   persists the choice. Only an operator can change it.
 //! - C2 Requests for that role go only to the voters of the chosen cluster.
@@ -17,7 +17,7 @@ use crate::problem::{About, Condition, Explanation, Problem};
 use crate::protocol::fault::{Code, Fault};
 use crate::raft::admission::VOTERS_MAX;
 
-/// A node counts as running if its last greeting is more recent than this, and no attempt to greet
+/// A node counts as running if its last hello is more recent than this, and no attempt to contact
 /// it has failed since.
 const RUNNING_MS: u64 = 10_000;
 /// The header line of the file that stores the cluster chosen for each role.
@@ -34,7 +34,7 @@ pub enum Standing {
     OnRedis,
 }
 
-/// The state of a node, as reported in its most recent greeting.
+/// The state of a node, as reported in its most recent hello.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Greeted {
     /// The NODE_ID of the node.
@@ -49,7 +49,7 @@ pub struct Greeted {
     pub cluster: Option<ClusterId>,
     /// The node's membership status in its cluster.
     pub standing: Standing,
-    /// The time of the node's first greeting with its current Raft id.
+    /// The time of the node's first hello with its current Raft id.
     pub since_ms: u64,
     /// The addresses of the voters, according to the node's log.
     voters: Vec<String>,
@@ -77,7 +77,7 @@ pub enum Route {
     Anyone,
 }
 
-/// The greetings that this node has received, and the clusters to which it forwards requests. All
+/// The hellos that this node has received, and the clusters to which it forwards requests. All
 /// times are from this node's clock.
 #[derive(Debug, Default)]
 pub struct Clusters {
@@ -86,7 +86,7 @@ pub struct Clusters {
 }
 
 impl Clusters {
-    /// Records a greeting from another node, whether it was a request or a reply.
+    /// Records a hello from another node, whether it was a request or a reply.
     pub fn record_greeting(&mut self, now_ms: u64, hello: &Hello) {
         let before = self.heard.get(&hello.address);
         if before.is_none() && self.heard.len() >= DIRECTORY_MAX {
@@ -128,7 +128,7 @@ impl Clusters {
         self.heard.get_mut(address).into_iter().for_each(|one| one.is_silent = true);
     }
 
-    /// Returns the last greeting from the node that advertises `address`.
+    /// Returns the last hello from the node that advertises `address`.
     pub fn at(&self, address: &str) -> Option<&Greeted> {
         self.heard.get(address)
     }
@@ -200,8 +200,9 @@ impl Clusters {
     }
 
     /// Updates the voter addresses of the cluster chosen for `role`, and forgets nodes that have
-    /// been silent for too long. If no cluster is chosen yet and exactly one is running,
-    /// `may_choose` allows choosing it.
+    /// been silent for too long.
+    ///
+    /// If no cluster is chosen yet and exactly one is running, `may_choose` allows choosing it.
     pub fn refresh(&mut self, now_ms: u64, role: Role, may_choose: bool) {
         self.heard.retain(|_, one| now_ms.saturating_sub(one.at_ms) <= FORGET_MS);
         let met: Vec<ClusterId> = self.voters_by_cluster(now_ms, role).keys().copied().collect();
@@ -352,7 +353,7 @@ mod tests {
 
     const LOCK: Role = Role::Lock;
 
-    /// Returns the greeting of a lock node whose log has these voters.
+    /// Returns the hello of a lock node whose log has these voters.
     fn hello(node: &str, cluster: u64, voters: &[&str]) -> Hello {
         let name = |node: &str| Name::parse("node", node).unwrap();
         let entry = |node: &&str| DirectoryEntry {
@@ -387,7 +388,7 @@ mod tests {
         Some(addresses.join(" "))
     }
 
-    fn serving() -> Clusters {
+    fn with_chosen_cluster() -> Clusters {
         let mut clusters = Clusters::default();
         clusters.record_greeting(1, &hello("a", 8, &["a", "b"]));
         assert_eq!(route_for(&mut clusters, true).as_deref(), Some("a:1 b:1"));
@@ -395,8 +396,8 @@ mod tests {
     }
 
     #[test]
-    fn neither_a_stray_nor_a_newcomer_gets_requests_also_after_a_restart() {
-        let mut clusters = Clusters::decode(&serving().encode()).unwrap();
+    fn only_voters_of_the_chosen_cluster_get_requests_after_a_restart() {
+        let mut clusters = Clusters::decode(&with_chosen_cluster().encode()).unwrap();
         clusters.record_greeting(2, &hello("stray", 6, &["stray"]));
         clusters.record_greeting(3, &hello("new", 0, &[]));
         clusters.record_greeting(4, &hello("learner", 8, &["a", "b"]));
@@ -414,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_clusters_that_are_met_at_once_none_is_chosen() {
+    fn no_cluster_is_chosen_when_two_are_discovered_at_once() {
         let mut clusters = Clusters::default();
         assert_eq!(route_for(&mut clusters, true), None);
         clusters.record_greeting(1, &hello("a", 8, &["a"]));
@@ -432,8 +433,8 @@ mod tests {
     }
 
     #[test]
-    fn a_successor_is_accepted_once_it_runs_alone() {
-        let mut clusters = serving();
+    fn replacement_cluster_is_accepted_once_the_old_one_has_stopped() {
+        let mut clusters = with_chosen_cluster();
         assert_eq!(clusters.accept(100, LOCK), Ok((ClusterId(8), false)));
         clusters.record_greeting(2, &hello("c", 6, &["c"]));
         assert_eq!(clusters.accept(100, LOCK).unwrap_err().code, Code::Conflict);
@@ -444,8 +445,8 @@ mod tests {
     }
 
     #[test]
-    fn a_role_that_moves_to_redis_is_followed_on_request() {
-        let mut clusters = serving();
+    fn role_that_moved_to_redis_is_routed_there_after_accept() {
+        let mut clusters = with_chosen_cluster();
         clusters.record_greeting(2, &Hello { raft_id: 0, ..hello("a", 5, &[]) });
         assert_eq!(route_for(&mut clusters, true).as_deref(), Some("b:1"));
         assert_eq!(clusters.accept(100, LOCK), Ok((ClusterId(5), true)));
@@ -453,8 +454,8 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_is_not_read() {
-        let text = serving().encode();
+    fn corrupted_clusters_file_is_rejected() {
+        let text = with_chosen_cluster().encode();
         assert!(Clusters::decode(&text.replace("08 ", "09 ")).is_none());
         assert!(Clusters::decode("").is_none());
     }

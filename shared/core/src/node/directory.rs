@@ -10,16 +10,18 @@ use crate::protocol::name::Name;
 pub const DIRECTORY_MAX: usize = 1_024;
 /// Nodes that are not members are forgotten after this time without contact.
 pub const FORGET_MS: u64 = 60_000;
-/// A process that has been silent for so much longer than another one of the same name has ended.
+/// A process is considered dead if it has been silent for this much longer than another process
+/// with the same name.
 const SILENT_MS: u64 = 10_000;
-/// Offset of the clock, so that nodes heard of before this process started can have a valid time.
-const BEFORE: u64 = 1 << 48;
+/// Added to the local clock, so that a contact from before this process started has a non-negative
+/// time.
+const CLOCK_OFFSET_MS: u64 = 1 << 48;
 
 /// The known nodes, by name.
 ///
-/// Nodes marked by [`Directory::keep`] are never forgotten; others are forgotten if nobody has
+/// Nodes marked by [`Directory::keep`] are never forgotten. Others are forgotten if nobody has
 /// heard from them for [`FORGET_MS`], and are not learned again from nodes that still remember
-/// them. One that stops in order is forgotten at once.
+/// them. A node that shuts down cleanly is forgotten immediately.
 #[derive(Debug, Clone, Default)]
 pub struct Directory {
     entries: VecMap<Name, (DirectoryEntry, u64)>,
@@ -29,10 +31,12 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Adds or updates an entry. A higher incarnation replaces a lower one; for the same
-    /// incarnation, the more recent contact wins. But incarnations follow the wall clock, and a node
-    /// may have moved to a machine whose clock is behind: so a process that was heard replaces one
-    /// that has been silent since. `now_ms` is this node's clock.
+    /// Adds or updates an entry. `now_ms` is this node's clock.
+    ///
+    /// A higher incarnation replaces a lower one, and for the same incarnation the more recent
+    /// contact wins. However, incarnations follow the wall clock, and a node may have moved to a
+    /// machine whose clock is behind. So a responsive process also replaces one that has long been
+    /// silent.
     ///
     /// # Limits
     /// Entries that are too large are ignored, and so are new ones if there are already
@@ -42,10 +46,10 @@ impl Directory {
         if !entry.fits() || self.left.get(&entry.node).is_some_and(is_it) {
             return;
         }
-        if entry.heard_ms_ago > FORGET_MS && !self.keeps(&entry) {
+        if entry.heard_ms_ago > FORGET_MS && !self.is_kept(&entry) {
             return;
         }
-        let heard = moment(now_ms).saturating_sub(entry.heard_ms_ago);
+        let heard = offset_time(now_ms).saturating_sub(entry.heard_ms_ago);
         if self.is_address_taken_over(&entry, heard) {
             return;
         }
@@ -75,19 +79,21 @@ impl Directory {
         self.kept = names_and_addresses;
         let kept = &self.kept;
         self.entries.retain(|_, (entry, heard)| {
-            moment(now_ms).saturating_sub(*heard) <= FORGET_MS || is_among(kept, entry)
+            offset_time(now_ms).saturating_sub(*heard) <= FORGET_MS || contains_name_or_address(kept, entry)
         });
         let entries = self.entries.values();
         let replaced = entries.filter(|(entry, heard)| self.is_address_taken_over(entry, *heard));
         let replaced: Vec<Name> = replaced.map(|(entry, _)| entry.node.clone()).collect();
         self.entries.retain(|name, _| !replaced.contains(name));
-        // By then they have also expired at nodes that missed the notice.
+        // After twice `FORGET_MS`, the entry has also expired at nodes that missed the shutdown
+        // notice.
         self.left.retain(|_, (_, at)| now_ms.saturating_sub(*at) <= 2 * FORGET_MS);
     }
 
-    /// Forgets the process of that name and address, which has stopped in order, unless it is kept.
+    /// Forgets the process with this name and address after a clean shutdown, unless it is a member
+    /// or a configured peer.
     pub fn leave(&mut self, now_ms: u64, node: &str, address: &str) {
-        let leaves = self.get(node).is_some_and(|one| one.address == address && !self.keeps(one));
+        let leaves = self.get(node).is_some_and(|one| one.address == address && !self.is_kept(one));
         if leaves
             && self.left.len() < DIRECTORY_MAX
             && let Some((entry, _)) = self.entries.remove(node)
@@ -96,7 +102,7 @@ impl Directory {
         }
     }
 
-    /// Whether the last node at that address has stopped in order.
+    /// Returns whether the last node at this address has shut down cleanly.
     pub fn has_left(&self, address: &str) -> bool {
         let is_there = |(entry, _): &(DirectoryEntry, u64)| entry.address == address;
         self.left.values().any(is_there) && !self.entries.values().any(is_there)
@@ -115,16 +121,16 @@ impl Directory {
             && self.entries.values().any(has_taken_over)
     }
 
-    fn keeps(&self, entry: &DirectoryEntry) -> bool {
-        is_among(&self.kept, entry)
+    fn is_kept(&self, entry: &DirectoryEntry) -> bool {
+        contains_name_or_address(&self.kept, entry)
     }
 
-    /// All entries, with their ages at `now_ms`.
+    /// Returns all entries, with their ages at `now_ms`.
     pub fn list(&self, now_ms: u64) -> Vec<DirectoryEntry> {
         self.entries
             .values()
             .map(|(entry, heard)| DirectoryEntry {
-                heard_ms_ago: moment(now_ms).saturating_sub(*heard),
+                heard_ms_ago: offset_time(now_ms).saturating_sub(*heard),
                 ..entry.clone()
             })
             .collect()
@@ -135,7 +141,7 @@ impl Directory {
         self.entries.get(node).map(|(entry, _)| entry)
     }
 
-    /// The nodes of a role, most recently heard first.
+    /// Returns the nodes of a role, most recently heard first.
     pub fn of_role(&self, role: Role) -> Vec<DirectoryEntry> {
         let mut found: Vec<_> = self.entries.values().filter(|(e, _)| e.role == role).collect();
         found.sort_by_key(|(_, heard)| std::cmp::Reverse(*heard));
@@ -143,11 +149,11 @@ impl Directory {
     }
 }
 
-const fn moment(now_ms: u64) -> u64 {
-    BEFORE.saturating_add(now_ms)
+const fn offset_time(now_ms: u64) -> u64 {
+    CLOCK_OFFSET_MS.saturating_add(now_ms)
 }
 
-fn is_among(kept: &BTreeSet<String>, entry: &DirectoryEntry) -> bool {
+fn contains_name_or_address(kept: &BTreeSet<String>, entry: &DirectoryEntry) -> bool {
     kept.contains(entry.node.as_str()) || kept.contains(&entry.address)
 }
 
@@ -175,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn who_belongs_to_nothing_is_forgotten_after_a_minute_of_silence() {
+    fn unconfigured_non_member_is_forgotten_after_a_minute_of_silence() {
         let mut directory = Directory::default();
         for node in ["member", "peer", "stranger"] {
             directory.merge(1_000, entry(node, 0));
@@ -188,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn the_forgotten_are_not_learned_again_from_others_but_from_themselves() {
+    fn forgotten_node_is_relearned_from_fresh_contact_but_not_from_stale_gossip() {
         let mut directory = Directory::default();
         directory.keep(100_000, kept());
         for node in ["member", "peer", "stranger"] {
@@ -200,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_tell_each_other_of_a_silent_one_do_not_keep_it_alive() {
+    fn gossip_does_not_keep_a_silent_node_alive() {
         let (mut a, mut b) = (Directory::default(), Directory::default());
         a.merge(0, entry("stranger", 0));
         for now in (0..=70_000).step_by(500) {
@@ -219,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn who_stops_in_order_is_forgotten_at_once_until_it_starts_again() {
+    fn cleanly_stopped_node_is_forgotten_until_it_restarts() {
         let mut directory = Directory::default();
         directory.keep(0, kept());
         for node in ["member", "peer", "stranger", "twin"] {
@@ -234,14 +240,14 @@ mod tests {
     }
 
     #[test]
-    fn what_was_heard_before_the_process_started_keeps_its_age() {
+    fn entry_older_than_this_process_keeps_its_age() {
         let mut directory = Directory::default();
         directory.merge(5_000, entry("stranger", 50_000));
         assert_eq!(names(&directory, 6_000), [("stranger".to_owned(), 51_000)]);
     }
 
     #[test]
-    fn an_entry_that_is_too_large_is_left_out() {
+    fn oversized_entry_is_ignored() {
         let mut directory = Directory::default();
         directory.merge(1_000, entry("a", 0));
         let news = || DirectoryEntry { incarnation: 2, ..entry("a", 0) };
@@ -253,12 +259,12 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_answers_replaces_one_that_was_started_later_and_has_ended() {
+    fn live_process_replaces_a_dead_one_with_a_higher_incarnation() {
         let (mut a, mut b) = (Directory::default(), Directory::default());
         let ended = DirectoryEntry { incarnation: 9, address: "old:1".into(), ..entry("a", 0) };
         a.merge(0, ended.clone());
         b.merge(0, ended);
-        // Only one node hears the new process; they tell each other all they know.
+        // Only one node hears from the new process, and the two nodes exchange their directories.
         for now in (0..=20_000).step_by(500) {
             a.merge(now, entry("a", 0));
             let from_a = a.list(now);
@@ -276,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_start_replaces_and_old_news_does_not() {
+    fn new_incarnation_replaces_an_entry_but_stale_gossip_does_not() {
         let mut directory = Directory::default();
         directory.merge(1_000, entry("a", 0));
         directory.merge(1_000, DirectoryEntry { address: "old:1".into(), ..entry("a", 500) });

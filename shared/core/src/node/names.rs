@@ -1,7 +1,7 @@
-//! The spellings of one node's name.
+//! Matches the different spellings of a node's name.
 
-/// True if both name the same node: `lock-node-1` as in `envs/`, `node-lock-1` as in Compose, and
-/// `node_lock_1`, its service there, have the same words.
+/// Returns whether both names refer to the same node. For example, `lock-node-1` (in `envs/`),
+/// `node-lock-1` (in Compose) and `node_lock_1` (its Compose service) all match.
 pub fn same_node(one: &str, other: &str) -> bool {
     fn words(name: &str) -> impl Iterator<Item = &str> {
         name.split(['-', '_']).filter(|word| *word != "node")
@@ -14,7 +14,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_names_in_the_shipped_files_are_one_node() {
+    fn spellings_in_the_shipped_config_files_match_the_same_node() {
         assert!(same_node("node_lock_1", "lock-node-1") && same_node("lock-node-1", "node-lock-1"));
         for other in ["node-lock-2", "node-lock-11", "node-queue-1", "node-lock", "lock-1"] {
             assert!(!same_node("node_lock_1", other), "{other}");

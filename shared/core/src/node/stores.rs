@@ -1,19 +1,20 @@
-//! Detects nodes of one service that use different stores. Pure.
+//! Detects nodes of the same role that use different stores. This module performs no I/O.
 
 use super::Hello;
 use crate::compat::released_texts::doctor::OTHER_STORE;
 use crate::problem::{Explanation, Fix};
 
-/// Identifies a database in one run of a Redis server; never 0. The number of a store is not enough: a copy
-/// has the same, and so has an empty server that a node took for its own.
+/// Returns a non-zero id for a database in one run of a Redis server. The store's id is not enough,
+/// because a copy has the same id, as does an empty server that a node mistook for its own.
 pub fn data_id(run: &str, database: u16) -> u64 {
     xxhash_rust::xxh3::xxh3_64_with_seed(run.as_bytes(), database.into()) | 1
 }
 
 impl Hello {
     /// Describes the problem if this node and another one of its role store their state in
-    /// different places, so that data written at one is missing at the other. `mine` describes this
-    /// node's store. `None` if one of them has not reached its store.
+    /// different places, so that data written at one is missing at the other.
+    ///
+    /// `mine` describes this node's store. `None` if one of them has not reached its store.
     pub fn other_store(&self, peer: &Self, mine: &str) -> Option<Explanation> {
         let ours = self.cluster?;
         let theirs = peer.cluster?;
@@ -63,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn two_stores_are_told_with_both_names() {
+    fn store_mismatch_message_names_both_stores() {
         let me = hello("a", Role::Queue, Some(0x11));
         let said =
             me.other_store(&hello("b", Role::Queue, Some(0x22)), "Redis at r:1").unwrap().message;
@@ -73,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn one_number_in_two_places_is_two_stores() {
+    fn same_store_id_on_another_server_or_database_is_a_mismatch() {
         let at = |node, raft_id| Hello { raft_id, ..hello(node, Role::Cache, Some(1)) };
         let differs = |id| at("a", data_id("run", 0)).other_store(&at("b", id), "").is_some();
         let ids = [data_id("run", 0), data_id("run", 3), data_id("other", 0), 0];
@@ -81,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_told_of_one_store_of_none_and_of_other_roles() {
+    fn same_store_unknown_store_or_other_role_is_not_a_mismatch() {
         let me = hello("a", Role::Queue, Some(1));
         for (role, cluster) in [(Role::Queue, Some(1)), (Role::Queue, None), (Role::Lock, Some(2))]
         {
