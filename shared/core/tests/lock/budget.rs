@@ -1,4 +1,4 @@
-//! The work of one log entry is bounded, however many grants it concerns.
+//! Tests that the work of one log entry is bounded, regardless of how many grants it affects.
 
 use dsync_core::compat::format::Format;
 use dsync_core::lock::{Batch, Command, GROUP_MAX, LockSpec, Mode, Outcome, Policy, SessionId};
@@ -15,22 +15,22 @@ fn acquire_all(mode: Mode, policy: Policy) -> Command {
 }
 
 /// Returns a node with 12 800 shared grants, and a session that is older than their holders.
-fn shared_by_many(format: Format) -> (Node, SessionId) {
+fn node_with_many_shared_grants(format: Format) -> (Node, SessionId) {
     let mut node = Node::default();
     node.machine.set_format(format);
-    let eldest = node.open_with(0, String::new());
+    let eldest = node.open_with_meta(0, String::new());
     for number in (1..).take(HOLDERS) {
-        let session = node.open_with(number, String::new());
-        let outcome = node.ask(key(session, 1), acquire_all(Mode::Shared, Policy::Detect));
+        let session = node.open_with_meta(number, String::new());
+        let outcome = node.execute(key(session, 1), acquire_all(Mode::Shared, Policy::Detect));
         assert!(matches!(outcome, Outcome::Granted(_)), "{outcome:?}");
     }
     (node, eldest)
 }
 
 #[test]
-fn leases_that_are_due_together_end_over_several_entries() {
+fn simultaneous_lease_expiries_are_spread_over_several_entries() {
     let ticks_to_end_all = |format| {
-        let mut machine = shared_by_many(format).0.machine;
+        let mut machine = node_with_many_shared_grants(format).0.machine;
         let mut ticks = 0;
         while machine.counts().grants > 0 {
             assert!(machine.next_deadline().is_some_and(|deadline| deadline <= 60_000));
@@ -47,12 +47,12 @@ fn leases_that_are_due_together_end_over_several_entries() {
 #[test]
 fn wound_wait_refuses_to_preempt_too_many_grants() {
     let preempt = |format| {
-        let (mut node, eldest) = shared_by_many(format);
+        let (mut node, eldest) = node_with_many_shared_grants(format);
         let mut command = acquire_all(Mode::Exclusive, Policy::WoundWait);
         if let Command::Acquire { age, .. } = &mut command {
             *age = 1;
         }
-        node.ask(key(eldest, 1), command)
+        node.execute(key(eldest, 1), command)
     };
     let before = preempt(Format(5));
     let now = preempt(Format::LATEST);

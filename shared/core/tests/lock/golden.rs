@@ -1,5 +1,5 @@
-//! Golden bytes: what is on disk and on the wire keeps its form. The list may only grow at its
-//! end, and each variant of an enum keeps its number.
+//! Checks that the disk and wire encodings do not change. The golden list may only grow at its end,
+//! and each enum variant must keep its number.
 
 use std::fmt::Write as _;
 
@@ -216,8 +216,8 @@ fn views() -> (LockView, SessionView) {
     (lock, session)
 }
 
-/// Adds a line, and sees that the bytes read back as what was written.
-fn add<T>(out: &mut String, what: &str, value: &T)
+/// Appends the encoding of `value` to `out`, and asserts that it round-trips.
+fn append_encoding<T>(out: &mut String, what: &str, value: &T)
 where
     T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug,
 {
@@ -232,46 +232,46 @@ where
     out.push('\n');
 }
 
-fn all() -> String {
+fn encode_all() -> String {
     let mut out = String::new();
     for command in commands() {
-        add(&mut out, "command", &command);
+        append_encoding(&mut out, "command", &command);
     }
     for outcome in outcomes() {
-        add(&mut out, "outcome", &outcome);
+        append_encoding(&mut out, "outcome", &outcome);
     }
     for kind in events() {
-        add(&mut out, "event", &kind);
+        append_encoding(&mut out, "event", &kind);
     }
     for policy in [Policy::Detect, Policy::WoundWait, Policy::WaitDie] {
-        add(&mut out, "policy", &policy);
+        append_encoding(&mut out, "policy", &policy);
     }
     for key in [RequestKey::Session { session: SESSION, seq: 4 }, RequestKey::Detached(1 << 100)] {
-        add(&mut out, "key", &key);
+        append_encoding(&mut out, "key", &key);
     }
     let lookups =
         [Lookup::Pending { position: 3 }, Lookup::Done(Outcome::Timeout), Lookup::Unknown];
     for lookup in lookups {
-        add(&mut out, "lookup", &lookup);
+        append_encoding(&mut out, "lookup", &lookup);
     }
-    add(&mut out, "settings", &Settings::default());
-    add(&mut out, "event", &Event { index: 1, at_ms: 2, kind: events().remove(3) });
+    append_encoding(&mut out, "settings", &Settings::default());
+    append_encoding(&mut out, "event", &Event { index: 1, at_ms: 2, kind: events().remove(3) });
     let (lock, session) = views();
-    add(&mut out, "view", &lock);
-    add(&mut out, "view", &session);
+    append_encoding(&mut out, "view", &lock);
+    append_encoding(&mut out, "view", &session);
     let key = RequestKey::Detached(5);
     let request = Request { key, first_outstanding: 0, command: Command::CloseSession };
     let keep_alives = vec![SESSION];
     let settings = Settings::default();
-    add(&mut out, "batch", &Batch { settings, keep_alives, requests: vec![request] });
-    add(&mut out, "snapshot", &snapshot(Format::FIRST));
-    add(&mut out, "snapshot", &snapshot(Format(2)));
-    add(&mut out, "snapshot", &snapshot(Format(3)));
-    add(&mut out, "snapshot", &snapshot(Format(4)));
+    append_encoding(&mut out, "batch", &Batch { settings, keep_alives, requests: vec![request] });
+    append_encoding(&mut out, "snapshot", &snapshot(Format::FIRST));
+    append_encoding(&mut out, "snapshot", &snapshot(Format(2)));
+    append_encoding(&mut out, "snapshot", &snapshot(Format(3)));
+    append_encoding(&mut out, "snapshot", &snapshot(Format(4)));
     out
 }
 
-/// A state with something of everything that a snapshot holds.
+/// Returns a snapshot that contains every kind of data that `format` can store.
 fn snapshot(format: Format) -> Snapshot {
     let mut script = Script::new();
     script.set_format(format);
@@ -302,9 +302,9 @@ fn snapshot(format: Format) -> Snapshot {
 }
 
 #[test]
-fn bytes_on_disk_and_on_the_wire_stay() {
+fn disk_and_wire_encodings_match_the_golden_file() {
     let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/lock/golden.txt");
-    let now = all();
+    let now = encode_all();
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(&file, &now).unwrap();
     }
@@ -315,8 +315,8 @@ fn bytes_on_disk_and_on_the_wire_stay() {
     assert_eq!(golden.lines().count(), now.lines().count(), "UPDATE_GOLDEN=1 adds what is new");
 }
 
-/// A variant's number is its place in its enum. A new variant does not compile here until it has a
-/// number, and then the lists above must have it too.
+/// A variant's number is its position in its enum. A new variant fails to compile here until it is
+/// given a number, and must then be added to the lists above.
 #[test]
 fn every_variant_has_its_golden_bytes() {
     let number = |bytes: Vec<u8>| usize::from(bytes[0]);

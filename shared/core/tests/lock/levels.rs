@@ -1,5 +1,5 @@
-//! L11, as the commands that share a grant see it: each counts on what it was told, in whichever order
-//! and however late the others renew and release.
+//! Tests invariant L11 from the view of the commands that share a grant. Each can rely on its
+//! promised lease, regardless of when and in which order the others renew and release.
 
 use dsync_core::lock::{
     Batch, Command, LockMachine, LockSpec, Mode, Outcome, Policy, Request, RequestKey,
@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 use crate::support::history::name;
 
-/// What a command does; the numbers are seconds.
+/// An action of a client command. Durations are in seconds.
 #[derive(Debug, Clone, Copy)]
 enum Act {
     Acquire {
@@ -21,7 +21,7 @@ enum Act {
         ttl: Option<u64>,
     },
     Release,
-    /// One that stays leaves its level to the cluster.
+    /// A self-renewing command exits, and asks the cluster to keep its level for `time`.
     Hold {
         time: u64,
     },
@@ -154,7 +154,8 @@ proptest! {
                 prop_assert!(until >= Some(client.promised_ms), "{client:?}, held until {until:?}");
             }
         }
-        // Commands that name their levels in different ways may leave one to its lease.
+        // If some commands release by token and others by session, a level may remain until its
+        // lease expires.
         if let Some(by_session) = all_by_session {
             while !world.clients.is_empty() {
                 world.release(0, by_session);

@@ -1,4 +1,4 @@
-//! Limits, growth, and input that no client of ours would send.
+//! Tests limits, memory growth, and invalid input that our clients never send.
 
 use dsync_core::lock::{
     Batch, Command, DAY_MS, GRANTS_MAX, LockMachine, LockSpec, META_MAX, Mode, Outcome, Policy,
@@ -19,7 +19,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    pub(crate) fn ask(&mut self, key: RequestKey, command: Command) -> Outcome {
+    pub(crate) fn execute(&mut self, key: RequestKey, command: Command) -> Outcome {
         self.index += 1;
         let first_outstanding = match key {
             RequestKey::Session { seq, .. } => seq,
@@ -32,14 +32,14 @@ impl Node {
     }
 
     fn open(&mut self, number: u128) -> SessionId {
-        self.open_with(number, String::new())
+        self.open_with_meta(number, String::new())
     }
 
-    pub(crate) fn open_with(&mut self, number: u128, meta: String) -> SessionId {
+    pub(crate) fn open_with_meta(&mut self, number: u128, meta: String) -> SessionId {
         let key = RequestKey::Detached(number);
         let owner = name("o");
         let command = Command::OpenSession { ttl_ms: 15_000, owner, meta, ephemeral: false };
-        match self.ask(key, command) {
+        match self.execute(key, command) {
             Outcome::SessionOpened { session, .. } => session,
             other => panic!("{other:?}"),
         }
@@ -62,36 +62,36 @@ pub(crate) fn key(session: SessionId, seq: u64) -> RequestKey {
 }
 
 #[test]
-fn detached_keys_are_forgotten_in_cluster_time() {
+fn detached_outcomes_expire_after_ten_minutes_of_cluster_time() {
     let mut node = Node::default();
     for number in 0..5_000 {
         node.t_ms += 1_000;
         let command = Command::Renew { lock: name("x"), token: Token(1), ttl_ms: None };
-        node.ask(RequestKey::Detached(number), command);
+        node.execute(RequestKey::Detached(number), command);
     }
     assert_eq!(node.machine.counts().remembered, 600, "ten minutes of them");
 }
 
 #[test]
-fn a_queue_a_session_and_the_sessions_are_limited() {
+fn waiter_grant_and_session_limits_are_enforced() {
     let mut node = Node::default();
     let holder = node.open(0);
-    node.ask(key(holder, 1), acquire("x", "o", 0));
+    node.execute(key(holder, 1), acquire("x", "o", 0));
     for (seq, n) in (2..).zip(0..WAITERS_MAX) {
-        let waits = node.ask(key(holder, seq), acquire("x", &format!("w{n}"), 1_000));
+        let waits = node.execute(key(holder, seq), acquire("x", &format!("w{n}"), 1_000));
         assert!(matches!(waits, Outcome::Queued { .. }), "{waits:?}");
     }
-    let full = node.ask(key(holder, 5_000), acquire("x", "late", 1_000));
+    let full = node.execute(key(holder, 5_000), acquire("x", "late", 1_000));
     assert!(matches!(&full, Outcome::LimitReached(text) if text.contains("1024")), "{full:?}");
 
     let many = node.open(1);
     for (seq, n) in (1..).zip(0..GRANTS_MAX) {
-        let granted = node.ask(key(many, seq), acquire(&format!("y{n}"), "o", 0));
+        let granted = node.execute(key(many, seq), acquire(&format!("y{n}"), "o", 0));
         assert!(matches!(granted, Outcome::Granted(_)), "{granted:?}");
     }
-    let full = node.ask(key(many, 20_000), acquire("z", "o", 0));
+    let full = node.execute(key(many, 20_000), acquire("z", "o", 0));
     assert!(matches!(&full, Outcome::LimitReached(text) if text.contains("10000")), "{full:?}");
-    let again = node.ask(key(many, 20_001), acquire("y7", "o", 0));
+    let again = node.execute(key(many, 20_001), acquire("y7", "o", 0));
     assert!(matches!(again, Outcome::Granted(_)), "entering again is no new grant: {again:?}");
 
     for (nonce, _) in (2..).zip(2..SESSIONS_MAX) {
@@ -100,17 +100,17 @@ fn a_queue_a_session_and_the_sessions_are_limited() {
     let owner = name("o");
     let meta = String::new();
     let command = Command::OpenSession { ttl_ms: 15_000, owner, meta, ephemeral: false };
-    let full = node.ask(RequestKey::Detached(1 << 90), command);
+    let full = node.execute(RequestKey::Detached(1 << 90), command);
     assert!(matches!(&full, Outcome::LimitReached(text) if text.contains("100000")), "{full:?}");
 }
 
-/// The request as the leader checks it.
-fn checked(key: RequestKey, command: Command) -> Result<(), Fault> {
+/// Validates a request as the leader does.
+fn check_request(key: RequestKey, command: Command) -> Result<(), Fault> {
     check(&Request { key, first_outstanding: 0, command })
 }
 
 #[test]
-fn the_check_names_the_value_and_the_fix() {
+fn validation_errors_name_the_bad_value_and_suggest_a_fix() {
     let own = key(SessionId(1), 1);
     let group = |n: usize| Command::Acquire {
         wants: (0..n)
@@ -138,9 +138,9 @@ fn the_check_names_the_value_and_the_fix() {
     };
     let detached = RequestKey::Detached(1);
     for good in [group(1), group(64), pool(3, 3), acquire("x", "o", DAY_MS)] {
-        assert_eq!(checked(own, good), Ok(()));
+        assert_eq!(check_request(own, good), Ok(()));
     }
-    assert_eq!(checked(detached, open(DAY_MS, META_MAX)), Ok(()));
+    assert_eq!(check_request(detached, open(DAY_MS, META_MAX)), Ok(()));
     for (key, bad, code, value) in [
         (own, group(0), Code::InvalidArgument, "no lock"),
         (own, group(65), Code::LimitReached, "65 locks"),
@@ -152,7 +152,7 @@ fn the_check_names_the_value_and_the_fix() {
         (detached, open(15_000, META_MAX + 1), Code::LimitReached, "4097 bytes"),
         (detached, group(1), Code::InvalidArgument, "detached key"),
     ] {
-        let fault = checked(key, bad).unwrap_err();
+        let fault = check_request(key, bad).unwrap_err();
         assert_eq!(fault.code, code, "{fault}");
         assert!(fault.message.contains(value), "{fault}: does not name {value}");
         assert!(fault.hint.is_some_and(|hint| !hint.is_empty()), "{}", fault.message);
@@ -217,9 +217,10 @@ fn any_key() -> impl Strategy<Value = RequestKey> {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whatever the log says, the machine neither panics nor disagrees with its own snapshot.
+    /// For arbitrary log entries, the machine must not panic, and must equal the machine restored
+    /// from its snapshot.
     #[test]
-    fn nothing_makes_it_panic(entries in prop::collection::vec(
+    fn arbitrary_entries_never_panic_and_snapshots_round_trip(entries in prop::collection::vec(
         (any_key(), prop_oneof![5 => Just(0), 1 => 0..3_u64], any_command(), any::<u64>(), prop_oneof![0..4_u64, any::<u64>()],
          prop_oneof![20 => 0..9_000_u64, 1 => any::<u64>()]),
         1..40,

@@ -1,4 +1,4 @@
-//! Tests of the lock machine through its public face.
+//! Tests the lock machine through its public API.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 #![expect(clippy::panic, reason = "a test fails by panicking")]

@@ -1,8 +1,9 @@
-//! Every interleaving of three clients and time over the real machine, to a bounded depth.
+//! Model-checks the real machine with every interleaving of three clients and the clock, up to a
+//! bounded depth.
 //!
-//! A client opens its session at the start and then acquires, repeats its last request (its answer
-//! was lost), releases, or falls silent; time passes in steps around the lease. The clients believe
-//! what they were answered, and count their own deadline from when they last asked (T6).
+//! Each client opens its session at the start. It then acquires, retries its last request (as if
+//! the answer was lost), releases, or goes silent. Time passes in steps of half a lease. Clients
+//! trust the answers they get, and count their deadline from their last keep-alive (T6).
 
 use std::hash::{Hash, Hasher};
 
@@ -23,7 +24,7 @@ const REQUESTS_MAX: u64 = 4;
 const STEPS_MAX: u64 = 4;
 const DEPTH: usize = 9;
 
-/// The machine; equal states have equal bytes.
+/// Wraps the machine so that it is hashed by its snapshot bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Hashed(LockMachine);
 
@@ -38,9 +39,9 @@ impl Hash for Hashed {
 struct Client {
     session: SessionId,
     seq: u64,
-    /// The token it was granted and has not given up.
+    /// The token that the client was granted and has not released.
     token: Option<Token>,
-    /// It believes in its lease until then.
+    /// The time until which the client considers its lease valid.
     lease_until_ms: u64,
 }
 
@@ -76,7 +77,7 @@ struct Locks;
 fn settings() -> Settings {
     Settings {
         new_term_grace_ms: STEP_MS,
-        // No delay hides what the leases alone must keep apart.
+        // Disable the lock delay, so that mutual exclusion depends on the leases alone.
         lock_delay_ms: 0,
         wound_grace_ms: STEP_MS,
         min_ttl_ms: TTL_MS,
@@ -126,7 +127,8 @@ impl World {
     }
 
     fn apply(&mut self, keep_alives: Vec<SessionId>, requests: Vec<Request>) -> Applied {
-        // The index only names the entry; held still, more states are found equal.
+        // The index only identifies the entry. Keeping it constant lets the checker merge more
+        // states.
         let at = LogPosition { index: self.index, term: self.term, t_ms: self.t_ms };
         let repeated = requests.iter().any(|r| match r.key {
             RequestKey::Session { .. } => self.machine.0.lookup(&r.key) != Lookup::Unknown,
@@ -145,17 +147,17 @@ impl World {
         self.repeated |= repeated;
         for (key, outcome) in &applied.settled {
             self.handed_on |= matches!(outcome, Outcome::Granted(_));
-            self.hear(*key, outcome);
+            self.record_outcome(*key, outcome);
         }
         for (request, outcome) in batch.requests.iter().zip(&applied.outcomes) {
-            self.hear(request.key, outcome);
+            self.record_outcome(request.key, outcome);
         }
-        self.look();
+        self.check_invariants();
         applied
     }
 
-    /// The client takes an answer in.
-    fn hear(&mut self, key: RequestKey, outcome: &Outcome) {
+    /// Updates the client's state with an outcome.
+    fn record_outcome(&mut self, key: RequestKey, outcome: &Outcome) {
         let RequestKey::Session { session, seq } = key else { return };
         let Some(client) = self.clients.iter_mut().find(|c| c.session == session) else { return };
         match outcome {
@@ -167,14 +169,14 @@ impl World {
         }
     }
 
-    /// The properties that hold in every state.
-    fn look(&mut self) {
+    /// Checks the properties that must hold in every state.
+    fn check_invariants(&mut self) {
         let view = self.machine.0.get("x");
         let (holders, waiters) = view.map(|v| (v.holders, v.waiters)).unwrap_or_default();
         if holders.len() > 1 {
             self.broken = Some("one holder");
         }
-        // Two clients that are both certain to hold: leases counted by their own clock.
+        // At most one client may consider itself the holder according to its own clock.
         let certain =
             self.clients.iter().filter(|c| c.token.is_some() && self.t_ms < c.lease_until_ms);
         if certain.count() > 1 {
@@ -237,7 +239,8 @@ impl Model for Locks {
                 }
                 let session = client.session;
                 let seq = client.seq;
-                // It stops believing before it tells; one who only waits withdraws.
+                // A client gives up its token before it sends the release. A client that is still
+                // waiting cancels instead.
                 let command = match (seq % 2, client.token.take_if(|_| seq % 2 == 0)) {
                     (1, _) => acquire(),
                     (_, Some(_)) => release(),
@@ -272,9 +275,10 @@ impl Model for Locks {
             Action::Write(who) => {
                 let token = world.clients.get(who)?.token?;
                 if token < world.resource {
-                    return None; // refused
+                    return None; // The resource rejects the stale token.
                 }
-                // Accepted: whoever holds now has no smaller token.
+                // The resource accepted the write, so the current holder must not have a smaller
+                // token.
                 let held =
                     world.machine.0.get("x").and_then(|v| v.holders.first().map(|h| h.token));
                 if held.is_some_and(|held| held < token) {
@@ -303,7 +307,7 @@ impl Model for Locks {
 }
 
 #[test]
-fn three_clients_are_safe_in_every_order() {
+fn three_clients_keep_the_safety_invariants_in_every_interleaving() {
     let checker = Locks.checker().threads(2).target_max_depth(DEPTH).spawn_bfs().join();
     checker.assert_properties();
     assert!(checker.unique_state_count() > 10_000, "the model is too small to say anything");

@@ -1,4 +1,4 @@
-//! Replies stay below a frame, however long the names are and however many wait.
+//! Tests that replies fit in a frame, even with long names and many waiters.
 
 use dsync_core::lock::{
     Command, LockSpec, LockView, META_MAX, Mode, Outcome, PAGE_BYTES, Policy, SessionId, Token,
@@ -10,22 +10,22 @@ use serde::Serialize;
 use crate::limits::{Node, key};
 use crate::support::history::name;
 
-/// Largest frame that a client takes.
+/// The largest frame that a client accepts.
 const FRAME: usize = 1024 * 1024;
 const GROUP: usize = 64;
 const WAITERS: usize = 80;
 
-fn fits<T: Serialize>(reply: &T) {
+fn assert_fits_frame<T: Serialize>(reply: &T) {
     let size = postcard::to_stdvec(reply).unwrap().len();
     assert!(size < FRAME - 4_096, "a reply of {size} bytes");
 }
 
-fn long(number: usize) -> Name {
+fn long_name(number: usize) -> Name {
     name(&format!("{number:03}{}", "x".repeat(252)))
 }
 
-fn group(owner: &Name, wait_ms: u64) -> Command {
-    let want = |n| LockSpec { lock: long(n), mode: Mode::Exclusive };
+fn acquire_group(owner: &Name, wait_ms: u64) -> Command {
+    let want = |n| LockSpec { lock: long_name(n), mode: Mode::Exclusive };
     Command::Acquire {
         wants: (0..GROUP).map(want).collect(),
         owner: owner.clone(),
@@ -36,29 +36,29 @@ fn group(owner: &Name, wait_ms: u64) -> Command {
     }
 }
 
-/// 64 locks with long names, and 80 who wait for all of them.
-fn crowded() -> Node {
+/// Returns a node with 64 locks that have long names, and 80 requests that wait for all of them.
+fn node_with_many_waiters() -> Node {
     let mut node = Node::default();
-    let session = node.open_with(1, String::new());
+    let session = node.open_with_meta(1, String::new());
     for (seq, n) in (1..).zip(0..=WAITERS) {
-        let outcome = node.ask(key(session, seq), group(&long(n), 60_000));
+        let outcome = node.execute(key(session, seq), acquire_group(&long_name(n), 60_000));
         let expected = matches!(outcome, Outcome::Granted(_) | Outcome::Queued { .. });
         assert!(expected, "{outcome:?}");
     }
     node
 }
 
-fn shown_of(view: &LockView) -> (usize, usize) {
+fn total_holders_and_waiters(view: &LockView) -> (usize, usize) {
     let all = |shown: usize, more: u32| shown + usize::try_from(more).unwrap();
     (all(view.holders.len(), view.more_holders), all(view.waiters.len(), view.more_waiters))
 }
 
 #[test]
-fn a_lock_names_who_waits_as_far_as_they_fit_and_counts_the_rest() {
-    let node = crowded();
-    let view = node.machine.get(long(0).as_str()).unwrap();
-    fits(&view);
-    assert_eq!(shown_of(&view), (1, WAITERS));
+fn lock_view_lists_the_waiters_that_fit_and_counts_the_rest() {
+    let node = node_with_many_waiters();
+    let view = node.machine.get(long_name(0).as_str()).unwrap();
+    assert_fits_frame(&view);
+    assert_eq!(total_holders_and_waiters(&view), (1, WAITERS));
     assert!(view.waiters.len() > 10 && view.more_waiters > 10, "{}", view.waiters.len());
     let places: Vec<u32> = view.waiters.iter().map(|w| w.position).collect();
     let expected: Vec<u32> = (1..).take(places.len()).collect();
@@ -66,13 +66,13 @@ fn a_lock_names_who_waits_as_far_as_they_fit_and_counts_the_rest() {
 }
 
 #[test]
-fn a_listing_comes_in_pages_that_fit() {
-    let node = crowded();
+fn lock_list_pages_fit_in_a_frame() {
+    let node = node_with_many_waiters();
     let (mut seen, mut pages): (Vec<LockView>, usize) = (Vec::new(), 0);
     loop {
         let after = seen.last().map(|view| view.name.clone());
         let (items, more) = node.machine.list("", false, after.as_ref(), 1_000);
-        fits(&items);
+        assert_fits_frame(&items);
         assert!(!items.is_empty() && items.weight() <= PAGE_BYTES);
         seen.extend(items);
         pages += 1;
@@ -82,51 +82,51 @@ fn a_listing_comes_in_pages_that_fit() {
     }
     assert!(pages > 1, "one page");
     let names: Vec<Name> = seen.iter().map(|view| view.name.clone()).collect();
-    assert_eq!(names, (0..GROUP).map(long).collect::<Vec<_>>());
-    assert!(seen.iter().all(|view| shown_of(view) == (1, WAITERS)));
+    assert_eq!(names, (0..GROUP).map(long_name).collect::<Vec<_>>());
+    assert!(seen.iter().all(|view| total_holders_and_waiters(view) == (1, WAITERS)));
 }
 
 #[test]
-fn the_wait_graph_is_cut_and_says_so() {
-    let (steps, more) = crowded().machine.wait_graph();
-    fits(&steps);
+fn large_wait_graph_is_truncated_and_flagged() {
+    let (steps, more) = node_with_many_waiters().machine.wait_graph();
+    assert_fits_frame(&steps);
     assert!(more && steps.len() > 500, "{} steps", steps.len());
     let mut node = Node::default();
-    let session = node.open_with(1, String::new());
-    node.ask(key(session, 1), group(&name("a"), 0));
-    node.ask(key(session, 2), group(&name("b"), 60_000));
+    let session = node.open_with_meta(1, String::new());
+    node.execute(key(session, 1), acquire_group(&name("a"), 0));
+    node.execute(key(session, 2), acquire_group(&name("b"), 60_000));
     let (steps, more) = node.machine.wait_graph();
     assert_eq!((steps.len(), more), (GROUP, false));
 }
 
-/// Each of them looks past all others ahead, who share with it.
+/// The waiters are all shared, so finding each one's blocker scans all waiters ahead of it.
 #[test]
-fn the_wait_graph_of_a_long_queue_is_cut_before_it_takes_long() {
+fn wait_graph_of_a_long_queue_stops_at_the_scan_limit() {
     let mut node = Node::default();
-    let session = node.open_with(1, String::new());
-    node.ask(key(session, 1), group(&name("a"), 0));
+    let session = node.open_with_meta(1, String::new());
+    node.execute(key(session, 1), acquire_group(&name("a"), 0));
     for seq in 2..=1_001 {
-        let wants = vec![LockSpec { lock: long(0), mode: Mode::Shared }];
+        let wants = vec![LockSpec { lock: long_name(0), mode: Mode::Shared }];
         let owner = name(&format!("o{seq}"));
         let policy = Policy::Detect;
         let wait_ms = 60_000;
         let command = Command::Acquire { wants, owner, wait_ms, policy, age: 0, max_hold_ms: 0 };
-        node.ask(key(session, seq), command);
+        node.execute(key(session, seq), command);
     }
     let (steps, more) = node.machine.wait_graph();
     assert!(more && (500..1_000).contains(&steps.len()), "{} steps", steps.len());
 }
 
 #[test]
-fn sessions_come_in_pages_that_fit() {
+fn session_list_pages_fit_in_a_frame() {
     let mut node = Node::default();
     let opened: Vec<SessionId> =
-        (1..=1_000).map(|n| node.open_with(n, "m".repeat(META_MAX))).collect();
+        (1..=1_000).map(|n| node.open_with_meta(n, "m".repeat(META_MAX))).collect();
     let mut seen: Vec<SessionId> = Vec::new();
     loop {
         let after = seen.last().copied().unwrap_or_default();
         let (items, more) = node.machine.sessions(after, 1_000);
-        fits(&items);
+        assert_fits_frame(&items);
         seen.extend(items.iter().map(|view| view.session));
         if !more {
             break;
@@ -139,9 +139,9 @@ fn sessions_come_in_pages_that_fit() {
 }
 
 #[test]
-fn many_holders_with_short_names_are_named_up_to_a_thousand() {
+fn lock_view_lists_at_most_a_thousand_holders() {
     let mut node = Node::default();
-    let session = node.open_with(1, String::new());
+    let session = node.open_with_meta(1, String::new());
     for seq in 1..=1_100 {
         let command = Command::Acquire {
             wants: vec![LockSpec { lock: name("s"), mode: Mode::Shared }],
@@ -151,11 +151,11 @@ fn many_holders_with_short_names_are_named_up_to_a_thousand() {
             age: 0,
             max_hold_ms: 0,
         };
-        node.ask(key(session, seq), command);
+        node.execute(key(session, seq), command);
     }
     let view = node.machine.get("s").unwrap();
     assert_eq!((view.holders.len(), view.more_holders), (1_000, 100));
     assert!(view.holders.first().is_some_and(|h| h.token == Token(1)));
     let (listed, _) = node.machine.list("s", false, None, 10);
-    assert_eq!(shown_of(&listed[0]), (1_100, 0));
+    assert_eq!(total_holders_and_waiters(&listed[0]), (1_100, 0));
 }

@@ -1,4 +1,5 @@
-//! What holds beside living clients: sessions of any size, wounds that end, backups that take nothing.
+//! Tests the guarantees for live clients: busy sessions lose no answers, wounds are lifted, and
+//! restores take no locks away.
 
 use dsync_core::compat::format::Format;
 use dsync_core::limits::tunable_limit::draw;
@@ -48,10 +49,10 @@ impl Cluster {
     }
 
     fn open(&mut self, who: &str) -> SessionId {
-        self.open_by(u128::from(self.index) + 1, who)
+        self.open_with_key(u128::from(self.index) + 1, who)
     }
 
-    fn open_by(&mut self, request: u128, who: &str) -> SessionId {
+    fn open_with_key(&mut self, request: u128, who: &str) -> SessionId {
         let owner = name(who);
         let meta = String::new();
         let open = Command::OpenSession { ttl_ms: TTL_MS, owner, meta, ephemeral: false };
@@ -68,7 +69,7 @@ impl Cluster {
         )
     }
 
-    fn give_back(&mut self, session: SessionId, seq: u64, lock: &str, token: Token) -> Outcome {
+    fn release_token(&mut self, session: SessionId, seq: u64, lock: &str, token: Token) -> Outcome {
         self.request(key(session, seq), 1, release(lock, token))
     }
 
@@ -100,10 +101,10 @@ fn token(outcome: &Outcome) -> Token {
     grants[0].token
 }
 
-/// One request of a session waits for long, thousands of others come and go, and one release is late: it
-/// was on its way to a leader that died.
+/// One request of a session waits for a long time while thousands of others complete. One release
+/// arrives late, as if it had been sent to a leader that died.
 #[test]
-fn a_late_release_is_carried_out_however_many_others_were_answered() {
+fn late_release_is_executed_after_thousands_of_later_requests() {
     for acknowledges in [false, true] {
         let mut cluster = Cluster::new();
         let other = cluster.open("other");
@@ -114,7 +115,7 @@ fn a_late_release_is_carried_out_however_many_others_were_answered() {
         let (late, mut seq) = (3, 3);
         for _ in 0..1_500 {
             let taken = token(&cluster.take(busy, seq + 1, "x", 0));
-            cluster.give_back(busy, seq + 2, "x", taken);
+            cluster.release_token(busy, seq + 2, "x", taken);
             seq += 2;
             if acknowledges && seq.is_multiple_of(101) {
                 seq += 1;
@@ -123,9 +124,9 @@ fn a_late_release_is_carried_out_however_many_others_were_answered() {
                 assert_eq!(told, Outcome::Acknowledged);
             }
         }
-        let released = cluster.give_back(busy, late, "late", held);
+        let released = cluster.release_token(busy, late, "late", held);
         assert_eq!(released, Outcome::Released { token: held, remaining: 0 });
-        assert_eq!(cluster.give_back(busy, late, "late", held), released, "and once");
+        assert_eq!(cluster.release_token(busy, late, "late", held), released, "and once");
         assert!(cluster.is_free("late"));
         assert!(matches!(cluster.machine.lookup(&key(busy, 1)), Lookup::Pending { .. }));
         let bytes = postcard::to_stdvec(&cluster.machine.frozen()).unwrap().len();
@@ -133,9 +134,9 @@ fn a_late_release_is_carried_out_however_many_others_were_answered() {
     }
 }
 
-/// By the rules of format 1 a released node would have to agree.
+/// Under format 1, the outcome must match that of a released node.
 #[test]
-fn by_the_first_format_it_is_refused_as_before() {
+fn format_1_refuses_a_late_request_as_stale() {
     let mut cluster = Cluster::new();
     cluster.machine.set_format(Format::FIRST);
     let busy = cluster.open("busy");
@@ -146,7 +147,7 @@ fn by_the_first_format_it_is_refused_as_before() {
 }
 
 #[test]
-fn a_wound_ends_with_the_request_that_caused_it() {
+fn wound_is_lifted_if_the_wounding_request_times_out() {
     let mut cluster = Cluster::new();
     let older = cluster.open("older");
     let younger = cluster.open("younger");
@@ -159,17 +160,17 @@ fn a_wound_ends_with_the_request_that_caused_it() {
     cluster.pause(5_000);
     assert!(cluster.machine.validate("x", held).is_some(), "who gave up takes nothing");
 
-    // Whoever waits for longer than the grace has it then.
+    // A request that waits for longer than the grace period gets the lock.
     cluster.request(key(older, 2), 1, wound(10_000));
     cluster.pause(Settings::default().wound_grace_ms);
     assert!(cluster.machine.validate("x", held).is_none());
     assert!(matches!(cluster.machine.lookup(&key(older, 2)), Lookup::Done(Outcome::Granted(_))));
 }
 
-/// The holder that was wounded waits, by now, for one who waits for it: had it not been about to lose its
-/// lock, that would have been refused.
+/// The wounded holder now waits for an owner that waits for it. That request was allowed only
+/// because the holder was about to lose its lock.
 #[test]
-fn a_wound_does_not_end_where_a_cycle_would_be_left() {
+fn wound_is_not_lifted_if_that_would_leave_a_deadlock() {
     let mut cluster = Cluster::new();
     let sessions = ["oldest", "middle", "youngest"].map(|who| cluster.open(who));
     let [oldest, middle, youngest] = sessions;
@@ -193,9 +194,10 @@ fn a_wound_does_not_end_where_a_cycle_would_be_left() {
     assert!(matches!(middle_has_both, Lookup::Done(Outcome::Granted(_))), "{middle_has_both:?}");
 }
 
-/// A held it when the backup was taken and gave it back; B holds it now.
+/// Session `a` held the lock at the time of the backup and has released it. Session `b` holds it
+/// now.
 #[test]
-fn a_backup_gives_nobody_what_a_living_session_holds() {
+fn restore_does_not_take_a_lock_from_a_live_session() {
     let mut cluster = Cluster::new();
     let a = cluster.open("a");
     let b = cluster.open("b");
@@ -204,24 +206,25 @@ fn a_backup_gives_nobody_what_a_living_session_holds() {
     assert!(matches!(cluster.take(b, 2, "x", 60_000), Outcome::Queued { .. }));
     let backup = cluster.machine.snapshot();
     cluster.request(key(b, 3), 1, Command::Cancel { target: key(b, 2) });
-    cluster.give_back(a, 2, "x", first);
+    cluster.release_token(a, 2, "x", first);
     let Lookup::Done(granted) = cluster.machine.lookup(&key(b, 1)) else { panic!("b waits") };
     let second = token(&granted);
 
     (0..2).for_each(|_| cluster.restore(&backup));
     assert!(cluster.machine.validate("x", second).is_some(), "b keeps it");
     assert!(matches!(cluster.take(a, 3, "x", 0), Outcome::WouldBlock { .. }));
-    cluster.give_back(b, 4, "x", second);
+    cluster.release_token(b, 4, "x", second);
     assert!(cluster.is_free("x"), "and what b has withdrawn stays so");
     let third = token(&cluster.take(a, 4, "x", 0));
     assert!(third > second, "{third:?} after {second:?}");
-    cluster.give_back(a, 5, "x", third);
+    cluster.release_token(a, 5, "x", third);
     assert_eq!(cluster.machine.get("x"), None);
 }
 
-/// The cluster is lost, another one takes its place, and has clients of its own by then.
+/// The cluster is lost, and its replacement already has clients of its own when the backup is
+/// restored.
 #[test]
-fn a_backup_brings_back_to_a_new_cluster_what_is_in_nobodys_way() {
+fn restore_into_a_new_cluster_recovers_only_non_conflicting_grants() {
     let mut lost = Cluster::new();
     (0..10).for_each(|_| lost.pause(1));
     let old = lost.open("old");
@@ -244,12 +247,12 @@ fn a_backup_brings_back_to_a_new_cluster_what_is_in_nobodys_way() {
     assert_eq!(cluster.machine.get("x"), None, "nothing stays stuck");
 }
 
-/// Clusters give out the same ids, and clients of the lost one ask again.
+/// Both clusters issue the same session ids, and clients of the lost cluster retry their requests.
 #[test]
-fn sessions_of_two_clusters_are_told_apart() {
+fn restored_session_gets_a_new_id_if_its_id_is_in_use() {
     let (mut lost, mut cluster) = (Cluster::new(), Cluster::new());
-    let old = lost.open_by(500, "old");
-    let new = cluster.open_by(600, "new");
+    let old = lost.open_with_key(500, "old");
+    let new = cluster.open_with_key(600, "new");
     assert_eq!(old, new);
     let x = token(&lost.take(old, 1, "x", 0));
     lost.take(old, 2, "y", 0);
@@ -259,39 +262,39 @@ fn sessions_of_two_clusters_are_told_apart() {
     assert!(cluster.machine.validate("x", x).is_some(), "it comes back");
     assert!(cluster.machine.validate("y", y).is_some(), "and takes nothing");
 
-    let again = cluster.open_by(500, "old");
+    let again = cluster.open_with_key(500, "old");
     assert!(again > new, "{again:?} is not {new:?}");
     assert_eq!(token(&cluster.take(again, 1, "x", 0)), x);
     assert_eq!(cluster.take(again, 2, "y", 0), Outcome::SessionExpired, "another has it");
-    cluster.give_back(again, 3, "x", x);
+    cluster.release_token(again, 3, "x", x);
     cluster.restore(&backup);
     assert!(cluster.is_free("x"), "what was given back stays so, restored once more");
-    // A later backup of the lost cluster has somebody who is new here.
-    let late = lost.open_by(501, "late");
+    // A later backup of the lost cluster contains a session that is new to this cluster.
+    let late = lost.open_with_key(501, "late");
     let z = token(&lost.take(late, 1, "z", 0));
     cluster.restore(&lost.machine.snapshot());
     assert!(cluster.machine.validate("z", z).is_some() && cluster.is_free("x"));
 }
 
-/// Somebody restores the backup of last night, and then the right one.
+/// An operator restores an outdated backup by mistake, and then the correct one.
 #[test]
-fn a_later_backup_replaces_what_an_earlier_one_brought() {
+fn later_backup_replaces_unused_sessions_from_an_earlier_restore() {
     for format in [Format::LATEST, Format::FIRST] {
         let mut lost = Cluster::new();
         lost.machine.set_format(format);
-        let ann = lost.open_by(500, "a");
-        let bob = lost.open_by(501, "b");
+        let ann = lost.open_with_key(500, "a");
+        let bob = lost.open_with_key(501, "b");
         let x = token(&lost.take(ann, 1, "x", 0));
         let y = token(&lost.take(bob, 1, "y", 0));
         let z = token(&lost.take(bob, 2, "z", 0));
         let earlier = lost.machine.snapshot();
-        lost.give_back(ann, 2, "x", x);
+        lost.release_token(ann, 2, "x", x);
         let x = token(&lost.take(bob, 3, "x", 0));
-        lost.give_back(bob, 4, "y", y);
+        lost.release_token(bob, 4, "y", y);
         let later = lost.machine.snapshot();
 
         let mut cluster = Cluster::new();
-        let new = cluster.open_by(600, "new");
+        let new = cluster.open_with_key(600, "new");
         cluster.restore(&earlier);
         assert!(matches!(cluster.take(new, 1, "x", 60_000), Outcome::Queued { .. }));
         assert!(matches!(cluster.take(new, 2, "y", 60_000), Outcome::Queued { .. }));
@@ -303,9 +306,9 @@ fn a_later_backup_replaces_what_an_earlier_one_brought() {
         let served = cluster.machine.lookup(&key(new, 2));
         assert!(matches!(served, Lookup::Done(Outcome::Granted(_))), "{format}: {served:?}");
 
-        // What was done here since then is newer than any backup.
+        // Changes made in this cluster since the restore take precedence over any backup.
         let session = cluster.machine.get("z").unwrap().holders[0].session;
-        cluster.give_back(session, 9, "z", z);
+        cluster.release_token(session, 9, "z", z);
         lost.take(ann, 3, "late", 0);
         cluster.restore(&lost.machine.snapshot());
         assert!(cluster.is_free("z") && !cluster.is_free("x"), "{format}");
@@ -314,9 +317,9 @@ fn a_later_backup_replaces_what_an_earlier_one_brought() {
     }
 }
 
-/// It does not name its cluster.
+/// A backup of format 1 does not contain the name of its cluster.
 #[test]
-fn a_backup_of_the_first_format_is_taken_for_one_of_this_cluster_if_it_can_be() {
+fn format_1_backup_is_attributed_to_this_cluster_when_plausible() {
     let mut cluster = Cluster::new();
     cluster.machine.set_format(Format::FIRST);
     let a = cluster.open("a");
@@ -332,7 +335,7 @@ fn a_backup_of_the_first_format_is_taken_for_one_of_this_cluster_if_it_can_be() 
 }
 
 #[test]
-fn tokens_go_on_above_the_number_they_are_raised_to() {
+fn tokens_continue_above_a_raised_counter() {
     let mut cluster = Cluster::new();
     let session = cluster.open("a");
     assert_eq!(token(&cluster.take(session, 1, "x", 0)), Token(1), "a new cluster begins with 1");
@@ -345,9 +348,10 @@ fn tokens_go_on_above_the_number_they_are_raised_to() {
     assert_eq!(token(&cluster.take(session, 2, "y", 0)), Token(5_001));
 }
 
-/// Whatever the limits are, a client that says what it awaits has every answer, and every effect once.
+/// For any limits, a client that lists its awaited requests gets every answer, and each request
+/// takes effect once.
 #[test]
-fn a_session_that_acknowledges_is_sound_at_every_limit() {
+fn acknowledging_session_keeps_awaited_outcomes_at_every_limit() {
     for seed in 1..60 {
         let _drawn = draw(seed);
         let mut cluster = Cluster::new();
@@ -363,10 +367,11 @@ fn a_session_that_acknowledges_is_sound_at_every_limit() {
             let asked = next();
             let taken = token(&cluster.take(session, asked, &lock, 0));
             if round % 7 == 6 {
-                // Its answer is lost, and asked for again when others were answered.
+                // The answer to this request is lost, and the client retries after other requests
+                // have completed.
                 lost.push((asked, lock, taken));
             } else {
-                cluster.give_back(session, next(), &lock, taken);
+                cluster.release_token(session, next(), &lock, taken);
             }
             if round % 10 == 0 {
                 let awaited = lost.iter().map(|(seq, ..)| *seq).collect();
@@ -376,16 +381,17 @@ fn a_session_that_acknowledges_is_sound_at_every_limit() {
                 && let Some((asked, lock, taken)) = lost.pop()
             {
                 assert_eq!(token(&cluster.take(session, asked, &lock, 0)), taken, "seed {seed}");
-                cluster.give_back(session, next(), &lock, taken);
+                cluster.release_token(session, next(), &lock, taken);
                 assert!(cluster.is_free(&lock));
             }
         }
     }
 }
 
-/// Somebody else holds the lock in the cluster where the backup is restored: who had it before hears that it is lost.
+/// Another client holds the lock in the cluster where the backup is restored, so the former holder
+/// must learn that it has lost the lock.
 #[test]
-fn a_request_that_is_repeated_after_a_restore_is_not_told_of_a_lost_lock() {
+fn retry_after_a_restore_does_not_report_a_lost_lock_as_granted() {
     let take = |who: &str| Command::Take {
         wants: vec![LockSpec { lock: name("x"), mode: Mode::Exclusive }],
         owner: name(who),
@@ -397,8 +403,8 @@ fn a_request_that_is_repeated_after_a_restore_is_not_told_of_a_lost_lock() {
         line: Vec::new(),
     };
     let (mut before, mut cluster) = (Cluster::new(), Cluster::new());
-    before.open_by(7 << 64, "first");
-    cluster.open_by(8 << 64, "first");
+    before.open_with_key(7 << 64, "first");
+    cluster.open_with_key(8 << 64, "first");
     let key = |id| RequestKey::Detached(id);
     assert!(matches!(before.request(key(100), 0, take("early")), Outcome::Taken { .. }));
     assert!(matches!(cluster.request(key(200), 0, take("late")), Outcome::Taken { .. }));

@@ -1,4 +1,4 @@
-//! Random histories against the invariants and the reference model.
+//! Checks random histories against the invariants and the reference model.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use crate::support::history::{self, Event, Op};
 use crate::support::suite;
 
-/// `PROPTEST_CASES` makes it more.
+/// Returns a configuration with at least 400 cases. Set `PROPTEST_CASES` to run more.
 fn config() -> Config {
     let given = Config::default();
     let cases = given.cases.max(400);
@@ -32,7 +32,7 @@ fn histories_keep_the_invariants_and_follow_the_reference() {
         .unwrap();
 }
 
-/// Longer ones, which the reference model would take too long for.
+/// These histories are too long for the slow reference model, so only the invariants are checked.
 #[test]
 fn long_histories_keep_the_invariants() {
     let mut runner = TestRunner::new(Config { cases: 40, ..config() });
@@ -45,7 +45,8 @@ fn long_histories_keep_the_invariants() {
         .unwrap();
 }
 
-/// A rare history: the second upgrade is no deadlock, because a wounded grant ends by itself.
+/// A rare history in which the second upgrade is not a deadlock, because a wounded grant is about
+/// to be revoked.
 #[test]
 fn two_upgrades_may_wait_at_one_lock_if_a_holder_is_wounded() {
     let take = |wants: &[(u8, u8)], wait, line| Op::Take {
@@ -91,7 +92,8 @@ fn two_upgrades_may_wait_at_one_lock_if_a_holder_is_wounded() {
     assert!(seen.revoked > 0 && seen.deadlocks == 0, "{seen:?}");
 }
 
-/// Another rare one: a later backup replaces a restored session that nobody has used, with a full lease.
+/// A rare history in which a later backup replaces an unused restored session, and gives it a full
+/// lease.
 #[test]
 fn a_session_that_is_restored_twice_may_outlive_its_first_lease() {
     let take =
@@ -106,8 +108,8 @@ fn a_session_that_is_restored_twice_may_outlive_its_first_lease() {
     assert_eq!(suite::run(&events, suite::Judge::Invariants).unwrap().seen.restored, 2);
 }
 
-/// The same histories each time, and the failure names every invariant that one of them breaks: so
-/// `tests/suites/mutants` can require that a known bug is caught by the right one.
+/// Runs a fixed set of histories, and reports every invariant that any of them breaks. This lets
+/// `tests/suites/mutants` require that a known bug is caught by the right invariant.
 #[test]
 fn fixed_histories_break_no_invariant() {
     let mut runner = deterministic_runner();
@@ -120,9 +122,10 @@ fn fixed_histories_break_no_invariant() {
     assert!(broken.is_empty(), "broken: {broken:?}");
 }
 
-/// The histories do what they are for: a suite in which nothing happens proves nothing.
+/// Checks that the generated histories cover each kind of outcome, so that the other tests are not
+/// vacuous.
 #[test]
-fn histories_make_everything_happen() {
+fn generated_histories_cover_all_tracked_outcomes() {
     let mut runner = deterministic_runner();
     let strategy = history::history(120);
     let mut sum = suite::Coverage::default();

@@ -1,6 +1,7 @@
-//! How fast the machine is, printed and not judged: in a release build with
-//! `cargo test --release -p dsync-core --test lock speed -- --nocapture`. The counts of what is
-//! left at the end are judged.
+//! Prints the throughput of the machine without asserting on it. Only the outcomes and the final
+//! counts are checked.
+//!
+//! Run with `cargo test --release -p dsync-core --test lock speed -- --nocapture`.
 #![expect(clippy::print_stderr, reason = "the figure is the point")]
 #![expect(clippy::disallowed_methods, reason = "a test may look at the clock")]
 
@@ -13,7 +14,7 @@ use dsync_core::raft::LogPosition;
 
 use crate::support::history::name;
 
-/// A debug build does a twentieth of it.
+/// Scales the workload, so that a debug build does a twentieth of the work.
 const SCALE: u64 = if cfg!(debug_assertions) { 1 } else { 20 };
 
 #[derive(Debug, Default)]
@@ -44,7 +45,7 @@ impl Node {
         self.batch.requests.push(Request { key, first_outstanding, command });
     }
 
-    fn ask(&mut self, who: usize, command: Command) {
+    fn push_for_session(&mut self, who: usize, command: Command) {
         let (session, seq) = &mut self.seqs[who];
         *seq += 1;
         let session = *session;
@@ -61,7 +62,7 @@ impl Node {
         applied.outcomes
     }
 
-    fn bytes(&self) -> usize {
+    fn snapshot_size(&self) -> usize {
         postcard::to_stdvec(&self.machine.frozen()).unwrap().len()
     }
 }
@@ -87,44 +88,45 @@ fn report(what: &str, number: u64, since: Instant) {
 }
 
 #[test]
-fn speed_of_a_million_acquires_and_releases_that_leave_nothing() {
+fn speed_of_acquire_release_cycles_without_leaking_state() {
     let mut node = Node::with_sessions(64);
     let rounds = 50_000 * SCALE / 64;
     let mut first = 0;
     let since = Instant::now();
     for round in 0..rounds {
         for who in 0..64 {
-            node.ask(who, acquire(&format!("lock-{round}-{who}"), 0));
+            node.push_for_session(who, acquire(&format!("lock-{round}-{who}"), 0));
         }
         assert!(node.flush().iter().all(|o| matches!(o, Outcome::Granted(_))));
         for who in 0..64 {
-            node.ask(who, release(&format!("lock-{round}-{who}")));
+            node.push_for_session(who, release(&format!("lock-{round}-{who}")));
         }
         assert!(node.flush().iter().all(|o| matches!(o, Outcome::Released { .. })));
         node.batch.keep_alives.extend(node.seqs.iter().map(|(session, _)| *session));
         if round == 10 {
-            first = node.bytes();
+            first = node.snapshot_size();
         }
     }
     report("acquire and release, batches of 64", rounds * 128, since);
     let counts = node.machine.counts();
     assert_eq!((counts.locks, counts.grants, counts.tickets), (0, 0, 0));
-    // Sixty-four times a few counters that need more digits.
-    assert!(node.bytes() <= first + 64 * 24, "{} bytes, {first} at first", node.bytes());
+    // The snapshot may grow slightly, because a few counters in each of the 64 sessions need more
+    // bytes.
+    assert!(node.snapshot_size() <= first + 64 * 24, "{} bytes, {first} at first", node.snapshot_size());
 }
 
 #[test]
-fn speed_of_one_lock_through_many_waiters() {
+fn speed_of_passing_one_lock_through_many_waiters() {
     let mut node = Node::with_sessions(1_000);
     let since = Instant::now();
     for who in 0..1_000 {
-        node.ask(who, acquire("one", 60_000));
+        node.push_for_session(who, acquire("one", 60_000));
         node.flush();
     }
     report("waiters queued at one lock", 1_000, since);
     let since = Instant::now();
     for who in 0..1_000 {
-        node.ask(who, release("one"));
+        node.push_for_session(who, release("one"));
         assert!(matches!(node.flush().as_slice(), [Outcome::Released { .. }]));
     }
     report("hand-overs of one lock", 1_000, since);
@@ -143,28 +145,29 @@ fn speed_of_keep_alives() {
     assert_eq!(node.machine.counts().sessions, 10_000);
 }
 
-/// Each waiter holds a lock that the next one wants: a search that has to go all the way.
+/// Each waiter holds a lock that the next one wants, so the deadlock search must follow the whole
+/// chain.
 #[test]
 fn speed_of_a_long_chain_of_waiters() {
     let mut node = Node::with_sessions(1_000);
     for who in 0..1_000 {
-        node.ask(who, acquire(&format!("own-{who}"), 0));
+        node.push_for_session(who, acquire(&format!("own-{who}"), 0));
     }
     node.flush();
     let since = Instant::now();
     for who in (1..1_000).rev() {
-        node.ask(who, acquire(&format!("own-{}", who - 1), 60_000));
+        node.push_for_session(who, acquire(&format!("own-{}", who - 1), 60_000));
     }
     assert!(node.flush().iter().all(|o| matches!(o, Outcome::Queued { .. })));
     report("links of a chain of waiters", 999, since);
     let since = Instant::now();
-    node.ask(0, acquire("own-999", 60_000));
+    node.push_for_session(0, acquire("own-999", 60_000));
     assert!(matches!(node.flush().as_slice(), [Outcome::Deadlock(_)]));
     report("cycle of 1 000 found", 1, since);
 }
 
-/// Each waits for two locks at once, one of which the next one holds. None of them is stuck, but that is found
-/// out of each only after the next: looking at all of them each time would take hours here.
+/// Each request waits for two locks, one of which the next owner holds. None is stuck, but that is
+/// known for each only after the next, so rescanning all of them at every step would take hours.
 #[test]
 fn speed_of_a_long_chain_of_groups() {
     let count = 1_000 * usize::try_from(SCALE).unwrap();
@@ -178,18 +181,18 @@ fn speed_of_a_long_chain_of_groups() {
         Command::Acquire { wants, owner, wait_ms: 60_000, policy, age: 0, max_hold_ms: 0 }
     };
     for who in 0..=start {
-        node.ask(who, acquire(&format!("own-{who}"), 0));
+        node.push_for_session(who, acquire(&format!("own-{who}"), 0));
     }
     node.flush();
     for who in 0..count - 1 {
         let next = both(format!("own-{}", who + 1), format!("free-{who}"), Mode::Exclusive);
-        node.ask(who, next);
+        node.push_for_session(who, next);
     }
-    // It waits for the one who asks next, beside whom it will hold the lock that both want.
-    node.ask(beside, both("own-0".to_owned(), format!("own-{start}"), Mode::Shared));
+    // This request waits for the next requester, and will share with it the lock that both want.
+    node.push_for_session(beside, both("own-0".to_owned(), format!("own-{start}"), Mode::Shared));
     assert!(node.flush().iter().all(|o| matches!(o, Outcome::Queued { .. })));
     let since = Instant::now();
-    node.ask(start, both("own-0".to_owned(), "free".to_owned(), Mode::Shared));
+    node.push_for_session(start, both("own-0".to_owned(), "free".to_owned(), Mode::Shared));
     assert!(matches!(node.flush().as_slice(), [Outcome::Queued { .. }]));
     report("chain of groups found to be none", 1, since);
 }

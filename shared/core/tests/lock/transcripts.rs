@@ -1,4 +1,4 @@
-//! Every file of `transcripts/` is replayed and must give what it says.
+//! Replays every file in `transcripts/`, and compares the output with the recorded one.
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +13,7 @@ fn files() -> Vec<PathBuf> {
 }
 
 #[test]
-fn transcripts_give_what_they_say() {
+fn transcripts_match_their_recorded_output() {
     let update = std::env::var_os("UPDATE_TRANSCRIPTS").is_some();
     let mut wrong = Vec::new();
     for file in files() {

@@ -1,7 +1,7 @@
-//! Golden transcripts: scripts of requests with what the machine answered, in text.
+//! Golden transcripts: text scripts of requests, together with the machine's answers.
 //!
-//! A file is a row of blocks. A block is input lines, `---`, then what they gave, then an empty
-//! line. `UPDATE_TRANSCRIPTS=1` writes the outputs anew. See [`parse`] for the lines.
+//! A file is a sequence of blocks. Each block has input lines, `---`, their output, and an empty
+//! line. `UPDATE_TRANSCRIPTS=1` regenerates the outputs. See [`parse`] for the input syntax.
 
 mod parse;
 mod render;
@@ -13,7 +13,7 @@ use dsync_core::lock::{Batch, HolderDetails, LockMachine, Settings, Snapshot};
 use dsync_core::raft::LogPosition;
 use parse::{Line, Read};
 
-/// A machine under a script.
+/// A lock machine that is driven by a script.
 #[derive(Debug)]
 pub(crate) struct Script {
     machine: LockMachine,
@@ -33,7 +33,7 @@ impl Script {
         Self { machine: LockMachine::new(), settings, index: 0, term: 1, t_ms: 0 }
     }
 
-    /// Runs all blocks of a file; gives the file as it should be.
+    /// Runs all blocks of a transcript, and returns the transcript with the actual outputs.
     pub(crate) fn replay(&mut self, text: &str) -> String {
         let mut out = String::new();
         let mut output = false;
@@ -48,25 +48,25 @@ impl Script {
             out.push('\n');
             output = line == "---";
             if output {
-                let block = self.block(&out);
+                let block = self.run_last_block(&out);
                 out.push_str(&block);
             }
         }
         out
     }
 
-    /// The state that the script has led to.
+    /// Returns a snapshot of the machine's current state.
     pub(crate) fn snapshot(&self) -> Snapshot {
         self.machine.snapshot()
     }
 
     /// Runs the input lines at the end of `file`.
-    fn block(&mut self, file: &str) -> String {
+    fn run_last_block(&mut self, file: &str) -> String {
         let body = file.strip_suffix("---\n").unwrap();
         let input = body.rsplit("\n\n").next().unwrap();
         let mut out = String::new();
         for line in input.lines().filter(|l| !l.starts_with('#') && !l.is_empty()) {
-            self.line(line, &mut out);
+            self.run_line(line, &mut out);
         }
         if out.is_empty() {
             out.push_str("ok\n");
@@ -74,7 +74,7 @@ impl Script {
         out
     }
 
-    fn line(&mut self, line: &str, out: &mut String) {
+    fn run_line(&mut self, line: &str, out: &mut String) {
         match parse::line(line, self.settings) {
             Line::Time(pause) => self.t_ms += pause,
             Line::Clock(t_ms) => self.t_ms = t_ms,

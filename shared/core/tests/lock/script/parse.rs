@@ -20,7 +20,7 @@ use dsync_core::lock::{
 };
 use dsync_core::protocol::name::Name;
 
-/// What a line asks for.
+/// A parsed input line of a transcript.
 #[derive(Debug)]
 pub(crate) enum Line {
     Time(u64),
@@ -34,7 +34,7 @@ pub(crate) enum Line {
     Backup,
 }
 
-/// A read.
+/// A read-only query of the machine.
 #[derive(Debug)]
 pub(crate) enum Read {
     Get(String),
@@ -48,7 +48,7 @@ pub(crate) enum Read {
     Next,
 }
 
-/// The words of a line: what stands by itself, and `name=value`.
+/// The words of a line, each either a plain word or `name=value`.
 struct Words<'a>(Vec<&'a str>);
 
 impl<'a> Words<'a> {
@@ -73,7 +73,7 @@ impl<'a> Words<'a> {
     }
 }
 
-/// Reads one line.
+/// Parses one input line.
 pub(crate) fn line(text: &str, settings: Settings) -> Line {
     let words = Words(text.split_whitespace().collect());
     match words.at(0) {
@@ -170,7 +170,8 @@ fn policy(words: &Words<'_>) -> Policy {
     }
 }
 
-/// With `keeps` as `lock run` asks, and with `label` as an earlier version of it does.
+/// Builds a `Take`. With `keeps` it is the request of the current `lock run`, and with `label` that
+/// of an earlier version.
 fn take(words: &Words<'_>) -> Command {
     let labelled = words.has("keeps") || words.has("label");
     let take = Command::Take {

@@ -1,4 +1,4 @@
-//! Outcomes, events and views in one line each, where that does.
+//! Formats outcomes, events and views for transcripts, on one line each where possible.
 
 use std::fmt::Write as _;
 

@@ -1,5 +1,5 @@
-//! Random histories: small numbers that a driver makes into well-formed batches, knowing what was
-//! answered so far.
+//! Generates random histories. A driver turns their small numbers into well-formed batches, based
+//! on the answers so far.
 
 use dsync_core::lock::{
     Applied, Batch, Command, LockMachine, LockSpec, Mode, Outcome, Policy, Request, RequestKey,
@@ -8,7 +8,7 @@ use dsync_core::lock::{
 use dsync_core::protocol::name::Name;
 use proptest::prelude::*;
 
-/// One thing that happens. The numbers choose among what there is.
+/// One operation of a history. Its numbers select among the existing sessions, grants and requests.
 #[derive(Debug, Clone)]
 pub(crate) enum Op {
     Open {
@@ -30,17 +30,17 @@ pub(crate) enum Op {
         age: u8,
         hold: u8,
     },
-    /// In a session of its own.
+    /// Acquires locks in a dedicated session.
     Take {
         wants: Vec<(u8, u8)>,
         wait: u8,
         policy: u8,
         ttl: u8,
-        /// Its ids, if it is one of several commands of an owner.
+        /// Selects the command ids, if this is one of several nested commands of an owner.
         line: Option<u8>,
         keeps: bool,
     },
-    /// What one of those commands does later.
+    /// A later action of a nested command on its level of a grant.
     Level {
         level: u8,
         act: Act,
@@ -79,18 +79,19 @@ pub(crate) enum Op {
         clock_behind: u8,
     },
     Restore,
-    /// The client tells which answers it has.
+    /// The client acknowledges the answers that it has received.
     Acknowledge {
         session: u8,
     },
     RaiseToken {
         by: u8,
     },
-    /// A backup is taken, or the last one restored.
+    /// Takes a backup, or restores the last one.
     Backup {
         take: bool,
     },
-    /// The cluster is lost just after a backup. The next one begins with the same numbers.
+    /// The cluster is lost just after a backup. Its replacement issues the same tokens and session
+    /// ids again.
     NewCluster,
 }
 
@@ -101,16 +102,17 @@ pub(crate) enum Act {
     Close,
     Release,
     Renew(u8),
-    /// It leaves its locks to the cluster for a time.
+    /// The command exits, and asks the cluster to keep its locks for a while.
     Hold(u8),
 }
 
-/// Description of the sessions that have ids, and the first letter of their owners.
+/// The description of nested sessions, which is also the prefix of their owner names.
 pub(crate) const NESTED: &str = "n";
-/// Two owners, with commands inside them and beside each other.
+/// The command ids of two owners, each with nested and sibling commands.
 const LINES: [&[u128]; 8] = [&[1], &[1], &[1, 3], &[1, 4], &[1, 3, 5], &[2], &[2], &[2, 6]];
 
-/// What happens when: after `pause`, in the same entry as the one before if `joined`.
+/// An operation and its timing. It runs after `pause`, or in the same log entry as the previous one
+/// if `joined`.
 #[derive(Debug, Clone)]
 pub(crate) struct Event {
     pub(crate) pause: u8,
@@ -128,7 +130,7 @@ fn op() -> impl Strategy<Value = Op> {
     let take = (prop::collection::vec((0..5_u8, n()), 1..=2), n(), 0..8_u8, n());
     let take = (take, prop::option::weighted(0.75, n()), prop::bool::weighted(0.3));
     let take = take.prop_map(|((mut wants, wait, policy, ttl), line, keeps)| {
-        // Few locks, or commands would seldom meet in one.
+        // Use only two locks, because nested commands would otherwise rarely share one.
         if line.is_some_and(|line| line < 192) {
             for (lock, _) in &mut wants {
                 *lock = 3 + *lock % 2;
@@ -170,7 +172,7 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// A history of at most `length` events.
+/// Returns a strategy for histories of at most `length` events.
 pub(crate) fn history(length: usize) -> impl Strategy<Value = Vec<Event>> {
     let pause = prop_oneof![3 => Just(0_u8), 2 => 1..20_u8, 1 => any::<u8>()];
     let event = (pause, prop::bool::weighted(0.2), op());
@@ -180,13 +182,13 @@ pub(crate) fn history(length: usize) -> impl Strategy<Value = Vec<Event>> {
     )
 }
 
-/// Knows what was asked and answered, as the clients together do.
+/// The requests sent and the answers received by all simulated clients.
 #[derive(Debug, Default)]
 pub(crate) struct Clients {
     pub(crate) sessions: Vec<SessionId>,
     pub(crate) grants: Vec<(Name, Token, SessionId)>,
     pub(crate) requests: Vec<Request>,
-    /// What commands with ids were granted.
+    /// The levels that were granted to nested commands.
     levels: Vec<(Name, Token, SessionId)>,
     next: u64,
 }
@@ -200,8 +202,9 @@ fn pick<T>(from: &[T], number: u8) -> Option<&T> {
 }
 
 impl Clients {
-    /// Adds what `op` says to a batch; what has no object yet does nothing.
-    pub(crate) fn put(&mut self, op: &Op, batch: &mut Batch) {
+    /// Adds the request or keep-alive for `op` to a batch. Does nothing if the operation has no
+    /// target yet.
+    pub(crate) fn add_to_batch(&mut self, op: &Op, batch: &mut Batch) {
         if let Op::KeepAlive { session } = op {
             batch.keep_alives.extend(pick(&self.sessions, *session));
         }
@@ -233,7 +236,7 @@ impl Clients {
             }
             Op::Take { .. } => (detached, take(next, op)?),
             Op::Level { level, act } => {
-                let (command, session) = of_level(pick(&self.levels, *level)?.clone(), *act)?;
+                let (command, session) = level_command(pick(&self.levels, *level)?.clone(), *act)?;
                 (session.map_or(detached, of), command)
             }
             Op::Cancel { request } => match pick(&self.requests, *request)?.key {
@@ -293,7 +296,8 @@ impl Clients {
         Command::RaiseToken { to: Token(last + u64::from(by)) }
     }
 
-    /// Every third of a session's requests, and what it may still send: numbers are common to all.
+    /// Returns the sequence numbers to list as awaited: about a third of the session's requests,
+    /// and the number before `next`. All sessions share one counter.
     fn awaited(&self, session: SessionId, next: u64) -> Vec<u64> {
         let of = |request: &Request| match request.key {
             RequestKey::Session { session: other, seq } if other == session => Some(seq),
@@ -303,7 +307,7 @@ impl Clients {
         known.chain([next.saturating_sub(1)]).collect()
     }
 
-    fn meet(&mut self, session: SessionId) {
+    fn track_session(&mut self, session: SessionId) {
         if !self.sessions.contains(&session) {
             self.sessions.push(session);
         }
@@ -312,23 +316,23 @@ impl Clients {
         }
     }
 
-    /// Learns what was answered.
-    pub(crate) fn hear(&mut self, batch: &Batch, applied: &Applied) {
+    /// Records the sessions and grants from the outcomes of a batch.
+    pub(crate) fn record_outcomes(&mut self, batch: &Batch, applied: &Applied) {
         let asked = batch.requests.iter().map(|r| r.key).zip(&applied.outcomes);
         let settled = applied.settled.iter().map(|(key, outcome)| (*key, outcome));
         for (key, outcome) in asked.chain(settled) {
             match (key, outcome) {
-                (_, Outcome::Waits { .. }) if self.has_line(key) => {}
-                (_, Outcome::Taken { session, grants, .. }) if self.has_line(key) => {
+                (_, Outcome::Waits { .. }) if self.is_nested_request(key) => {}
+                (_, Outcome::Taken { session, grants, .. }) if self.is_nested_request(key) => {
                     let levels = grants.iter().map(|g| (g.lock.clone(), g.token, *session));
                     self.grants.extend(levels.clone());
                     self.levels.extend(levels);
                 }
                 (_, Outcome::SessionOpened { session, .. } | Outcome::Waits { session, .. }) => {
-                    self.meet(*session);
+                    self.track_session(*session);
                 }
                 (_, Outcome::Taken { session, grants, .. }) => {
-                    self.meet(*session);
+                    self.track_session(*session);
                     self.grants.extend(grants.iter().map(|g| (g.lock.clone(), g.token, *session)));
                 }
                 (RequestKey::Session { session, .. }, Outcome::Granted(grants)) => {
@@ -345,7 +349,7 @@ impl Clients {
         }
     }
 
-    fn has_line(&self, key: RequestKey) -> bool {
+    fn is_nested_request(&self, key: RequestKey) -> bool {
         self.requests.iter().any(|request| match &request.command {
             Command::Take { line, .. } | Command::TakeAndKeep { line, .. } => {
                 request.key == key && !line.is_empty()
@@ -354,13 +358,14 @@ impl Clients {
         })
     }
 
-    /// Forgets all requests, and knows what this machine has: the ids of its sessions may have been
-    /// those of others.
-    pub(crate) fn begin_with(&mut self, machine: &LockMachine) {
-        // A cluster is named after its first request, and two names must differ.
+    /// Forgets all requests, and reloads the sessions and grants from `machine`, because its
+    /// session ids may previously have belonged to other sessions.
+    pub(crate) fn reset_from(&mut self, machine: &LockMachine) {
+        // A cluster is named after the key of its first request, so skip some keys to get a
+        // different name.
         *self = Self { next: self.next + 10, ..Self::default() };
         let sessions = machine.sessions(SessionId(0), 1_000).0;
-        sessions.iter().filter(|view| view.meta != NESTED).for_each(|view| self.meet(view.session));
+        sessions.iter().filter(|view| view.meta != NESTED).for_each(|view| self.track_session(view.session));
         for lock in machine.list("", false, None, 1_000).0 {
             for holder in &lock.holders {
                 self.grants.push((lock.name.clone(), holder.token, holder.session));
@@ -376,7 +381,7 @@ fn take(next: u64, op: &Op) -> Option<Command> {
     let Op::Take { wants, wait, policy, ttl, line, keeps } = op else { return None };
     let line = line.and_then(|line| pick(&LINES, line)).map_or(Vec::new(), |line| line.to_vec());
     let meta = if line.is_empty() { "t" } else { NESTED }.to_owned();
-    let wants = distinct(wants);
+    let wants = distinct_lock_specs(wants);
     let owner = name(&format!("{meta}{next}"));
     let ttl_ms = 1_000 + u64::from(*ttl) * 30;
     let waiting_ttl_ms = 1_000 + u64::from(*wait.min(ttl)) * 10;
@@ -389,8 +394,8 @@ fn take(next: u64, op: &Op) -> Option<Command> {
     })
 }
 
-/// The command, and the session whose key it needs.
-fn of_level(
+/// Returns the command for an action on a level, and the session whose key it needs.
+fn level_command(
     (lock, token, session): (Name, Token, SessionId),
     act: Act,
 ) -> Option<(Command, Option<SessionId>)> {
@@ -409,7 +414,8 @@ fn of_level(
     })
 }
 
-/// Now and then the client says that it awaits nothing older than its last ten requests.
+/// Returns the `first_outstanding` of a request. Occasionally the client reports that it awaits
+/// nothing older than its last ten requests.
 fn first_outstanding(key: RequestKey, next: u64) -> u64 {
     match key {
         RequestKey::Session { .. } if next.is_multiple_of(7) => next.saturating_sub(10),
@@ -423,7 +429,7 @@ fn ttl_of(number: u8) -> Option<u64> {
 
 fn acquire(session: SessionId, op: &Op) -> Option<Command> {
     let Op::Acquire { label, wants, wait, policy, age, hold, .. } = op else { return None };
-    let wants = distinct(wants);
+    let wants = distinct_lock_specs(wants);
     let owner = label_of(session, *label);
     let age = u64::from(*age);
     let wait_ms = wait_ms(*wait);
@@ -476,7 +482,7 @@ fn label_of(session: SessionId, label: u8) -> Name {
     name(&format!("s{}{}", session.0, ["x", "y"][usize::from(label % 2)]))
 }
 
-fn distinct(wants: &[(u8, u8)]) -> Vec<LockSpec> {
+fn distinct_lock_specs(wants: &[(u8, u8)]) -> Vec<LockSpec> {
     let mut named: Vec<LockSpec> = Vec::new();
     for (lock, mode) in wants {
         let lock = lock_of(*lock);

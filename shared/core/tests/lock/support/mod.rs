@@ -1,4 +1,4 @@
-//! What the tests of the lock machine share.
+//! Shared helpers for the tests of the lock machine.
 
 pub(crate) mod history;
 pub(crate) mod invariants;

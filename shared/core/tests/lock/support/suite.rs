@@ -1,4 +1,5 @@
-//! Runs one history over the real machine: the invariants first, then the reference model.
+//! Runs a history against the real machine, and checks it with the invariants and then the
+//! reference model.
 
 use dsync_core::lock::{
     Applied, Batch, EventKind, LockMachine, Outcome, RequestKey, SessionId, Settings, Snapshot,
@@ -9,7 +10,7 @@ use super::history::{Clients, Event, Op};
 use super::invariants::Checkers;
 use super::reference::Reference;
 
-/// What was broken, and who saw it.
+/// A failed check, with the name of the checker that detected it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Violation {
     /// `L1` … `L9`, `reference` or `snapshot`.
@@ -17,7 +18,7 @@ pub(crate) struct Violation {
     pub(crate) what: String,
 }
 
-/// Times that make much happen in little time.
+/// Short durations, so that many deadlines expire within a short history.
 pub(crate) const SETTINGS: Settings = Settings {
     new_term_grace_ms: 1_500,
     lock_delay_ms: 400,
@@ -25,7 +26,7 @@ pub(crate) const SETTINGS: Settings = Settings {
     min_ttl_ms: 1_200,
 };
 
-/// Who judges.
+/// Selects which checks a run performs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Judge {
     /// The invariants, then the reference model and the snapshots.
@@ -60,24 +61,24 @@ pub(crate) fn run(history: &[Event], judge: Judge) -> Result<Run, Violation> {
                 run.backup(*take)?;
                 run.flush_now(&mut batch, 0)?;
             }
-            Op::NewCluster => run.begin_anew()?,
+            Op::NewCluster => run.replace_cluster()?,
             Op::Retry { .. } => {
-                // Time stands still: whatever happens is the repetition's doing.
+                // Time does not advance, so any effect must come from the repeated request.
                 run.flush_now(&mut batch, 0)?;
-                run.clients.put(&event.op, &mut batch);
+                run.clients.add_to_batch(&event.op, &mut batch);
                 run.checkers.expect_no_effect = true;
                 run.flush(&mut batch)?;
                 run.checkers.expect_no_effect = false;
             }
-            op => run.clients.put(op, &mut batch),
+            op => run.clients.add_to_batch(op, &mut batch),
         }
     }
     run.flush(&mut batch)?;
-    run.heal()?;
+    run.expire_everything()?;
     Ok(run)
 }
 
-/// A run on its way.
+/// The state of a history that is being run.
 #[derive(Debug, Default)]
 pub(crate) struct Run {
     judge: Judge,
@@ -92,11 +93,11 @@ pub(crate) struct Run {
     index: u64,
     term: u64,
     t_ms: u64,
-    /// What happened, to see that a run is not vacuous.
+    /// Counts of outcomes, used to check that a run is not vacuous.
     pub(crate) seen: Coverage,
 }
 
-/// Counts of what happened.
+/// Counts of the outcomes and events in a run.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Coverage {
     pub(crate) granted: u32,
@@ -107,11 +108,11 @@ pub(crate) struct Coverage {
     pub(crate) timeouts: u32,
     pub(crate) converted: u32,
     pub(crate) revoked: u32,
-    /// Levels of a grant that another session holds.
+    /// Requests that re-entered a grant held by another session.
     pub(crate) entered: u32,
-    /// Cycles that a grant has closed.
+    /// Deadlocks that were caused by a grant instead of a new request.
     pub(crate) closed: u32,
-    /// Grants that a backup has brought.
+    /// Grants that were restored from a backup.
     pub(crate) restored: u32,
 }
 
@@ -130,7 +131,7 @@ impl Run {
         let applied = self.machine.apply(at, batch);
         self.seen.count(&applied);
         self.checkers.check(at, batch, &applied, &self.machine)?;
-        self.clients.hear(batch, &applied);
+        self.clients.record_outcomes(batch, &applied);
         if self.judge == Judge::All {
             self.compare(at, batch, &applied)?;
         }
@@ -147,15 +148,15 @@ impl Run {
     ) -> Result<(), Violation> {
         let mut expected = self.reference.apply(at, batch, victims(applied).collect());
         let mut got = applied.clone();
-        blur(&mut expected);
-        blur(&mut got);
-        same("what was done", &got, &expected)?;
-        same("the locks", &self.machine.list("", false, None, 1_000).0, &self.reference.locks())?;
+        clear_unmodeled_details(&mut expected);
+        clear_unmodeled_details(&mut got);
+        check_equal("what was done", &got, &expected)?;
+        check_equal("the locks", &self.machine.list("", false, None, 1_000).0, &self.reference.locks())?;
         let sessions = self.machine.sessions(SessionId(0), 1_000).0;
-        same("the sessions", &sessions, &self.reference.sessions())
+        check_equal("the sessions", &sessions, &self.reference.sessions())
     }
 
-    /// A machine restored from a snapshot is the machine, down to its indices.
+    /// Checks that a machine restored from a snapshot equals the original, including its indexes.
     fn restore(&mut self) -> Result<(), Violation> {
         let violation = |what: String| Violation { checker: "snapshot", what };
         let bytes = postcard::to_stdvec(&self.machine.frozen()).unwrap();
@@ -173,7 +174,7 @@ impl Run {
         Ok(())
     }
 
-    /// Takes a backup, or restores the last one: beside those who live, who notice nothing.
+    /// Takes a backup, or restores the last one. A restore must not affect live clients.
     fn backup(&mut self, take: bool) -> Result<(), Violation> {
         if take {
             (self.backup, self.foreign) = (Some(self.machine.snapshot()), None);
@@ -181,35 +182,35 @@ impl Run {
         }
         let Some(backup) = self.backup.clone() else { return Ok(()) };
         let violation = |what: String| Violation { checker: "backup", what };
-        // Time has passed, and with it more numbers than were used.
+        // Simulate a clock that has advanced beyond all tokens and session ids issued so far.
         self.restores += 1;
         let floor = self.restores << 40;
         let restored = backup
             .restored_from_backup(&self.machine, floor)
             .and_then(LockMachine::restore)
             .map_err(|fault| violation(fault.to_string()))?;
-        self.checkers.restored(&restored)?;
+        self.checkers.check_restore(&restored)?;
         let brought = restored.counts().grants - self.machine.counts().grants;
         self.seen.restored += u32::try_from(brought).unwrap();
         self.machine = restored;
         self.reference.restore(self.foreign.as_ref(), floor);
         if self.foreign.take().is_some() {
-            self.clients.begin_with(&self.machine);
+            self.clients.reset_from(&self.machine);
         }
         Ok(())
     }
 
-    /// Only a backup is left of the cluster.
-    fn begin_anew(&mut self) -> Result<(), Violation> {
+    /// Replaces the cluster with an empty one, keeping only a backup.
+    fn replace_cluster(&mut self) -> Result<(), Violation> {
         self.backup(true)?;
         self.foreign = Some(std::mem::take(&mut self.reference));
         (self.machine, self.checkers, self.index) = (LockMachine::new(), Checkers::default(), 0);
-        self.clients.begin_with(&self.machine);
+        self.clients.reset_from(&self.machine);
         Ok(())
     }
 
-    /// At the end nobody keeps anything alive: all must become free, by deadlines alone.
-    fn heal(&mut self) -> Result<(), Violation> {
+    /// Lets all deadlines expire without keep-alives, and checks that no sessions or locks remain.
+    fn expire_everything(&mut self) -> Result<(), Violation> {
         for _ in 0..1_000 {
             let Some(next) = self.machine.next_deadline() else { break };
             self.t_ms = self.t_ms.max(next);
@@ -252,14 +253,15 @@ impl Coverage {
     }
 }
 
-/// The requests that were refused as deadlocks after they had begun to wait.
+/// Returns the requests that were refused as deadlocks after they had begun to wait.
 fn victims(applied: &Applied) -> impl Iterator<Item = RequestKey> {
     let refused = applied.settled.iter().filter(|(_, o)| matches!(o, Outcome::Deadlock(_)));
     refused.map(|(key, _)| *key)
 }
 
-/// Texts for people, and which of several cycles is shown, are not the reference's business.
-fn blur(applied: &mut Applied) {
+/// Clears the details that the reference model does not reproduce, such as error messages and the
+/// steps of a reported cycle.
+fn clear_unmodeled_details(applied: &mut Applied) {
     // Only watchers and metrics read these, and the reference models the rules alone.
     applied.notes.clear();
     applied.held_ms.clear();
@@ -279,7 +281,7 @@ fn blur(applied: &mut Applied) {
     }
 }
 
-fn same<T: PartialEq + std::fmt::Debug>(what: &str, got: &T, want: &T) -> Result<(), Violation> {
+fn check_equal<T: PartialEq + std::fmt::Debug>(what: &str, got: &T, want: &T) -> Result<(), Violation> {
     if got == want {
         return Ok(());
     }

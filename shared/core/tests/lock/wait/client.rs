@@ -12,7 +12,8 @@ use dsync_core::protocol::name::Name;
 use super::network::{LOCKS, World};
 use super::{ms, name, wants};
 
-/// The lease that is asked for. It never ends within a run, so it hides no grant that was left behind.
+/// The requested lease duration. It never expires within a run, so expiry cannot hide a leaked
+/// grant.
 const LONG_MS: u64 = 3_600_000;
 const SHORT_MS: u64 = 3_000;
 const WAIT_MS: u64 = 20_000;
@@ -20,21 +21,21 @@ const TIMEOUT_MS: u64 = 2_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// One command opens a session and asks, as `dsctl` does.
+    /// A single command opens a session and requests the locks, as in `dsctl`.
     Take,
-    /// A session of the library.
+    /// The request uses an existing session, as in the client library.
     Session,
-    /// The same with a short lease while it waits.
+    /// The request uses an existing session, and has a short lease while it waits.
     ShortLease,
-    /// A caller by HTTP that comes back every two seconds.
+    /// An HTTP caller that resumes its wait every two seconds.
     Ticket,
 }
 
 enum Phase {
-    /// It sends this request itself, which it first did at that time.
+    /// The client sends this request itself. The number is the time of the first attempt.
     Asks(Request, u64),
     Waits,
-    /// It holds these until that time.
+    /// The client holds these grants until the given time.
     Holds(Vec<Grant>, u64),
     Gone,
 }
@@ -47,11 +48,12 @@ pub(super) struct Client {
     session: SessionId,
     wait: Wait,
     phase: Phase,
-    /// The id and the end of the call in flight, and of the renewal.
+    /// The id and the deadline of the call in flight, and likewise of the renewal.
     call: Option<(u64, u64)>,
     renewal: Option<(u64, u64)>,
     asleep_until: u64,
-    /// When it began to confirm its grants. Before, it cannot know of a force-release.
+    /// When the client began to confirm its grants. The confirmation must detect any force-release
+    /// before this time.
     confirming_since: Option<u64>,
     pub(super) ending: String,
 }
@@ -78,9 +80,9 @@ impl Client {
     pub(super) fn start(world: &mut World, owner: &str) -> Self {
         let kinds = [Kind::Take, Kind::Session, Kind::ShortLease, Kind::Ticket];
         let known = if world.machine.format().has(Rule::AcquireOptions) { 4 } else { 2 };
-        let kind = kinds[usize::try_from(world.below(known)).unwrap()];
+        let kind = kinds[usize::try_from(world.random_below(known)).unwrap()];
         let wants =
-            wants([&LOCKS[..1], &LOCKS[1..], &LOCKS][usize::try_from(world.below(3)).unwrap()]);
+            wants([&LOCKS[..1], &LOCKS[1..], &LOCKS][usize::try_from(world.random_below(3)).unwrap()]);
         let ending = String::new();
         let owner = name(owner);
         let mut request = world.request(command(kind, wants.clone(), owner.clone()));
@@ -142,9 +144,9 @@ impl Client {
                 }
             }
             _ if world.now < self.asleep_until => {}
-            _ if world.mishap(300) => self.asleep_until = world.now + world.below(10_000),
-            _ if world.mishap(500) => self.give_up(world, "Dropped"),
-            Phase::Asks(request, sent) => self.ask(world, request.clone(), *sent),
+            _ if world.should_inject_fault(300) => self.asleep_until = world.now + world.random_below(10_000),
+            _ if world.should_inject_fault(500) => self.give_up(world, "Dropped"),
+            Phase::Asks(request, sent) => self.send_initial_request(world, request.clone(), *sent),
             Phase::Waits => self.drive(world),
         }
     }
@@ -175,9 +177,10 @@ impl Client {
         let wait = if let Call::Poll { wait, .. } = call { wait.as_millis() } else { 0 };
         let end = world.now + u64::try_from(wait).unwrap() + TIMEOUT_MS;
         if let Call::Ask(Request { key: RequestKey::Session { .. }, .. }) = call
-            && world.mishap(10)
+            && world.should_inject_fault(10)
         {
-            // It was queued, and then the cluster went back to a backup.
+            // Simulate a request that was queued, and then lost when the cluster was restored from
+            // a backup.
             let id = world.new_id();
             let queued = Outcome::Queued { position: 1, blockers: Vec::new() };
             world.reply(id, Ok(Reply::Outcome(queued)));
@@ -192,7 +195,7 @@ impl Client {
         world.receive(id).or(timeout).inspect(|_| *call = None)
     }
 
-    fn ask(&mut self, world: &mut World, request: Request, sent: u64) {
+    fn send_initial_request(&mut self, world: &mut World, request: Request, sent: u64) {
         self.call.get_or_insert_with(|| Self::send(world, &Call::Ask(request)));
         let (session, ttl_ms, status) = match Self::receive(world, &mut self.call) {
             Some(Ok(Reply::Outcome(Outcome::Taken { session, ttl_ms, grants }))) => {
@@ -206,11 +209,11 @@ impl Client {
                 (self.session, SHORT_MS, Status::Queued)
             }
             Some(Ok(_)) => return self.give_up(world, "Failed"),
-            Some(Err(fault)) if world.below(3) == 0 => {
+            Some(Err(fault)) if world.random_below(3) == 0 => {
                 self.wait.on_request_failed(fault.effect);
                 return self.give_up(world, "Failed");
             }
-            // It asks again, or goes on waiting for the answer.
+            // The client retries, or keeps waiting for the answer.
             Some(Err(_)) | None => return,
         };
         (self.session, self.phase) = (session, Phase::Waits);
@@ -275,10 +278,10 @@ impl Client {
         };
         self.check_held(world, &grants);
         ending.clone_into(&mut self.ending);
-        self.phase = Phase::Holds(grants, world.now + world.below(12_000));
+        self.phase = Phase::Holds(grants, world.now + world.random_below(12_000));
     }
 
-    /// Copies of its calls may still be on their way.
+    /// Withdraws the request and stops the client. Duplicates of its calls may still be in flight.
     fn give_up(&mut self, world: &mut World, ending: &str) {
         let (session, command) = match self.wait.withdrawal() {
             Some(Withdrawal::Close(session)) => (session, Some(Command::CloseSession)),

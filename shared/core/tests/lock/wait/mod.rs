@@ -1,4 +1,4 @@
-//! The client's side of a wait.
+//! Tests the client-side state machine that waits for a lock.
 
 mod client;
 mod network;

@@ -1,4 +1,5 @@
-//! Random waits against the lock machine, over a network that loses, delays and repeats messages.
+//! Runs random waits against the lock machine, over a network that drops, delays and duplicates
+//! messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,11 +17,11 @@ use super::{ms, name};
 pub(super) const LOCKS: [&str; 2] = ["a", "b"];
 const TICK_MS: u64 = 50;
 
-/// The cluster, and the messages on their way.
+/// The simulated cluster, and the messages in flight.
 pub(super) struct World {
     pub(super) machine: LockMachine,
     pub(super) now: u64,
-    /// Whether anything goes wrong.
+    /// Whether faults are injected.
     pub(super) is_rough: bool,
     /// When grants were taken away by force.
     pub(super) forced: BTreeMap<Token, u64>,
@@ -39,14 +40,14 @@ impl World {
         Self { machine, now: 0, is_rough, forced, random: seed, last_id: 0, calls, replies }
     }
 
-    pub(super) fn below(&mut self, limit: u64) -> u64 {
+    pub(super) fn random_below(&mut self, limit: u64) -> u64 {
         self.random += 1 << 32;
         xxhash_rust::xxh3::xxh3_64(&self.random.to_le_bytes()) % limit
     }
 
-    /// Whether something goes wrong that does so once in `times`.
-    pub(super) fn mishap(&mut self, times: u64) -> bool {
-        self.is_rough && self.below(times) == 0
+    /// Returns true with a probability of one in `times`, if faults are injected.
+    pub(super) fn should_inject_fault(&mut self, times: u64) -> bool {
+        self.is_rough && self.random_below(times) == 0
     }
 
     pub(super) fn new_id(&mut self) -> u64 {
@@ -73,24 +74,25 @@ impl World {
         self.execute(request)
     }
 
-    fn arrival(&mut self) -> u64 {
-        self.now + if self.mishap(6) { self.below(8_000) } else { self.below(100) }
+    fn random_arrival_time(&mut self) -> u64 {
+        self.now + if self.should_inject_fault(6) { self.random_below(8_000) } else { self.random_below(100) }
     }
 
-    /// Returns the id of the reply.
+    /// Sends a call, which may be dropped, delayed or duplicated. Returns the id that its reply
+    /// will have.
     pub(super) fn send(&mut self, call: &Call) -> u64 {
         let id = self.new_id();
-        let copies = if self.mishap(10) { 0 } else { 1 + u64::from(self.mishap(4)) };
+        let copies = if self.should_inject_fault(10) { 0 } else { 1 + u64::from(self.should_inject_fault(4)) };
         for _ in 0..copies {
-            let at = self.arrival();
+            let at = self.random_arrival_time();
             self.calls.push((at, id, call.clone()));
         }
         id
     }
 
     pub(super) fn reply(&mut self, id: u64, reply: Result<Reply, Fault>) {
-        if !self.mishap(10) {
-            let at = self.arrival();
+        if !self.should_inject_fault(10) {
+            let at = self.random_arrival_time();
             self.replies.push((at, id, reply));
         }
     }
@@ -116,7 +118,7 @@ impl World {
                 self.reply(id, reply);
             }
         }
-        if self.mishap(200) {
+        if self.should_inject_fault(200) {
             self.force_release();
         }
     }
@@ -142,7 +144,7 @@ impl World {
     }
 
     fn force_release(&mut self) {
-        let lock = LOCKS[usize::from(self.below(2) == 0)];
+        let lock = LOCKS[usize::from(self.random_below(2) == 0)];
         let holder = self.machine.get(lock).and_then(|view| view.holders.into_iter().next());
         let Some(token) = holder.map(|holder| holder.token) else { return };
         self.forced.insert(token, self.now);
@@ -153,8 +155,9 @@ impl World {
     }
 }
 
-/// How the waits of all these seeds have ended. Each client checks its invariants at every tick.
-fn endings(seeds: std::ops::Range<u64>, is_rough: bool) -> Vec<String> {
+/// Runs each seed, and returns the distinct ways in which the waits ended. Each client checks its
+/// invariants at every tick.
+fn collect_endings(seeds: std::ops::Range<u64>, is_rough: bool) -> Vec<String> {
     let mut seen = BTreeSet::new();
     for seed in seeds {
         let mut world = World::new(seed, is_rough);
@@ -162,7 +165,7 @@ fn endings(seeds: std::ops::Range<u64>, is_rough: bool) -> Vec<String> {
         while clients.len() < 5 || !clients.iter().all(Client::is_gone) || !world.calls.is_empty() {
             assert!(world.now < 600_000, "seed {seed}: a wait does not end");
             world.tick();
-            if clients.len() < 5 && world.below(30) == 0 {
+            if clients.len() < 5 && world.random_below(30) == 0 {
                 clients.push(Client::start(&mut world, &format!("seed-{seed}/{}", clients.len())));
             }
             for client in &mut clients {
@@ -175,7 +178,7 @@ fn endings(seeds: std::ops::Range<u64>, is_rough: bool) -> Vec<String> {
 }
 
 #[test]
-fn no_grant_is_left_behind_and_none_is_reported_that_is_not_held() {
+fn faulty_network_never_leaks_a_grant_or_reports_one_that_is_not_held() {
     // All of these must occur, or the faults are too mild to prove anything.
     let expected = [
         "Cancelled",
@@ -189,11 +192,11 @@ fn no_grant_is_left_behind_and_none_is_reported_that_is_not_held() {
         "SessionExpired",
         "Timeout",
     ];
-    assert_eq!(endings(0..1_000, true), expected);
+    assert_eq!(collect_endings(0..1_000, true), expected);
 }
 
 /// Waits last several times as long as their short lease.
 #[test]
 fn without_faults_no_waiter_loses_its_place() {
-    assert_eq!(endings(0..100, false), ["Granted", "Held", "Timeout"]);
+    assert_eq!(collect_endings(0..100, false), ["Granted", "Held", "Timeout"]);
 }

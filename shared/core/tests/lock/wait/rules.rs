@@ -1,4 +1,4 @@
-//! A transcript for each rule: what is sent when, for which answers.
+//! Tests each rule of `Wait`: which calls it makes, and when, for a given sequence of replies.
 
 use std::time::Duration;
 
@@ -31,13 +31,13 @@ fn take(locks: &[&str], status: Status) -> Take {
     Take { key: ID, session: SESSION, lease: SHORT, wants: wants(locks), ttl: None, status }
 }
 
-fn resumed(take: Take, limits: Limits, now: u64) -> Wait {
+fn resumed_wait(take: Take, limits: Limits, now: u64) -> Wait {
     let mut wait = Wait::new(ID, limits);
     wait.resume(take, ms(now));
     wait
 }
 
-/// The machine does not look into it.
+/// Returns a placeholder request. `Wait` does not inspect its command.
 fn request() -> Request {
     Request { key: SEQ, first_outstanding: 1, command: Command::CloseSession }
 }
@@ -46,15 +46,15 @@ fn poll(key: RequestKey, wait: u64) -> Call {
     Call::Poll { key, wait: ms(wait) }
 }
 
-fn done(outcome: Outcome) -> Reply {
+fn done_reply(outcome: Outcome) -> Reply {
     Reply::Lookup(Lookup::Done(outcome))
 }
 
-fn taken(grants: Vec<Grant>) -> Reply {
-    done(Outcome::Taken { session: SESSION, ttl_ms: 9_000, grants })
+fn taken_reply(grants: Vec<Grant>) -> Reply {
+    done_reply(Outcome::Taken { session: SESSION, ttl_ms: 9_000, grants })
 }
 
-fn queued() -> Reply {
+fn queued_reply() -> Reply {
     Reply::Outcome(Outcome::Queued { position: 1, blockers: Vec::new() })
 }
 
@@ -64,26 +64,26 @@ fn renew_level(lock: &str) -> Call {
     Call::Confirm(Command::RenewLevel { lock, token, session: SESSION, ttl_ms: None })
 }
 
-fn renewed(expires_in_ms: u64) -> Reply {
+fn renewed_reply(expires_in_ms: u64) -> Reply {
     Reply::Outcome(Outcome::Renewed { expires_in_ms, session: SESSION })
 }
 
-/// The call is made at the first time, and answered at the second.
+/// Asserts that the wait makes `call` at time `sent`, and delivers `reply` at time `at`.
 #[track_caller]
 fn exchange(wait: &mut Wait, (sent, call): (u64, Call), (at, reply): (u64, Reply)) {
     assert_eq!(wait.next(ms(sent)), Next::Call(call));
     wait.on_reply(reply, ms(at));
 }
 
-/// Whether the wait goes on after a call that fails.
+/// Fails the next call with `fault`, and returns whether the wait continues.
 #[track_caller]
-fn survives(wait: &mut Wait, sent: u64, at: u64, fault: &Fault) -> bool {
+fn continues_after_failure(wait: &mut Wait, sent: u64, at: u64, fault: &Fault) -> bool {
     assert!(matches!(wait.next(ms(sent)), Next::Call(_)));
     wait.on_call_failed(fault, ms(at))
 }
 
 #[track_caller]
-fn ends(wait: &mut Wait, end: End, withdrawal: Option<Withdrawal>) {
+fn assert_ends_with(wait: &mut Wait, end: End, withdrawal: Option<Withdrawal>) {
     assert_eq!((wait.next(ms(0)), wait.withdrawal()), (Next::End(end), withdrawal));
 }
 
@@ -93,77 +93,78 @@ const CANCEL: Option<Withdrawal> = Some(Withdrawal::Cancel(SEQ));
 #[test]
 fn polls_are_paced_and_end_with_the_wait() {
     let wait = &mut Wait::ask(request(), SESSION, None, LIMITS);
-    exchange(wait, (0, Call::Ask(request())), (5, queued()));
+    exchange(wait, (0, Call::Ask(request())), (5, queued_reply()));
     exchange(wait, (5, poll(SEQ, 3_000)), (10, PENDING));
     assert_eq!(wait.next(ms(10)), Next::Idle(Some(ms(105))));
     exchange(wait, (105, poll(SEQ, 3_000)), (59_000, PENDING));
     exchange(wait, (59_000, poll(SEQ, 1_000)), (60_000, PENDING));
-    ends(wait, End::Decided(Outcome::Timeout), CANCEL);
+    assert_ends_with(wait, End::Decided(Outcome::Timeout), CANCEL);
 }
 
 #[test]
-fn failed_polls_are_repeated_within_the_patience_and_the_deadline() {
+fn failed_polls_are_retried_until_the_failure_timeout_or_deadline() {
     let away = Fault::unavailable("away");
     let denied = Fault::new(Code::Denied, "revoked");
     let wait = &mut Wait::new(ID, LIMITS);
-    assert!(survives(wait, 0, 20_000, &away), "the machine may have slept");
+    assert!(continues_after_failure(wait, 0, 20_000, &away), "the machine may have slept");
     exchange(wait, (20_100, poll(ID, 3_000)), (23_100, PENDING));
-    assert!(survives(wait, 23_100, 28_000, &away));
+    assert!(continues_after_failure(wait, 23_100, 28_000, &away));
     assert_eq!(wait.next(ms(28_000)), Next::Idle(Some(ms(28_100))));
-    assert!(survives(wait, 28_100, 33_000, &away));
-    assert!(!survives(wait, 33_100, 33_100, &away));
+    assert!(continues_after_failure(wait, 28_100, 33_000, &away));
+    assert!(!continues_after_failure(wait, 33_100, 33_100, &away));
     assert_eq!(wait.withdrawal(), Some(Withdrawal::Cancel(ID)));
-    assert!(!survives(&mut Wait::new(ID, LIMITS), 64_000, 64_950, &away));
-    assert!(!survives(&mut Wait::new(ID, LIMITS), 0, 1, &denied));
+    assert!(!continues_after_failure(&mut Wait::new(ID, LIMITS), 64_000, 64_950, &away));
+    assert!(!continues_after_failure(&mut Wait::new(ID, LIMITS), 0, 1, &denied));
 }
 
 #[test]
-fn renewals_go_on_beside_a_poll_that_hangs() {
-    let wait = &mut resumed(take(&["a"], Status::Queued), LIMITS, 0);
+fn renewals_continue_while_a_poll_hangs() {
+    let wait = &mut resumed_wait(take(&["a"], Status::Queued), LIMITS, 0);
     assert_eq!(wait.next(ms(0)), Next::Call(poll(ID, 3_000)));
     assert_eq!(wait.next(ms(0)), Next::Idle(Some(ms(3_000))));
     assert_eq!([wait.next(ms(3_000)), wait.next(ms(4_000))], [RENEW, Next::Idle(None)]);
     wait.on_renewal_result(Err(&Fault::unknown("no answer")), ms(4_125));
     assert_eq!(wait.next(ms(4_125)), Next::Idle(Some(ms(4_425))));
     assert_eq!(wait.next(ms(4_425)), RENEW);
-    // The lease of a session that is long, or of another level, does not slow them down.
+    // A longer lease in the reply, such as that of the session or another level, does not slow down
+    // the renewals.
     wait.on_renewal_result(Ok(Some(HOUR)), ms(4_500));
     assert_eq!(wait.next(ms(4_500)), Next::Idle(Some(ms(7_425))));
 }
 
 #[test]
-fn the_poll_tells_why_a_session_has_ended() {
-    let wait = &mut resumed(take(&["a"], Status::Queued), LIMITS, 0);
+fn poll_reports_the_outcome_after_a_renewal_finds_the_session_ended() {
+    let wait = &mut resumed_wait(take(&["a"], Status::Queued), LIMITS, 0);
     assert_eq!([wait.next(ms(3_000)), wait.next(ms(3_000))], [Next::Call(poll(ID, 3_000)), RENEW]);
     wait.on_renewal_result(Ok(None), ms(3_050));
     assert_eq!(wait.next(ms(9_000)), Next::Idle(None));
-    wait.on_reply(done(Outcome::Deadlock(Vec::new())), ms(9_000));
-    ends(wait, End::Decided(Outcome::Deadlock(Vec::new())), CLOSE);
+    wait.on_reply(done_reply(Outcome::Deadlock(Vec::new())), ms(9_000));
+    assert_ends_with(wait, End::Decided(Outcome::Deadlock(Vec::new())), CLOSE);
 }
 
 #[test]
-fn an_unknown_request_is_sent_again_only_in_a_session_that_outlasts_it() {
+fn unknown_request_is_resent_only_in_a_long_lived_session() {
     let wait = &mut Wait::ask(request(), SESSION, None, LIMITS);
-    exchange(wait, (0, Call::Ask(request())), (5, queued()));
+    exchange(wait, (0, Call::Ask(request())), (5, queued_reply()));
     exchange(wait, (5, poll(SEQ, 3_000)), (10, UNKNOWN));
     assert_eq!(wait.next(ms(10)), Next::Idle(Some(ms(105))));
     let refused = &mut wait.clone();
-    assert!(!survives(refused, 105, 110, &Fault::unavailable("away")));
+    assert!(!continues_after_failure(refused, 105, 110, &Fault::unavailable("away")));
     assert_eq!(refused.withdrawal(), CANCEL, "a copy of the first attempt may still arrive");
-    exchange(wait, (105, Call::Ask(request())), (110, queued()));
+    exchange(wait, (105, Call::Ask(request())), (110, queued_reply()));
     exchange(wait, (60_000, poll(SEQ, 0)), (60_005, UNKNOWN));
-    ends(wait, End::Decided(Outcome::Timeout), CANCEL);
+    assert_ends_with(wait, End::Decided(Outcome::Timeout), CANCEL);
 
-    let wait = &mut resumed(take(&["a"], Status::Queued), LIMITS, 0);
+    let wait = &mut resumed_wait(take(&["a"], Status::Queued), LIMITS, 0);
     exchange(wait, (0, poll(ID, 3_000)), (5, UNKNOWN));
-    ends(wait, End::Forgotten, CLOSE);
+    assert_ends_with(wait, End::Forgotten, CLOSE);
 }
 
 #[test]
-fn only_a_new_request_with_its_whole_lease_needs_no_confirmation() {
+fn only_a_new_request_granted_its_full_lease_skips_confirmation() {
     let first = |asked, may_be_repeated, now| {
         let status = Status::Granted { grants: grants(&["a"]), asked, may_be_repeated };
-        resumed(take(&["a"], status), LIMITS, now).next(ms(now))
+        resumed_wait(take(&["a"], status), LIMITS, now).next(ms(now))
     };
     let held = End::Held { grants: grants(&["a"]), lease: SHORT };
     assert_eq!(first(SHORT.ttl, false, 5), Next::End(held));
@@ -173,52 +174,52 @@ fn only_a_new_request_with_its_whole_lease_needs_no_confirmation() {
 }
 
 #[test]
-fn a_confirmed_lease_counts_from_its_request_and_must_not_be_over() {
+fn confirmed_lease_counts_from_the_send_time_and_must_not_have_expired() {
     let lease = Lease { confirmed: ms(2_000), ttl: ms(30_000) };
     for (answer, end) in [
-        ((2_005, renewed(30_000)), End::Held { grants: grants(&["a"]), lease }),
-        ((32_000, renewed(30_000)), End::Lapsed),
+        ((2_005, renewed_reply(30_000)), End::Held { grants: grants(&["a"]), lease }),
+        ((32_000, renewed_reply(30_000)), End::Lapsed),
         ((2_005, Reply::Outcome(Outcome::NotHolder { current: Vec::new() })), End::Lapsed),
     ] {
-        let wait = &mut resumed(take(&["a"], Status::Queued), LIMITS, 0);
-        exchange(wait, (0, poll(ID, 3_000)), (2_000, taken(grants(&["a"]))));
+        let wait = &mut resumed_wait(take(&["a"], Status::Queued), LIMITS, 0);
+        exchange(wait, (0, poll(ID, 3_000)), (2_000, taken_reply(grants(&["a"]))));
         assert_eq!(wait.next(ms(2_000)), Next::Call(renew_level("a")));
         assert_eq!(wait.next(ms(5_000)), Next::Idle(None), "no keep-alive begins another lease");
         wait.on_reply(answer.1, ms(answer.0));
-        ends(wait, end, CLOSE);
+        assert_ends_with(wait, end, CLOSE);
     }
 }
 
 #[test]
-fn a_group_is_validated_and_confirmed_by_a_grant_that_is_new() {
+fn lock_group_is_validated_and_then_confirmed_by_renewing_a_new_grant() {
     let mut both = grants(&["a", "b"]);
     both[0].count = 2;
     let wait = &mut Wait::ask(request(), SESSION, Some(SHORT), LIMITS);
-    exchange(wait, (0, Call::Ask(request())), (5, queued()));
-    exchange(wait, (5, poll(SEQ, 3_000)), (10, taken(both.clone())));
+    exchange(wait, (0, Call::Ask(request())), (5, queued_reply()));
+    exchange(wait, (5, poll(SEQ, 3_000)), (10, taken_reply(both.clone())));
     let lost = &mut wait.clone();
     exchange(lost, (10, Call::Validate(both.clone())), (15, Reply::Valid(false)));
-    ends(lost, End::PartlyLost, CANCEL);
+    assert_ends_with(lost, End::PartlyLost, CANCEL);
     exchange(wait, (10, Call::Validate(both.clone())), (15, Reply::Valid(true)));
-    exchange(wait, (15, renew_level("b")), (20, renewed(3_600_000)));
-    ends(wait, End::Held { grants: both, lease: Lease { confirmed: ms(15), ttl: HOUR } }, None);
+    exchange(wait, (15, renew_level("b")), (20, renewed_reply(3_600_000)));
+    assert_ends_with(wait, End::Held { grants: both, lease: Lease { confirmed: ms(15), ttl: HOUR } }, None);
 }
 
 #[test]
-fn a_cluster_without_levels_confirms_with_the_requests_that_it_has() {
+fn confirmation_falls_back_to_legacy_renewal_on_an_older_cluster() {
     let renew = Command::Renew { lock: name("a"), token: Token(5), ttl_ms: Some(3_600_000) };
     for (ttl, call, reply) in [
         (None, Call::KeepAlive(SESSION), Reply::KeptAlive(Some(HOUR))),
-        (Some(HOUR), Call::Confirm(renew), renewed(3_600_000)),
+        (Some(HOUR), Call::Confirm(renew), renewed_reply(3_600_000)),
     ] {
-        let wait = &mut resumed(Take { ttl, ..take(&["a"], Status::Queued) }, LIMITS, 0);
-        exchange(wait, (0, poll(ID, 3_000)), (5, done(Outcome::Granted(grants(&["a"])))));
+        let wait = &mut resumed_wait(Take { ttl, ..take(&["a"], Status::Queued) }, LIMITS, 0);
+        exchange(wait, (0, poll(ID, 3_000)), (5, done_reply(Outcome::Granted(grants(&["a"])))));
         let too_new = Fault::new(Code::Incompatible, "too new");
-        assert!(survives(wait, 5, 10, &too_new));
-        assert!(!survives(&mut wait.clone(), 10, 15, &too_new));
+        assert!(continues_after_failure(wait, 5, 10, &too_new));
+        assert!(!continues_after_failure(&mut wait.clone(), 10, 15, &too_new));
         exchange(wait, (10, call), (15, reply));
         let lease = Lease { confirmed: ms(10), ttl: HOUR };
-        ends(wait, End::Held { grants: grants(&["a"]), lease }, CLOSE);
+        assert_ends_with(wait, End::Held { grants: grants(&["a"]), lease }, CLOSE);
     }
 }
 
@@ -226,34 +227,34 @@ fn a_cluster_without_levels_confirms_with_the_requests_that_it_has() {
 fn grants_of_another_request_are_neither_renewed_nor_released() {
     let shared = vec![Grant { mode: Mode::Shared, ..grants(&["a"]).remove(0) }];
     for other in [grants(&["b"]), grants(&["a", "b"]), shared] {
-        let wait = &mut resumed(take(&["a"], Status::Queued), LIMITS, 0);
-        exchange(wait, (0, poll(ID, 3_000)), (5, taken(other)));
-        ends(wait, End::KeyReused, None);
+        let wait = &mut resumed_wait(take(&["a"], Status::Queued), LIMITS, 0);
+        exchange(wait, (0, poll(ID, 3_000)), (5, taken_reply(other)));
+        assert_ends_with(wait, End::KeyReused, None);
     }
 }
 
 #[test]
-fn a_ticket_leaves_with_a_fresh_lease() {
+fn parked_wait_ends_with_a_fresh_lease() {
     let ticket = |until| {
         let limits = Limits { until: ms(until), parks: true, ..LIMITS };
-        let mut wait = resumed(take(&[], Status::Queued), limits, 0);
+        let mut wait = resumed_wait(take(&[], Status::Queued), limits, 0);
         exchange(&mut wait, (0, poll(ID, until)), (until, PENDING));
         wait
     };
-    ends(&mut ticket(800), End::Parked { position: 2, lease: SHORT }, CLOSE);
+    assert_ends_with(&mut ticket(800), End::Parked { position: 2, lease: SHORT }, CLOSE);
     let wait = &mut ticket(1_000);
     let renewal = Call::KeepAlive(SESSION);
     exchange(wait, (1_000, renewal.clone()), (1_050, Reply::KeptAlive(Some(SHORT.ttl))));
-    ends(wait, End::Parked { position: 2, lease: Lease { confirmed: ms(1_000), ..SHORT } }, CLOSE);
+    assert_ends_with(wait, End::Parked { position: 2, lease: Lease { confirmed: ms(1_000), ..SHORT } }, CLOSE);
     let wait = &mut ticket(1_000);
     exchange(wait, (1_000, renewal), (1_050, Reply::KeptAlive(None)));
-    exchange(wait, (1_050, poll(ID, 0)), (1_055, done(Outcome::Timeout)));
-    ends(wait, End::Decided(Outcome::Timeout), CLOSE);
+    exchange(wait, (1_050, poll(ID, 0)), (1_055, done_reply(Outcome::Timeout)));
+    assert_ends_with(wait, End::Decided(Outcome::Timeout), CLOSE);
 }
 
 #[test]
-fn a_ticket_that_was_decided_is_not_renewed_before_its_outcome_is_known() {
-    let wait = &mut resumed(take(&[], Status::Decided), LIMITS, 5_000);
+fn decided_request_is_not_renewed_before_its_outcome_is_known() {
+    let wait = &mut resumed_wait(take(&[], Status::Decided), LIMITS, 5_000);
     assert_eq!(wait.next(ms(5_000)), Next::Call(poll(ID, 3_000)));
     assert_eq!(wait.next(ms(5_000)), Next::Idle(None));
     wait.on_reply(PENDING, ms(5_010));
@@ -261,17 +262,17 @@ fn a_ticket_that_was_decided_is_not_renewed_before_its_outcome_is_known() {
 }
 
 #[test]
-fn a_request_is_withdrawn_unless_it_has_left_nothing_or_is_the_callers() {
+fn request_needs_withdrawal_unless_it_had_no_effect_or_was_decided() {
     for (fault, left) in [(Fault::unavailable("away"), None), (Fault::unknown("lost"), CANCEL)] {
         let wait = &mut Wait::ask(request(), SESSION, None, LIMITS);
         assert_eq!(wait.withdrawal(), CANCEL);
-        assert!(!survives(wait, 0, 5, &fault));
+        assert!(!continues_after_failure(wait, 0, 5, &fault));
         assert_eq!(wait.withdrawal(), left);
     }
     for outcome in [Outcome::Granted(grants(&["a"])), Outcome::Timeout] {
         let wait = &mut Wait::ask(request(), SESSION, None, LIMITS);
         exchange(wait, (0, Call::Ask(request())), (5, Reply::Outcome(outcome.clone())));
-        ends(wait, End::Decided(outcome), None);
+        assert_ends_with(wait, End::Decided(outcome), None);
     }
     let mut wait = Wait::new(ID, LIMITS);
     wait.on_session_opened(SESSION);

@@ -1,4 +1,4 @@
-//! L7 and its other side: nothing ends before its time, and nothing long after it.
+//! Checks that no lease ends early (L7), and that none outlives its deadline (L4).
 
 use dsync_core::lock::{
     Applied, Batch, Command, Event, EventKind, LockMachine, Outcome, SessionId,
@@ -9,8 +9,8 @@ use super::super::suite::Violation;
 use super::{Checkers, is_nested, violation};
 
 impl Checkers {
-    /// Cluster time as the rules T1-T3 say it, counted here once more.
-    pub(super) fn move_time(&mut self, at: LogPosition, batch: &Batch, applied: &Applied) {
+    /// Advances the checker's own cluster time according to rules T1 to T3.
+    pub(super) fn advance_time(&mut self, at: LogPosition, batch: &Batch, applied: &Applied) {
         let passed = at.t_ms.saturating_sub(self.now_ms);
         self.now_ms += passed;
         if std::mem::take(&mut self.stands_still) {
@@ -29,8 +29,8 @@ impl Checkers {
         }
     }
 
-    /// L7: no early expiry, whatever any clock says.
-    pub(super) fn leases_run_out(&mut self, event: &Event) -> Result<(), Violation> {
+    /// Checks that nothing expires early, regardless of any clock (L7).
+    pub(super) fn check_no_early_expiry(&mut self, event: &Event) -> Result<(), Violation> {
         let due = match &event.kind {
             EventKind::SessionExpired { session, .. } => {
                 let Some((since, ttl)) = self.leases.remove(session) else {
@@ -59,13 +59,14 @@ impl Checkers {
         Ok(())
     }
 
-    /// New and renewed leases.
+    /// Records new and renewed leases.
     pub(super) fn learn_leases(&mut self, batch: &Batch, applied: &Applied) {
         for (request, outcome) in batch.requests.iter().zip(&applied.outcomes) {
             if self.decided.contains_key(&request.key) || self.pending.contains_key(&request.key) {
                 continue;
             }
-            // A cancellation answers what became of its target, which is no news.
+            // A cancellation returns the earlier outcome of its target, which does not start a new
+            // lease.
             match outcome {
                 _ if matches!(request.command, Command::Cancel { .. }) => {}
                 Outcome::SessionOpened { session, ttl_ms }
@@ -81,7 +82,8 @@ impl Checkers {
         }
     }
 
-    /// What one level of a grant does may extend the leases of the others, and no answer tells.
+    /// Reads the leases of nested sessions from the machine, because an action on one level may
+    /// extend the other levels without any outcome reporting it.
     pub(super) fn learn_shared_leases(&mut self, machine: &LockMachine) {
         for view in machine.sessions(SessionId(0), 10_000).0 {
             if let Some(lease) = self.leases.get_mut(&view.session)
@@ -93,8 +95,9 @@ impl Checkers {
         }
     }
 
-    /// L4: what is due ends in the first entry after, so that who waits gets it.
-    pub(super) fn no_lease_outlives(&mut self, machine: &LockMachine) -> Result<(), Violation> {
+    /// Checks that every expired deadline is processed by the next entry, so that waiters get the
+    /// lock (L4).
+    pub(super) fn check_no_overdue_lease(&mut self, machine: &LockMachine) -> Result<(), Violation> {
         let live = machine.sessions(SessionId(0), 10_000).0;
         self.leases.retain(|id, _| live.iter().any(|view| view.session == *id));
         for view in live {

@@ -1,5 +1,5 @@
-//! The invariants as checkers that see only what clients and watchers see: entries, outcomes,
-//! events and views. Each names the one it guards.
+//! Invariant checkers that see only what clients and watchers see: entries, outcomes, events and
+//! views. Each checker names the invariant that it verifies.
 //!
 //! L3 (a resource that remembers the largest token refuses older ones) follows from L1 and is
 //! shown where there is a resource; L10 (linearizability) needs more than one client's view.
@@ -20,10 +20,10 @@ use dsync_core::raft::LogPosition;
 use super::history::{NESTED, name};
 use super::suite::Violation;
 
-/// A grant as the events tell of it. No event tells that it has passed on to another of the commands
-/// that share it, so it does not say which of them holds it.
+/// A grant as reconstructed from events. No event reports a transfer between the nested commands
+/// that share a grant, so this does not record which of them holds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Shadow {
+struct ObservedGrant {
     lock: Name,
     token: Token,
     session: SessionId,
@@ -38,10 +38,10 @@ struct Waiting {
     owner: Name,
 }
 
-/// What the checkers remember.
+/// The state that the checkers keep between entries.
 #[derive(Debug, Default)]
 pub(crate) struct Checkers {
-    /// The next entry only repeats a request.
+    /// Whether the next entry only repeats a request, and so must have no effect.
     pub(crate) expect_no_effect: bool,
     now_ms: u64,
     stands_still: bool,
@@ -49,11 +49,12 @@ pub(crate) struct Checkers {
     grace_until_ms: u64,
     last_token: Token,
     leases: BTreeMap<SessionId, (u64, u64)>,
-    /// Sessions that came from a backup. A later backup may bring them anew, with a full lease.
+    /// Sessions that were restored from a backup. A later backup may restore them again with a full
+    /// lease.
     brought: BTreeSet<SessionId>,
-    /// Of the sessions that were live after the last entry.
+    /// The owners of the sessions that were live after the last entry.
     owners: BTreeMap<SessionId, Name>,
-    held: Vec<Shadow>,
+    held: Vec<ObservedGrant>,
     revoked: BTreeMap<(Name, Token), u64>,
     pending: BTreeMap<RequestKey, Waiting>,
     decided: BTreeMap<RequestKey, Outcome>,
@@ -78,25 +79,25 @@ impl Checkers {
         machine: &LockMachine,
     ) -> Result<(), Violation> {
         let pending_before = self.pending.clone();
-        self.move_time(at, batch, applied);
+        self.advance_time(at, batch, applied);
         self.learn_downgrades(applied);
         for event in &applied.events {
-            self.grant_order(event)?;
-            self.leases_run_out(event)?;
-            self.exclusion(event, batch, applied)?;
+            self.check_token_order(event)?;
+            self.check_no_early_expiry(event)?;
+            self.check_mutual_exclusion(event, batch, applied)?;
         }
         self.learn_leases(batch, applied);
         self.learn_shared_leases(machine);
         let before = std::mem::replace(&mut self.locks, machine.list("", false, None, 10_000).0);
-        self.one_effect(batch, applied)?;
+        self.check_idempotency(batch, applied)?;
         self.learn_owners(machine);
-        self.views_agree()?;
-        self.no_lease_outlives(machine)?;
-        self.no_ghosts(machine)?;
-        self.nobody_overtakes(&before, &pending_before, applied)?;
-        waiting::cycles_are_real(&before, batch, applied)?;
-        self.no_cycle_stays()?;
-        self.nobody_waits_in_vain()
+        self.check_views_match_events()?;
+        self.check_no_overdue_lease(machine)?;
+        self.check_no_stale_waiters(machine)?;
+        self.check_fifo_order(&before, &pending_before, applied)?;
+        waiting::check_reported_cycles(&before, batch, applied)?;
+        self.check_no_undetected_deadlock()?;
+        self.check_no_grantable_waiter()
     }
 
     fn learn_owners(&mut self, machine: &LockMachine) {
@@ -104,17 +105,18 @@ impl Checkers {
         self.owners = sessions.into_iter().map(|view| (view.session, view.owner)).collect();
     }
 
-    /// A backup was restored: whoever held holds, whoever waited waits, and what came back excludes nobody.
-    pub(crate) fn restored(&mut self, machine: &LockMachine) -> Result<(), Violation> {
+    /// Checks the state after a restore: all holders and waiters remain, and no restored grant
+    /// conflicts with another grant.
+    pub(crate) fn check_restore(&mut self, machine: &LockMachine) -> Result<(), Violation> {
         let locks = machine.list("", false, None, 10_000).0;
         let holders = locks.iter().flat_map(|lock| lock.holders.iter().map(move |h| (lock, h)));
-        let now: Vec<Shadow> = holders.map(|(lock, h)| shadow(lock, h)).collect();
+        let now: Vec<ObservedGrant> = holders.map(|(lock, h)| observed_grant(lock, h)).collect();
         if let Some(lost) = self.held.iter().find(|held| !now.contains(held)) {
             return Err(violation("L2", format!("a backup took {lost:?}")));
         }
         for lock in &locks {
             let modes: Vec<Mode> = lock.holders.iter().map(|h| h.mode).collect();
-            if !fit(&modes) {
+            if !are_compatible(&modes) {
                 return Err(violation("L2", format!("a backup brought {lock:?}")));
             }
         }
@@ -129,23 +131,23 @@ impl Checkers {
         }
         // Time stands still until the next entry, which begins a term.
         (self.stands_still, self.term) = (true, 0);
-        self.no_ghosts(machine)
+        self.check_no_stale_waiters(machine)
     }
 
-    /// A downgrade is no event of its own: its outcome tells.
+    /// Records downgrades from their outcomes, because they produce no event.
     fn learn_downgrades(&mut self, applied: &Applied) {
         for outcome in &applied.outcomes {
             if let Outcome::Converted(grant) = outcome
                 && grant.mode == Mode::Shared
-                && let Some(held) = self.held.iter_mut().find(|s| s.is(&grant.lock, grant.token))
+                && let Some(held) = self.held.iter_mut().find(|s| s.has_lock_and_token(&grant.lock, grant.token))
             {
                 held.mode = Mode::Shared;
             }
         }
     }
 
-    /// L1: tokens strictly increase in the order of grants, and are never used again.
-    fn grant_order(&mut self, event: &Event) -> Result<(), Violation> {
+    /// Checks that tokens strictly increase in the order of grants, and are never reused (L1).
+    fn check_token_order(&mut self, event: &Event) -> Result<(), Violation> {
         let EventKind::Granted { grant, .. } = &event.kind else { return Ok(()) };
         if grant.token <= self.last_token {
             let new = grant.token.0;
@@ -156,9 +158,9 @@ impl Checkers {
         Ok(())
     }
 
-    /// L2: two grants that exclude each other never overlap, and a grant ends only by its owner's
-    /// will or by a named cause.
-    fn exclusion(
+    /// Checks that incompatible grants never overlap, and that a grant ends only at its owner's
+    /// request or for a reported reason (L2).
+    fn check_mutual_exclusion(
         &mut self,
         event: &Event,
         batch: &Batch,
@@ -166,7 +168,7 @@ impl Checkers {
     ) -> Result<(), Violation> {
         match &event.kind {
             EventKind::Granted { grant, owner, session } => {
-                let new = Shadow::new(&grant.lock, grant.token, grant.mode, (*session, owner));
+                let new = ObservedGrant::new(&grant.lock, grant.token, grant.mode, (*session, owner));
                 let converted = self.held.iter().position(|s| s.lock == new.lock);
                 if let Some(old) = converted.filter(|_| is_upgrade(grant, applied)) {
                     let old = self.held.remove(old);
@@ -177,16 +179,16 @@ impl Checkers {
                 self.held.push(new.clone());
                 let at: Vec<Mode> =
                     self.held.iter().filter(|s| s.lock == new.lock).map(|s| s.mode).collect();
-                if !fit(&at) {
+                if !are_compatible(&at) {
                     return Err(violation("L2", format!("{new:?} overlaps: {:?}", self.held)));
                 }
             }
             EventKind::Released { token, lock, why, .. } => {
-                let Some(place) = self.held.iter().position(|s| s.is(lock, *token)) else {
+                let Some(place) = self.held.iter().position(|s| s.has_lock_and_token(lock, *token)) else {
                     return Err(violation("L2", format!("{event:?} ends what nobody holds")));
                 };
                 let ended = self.held.remove(place);
-                if why == "released" && !is_nested(&ended.owner) && !was_asked(&ended, batch) {
+                if why == "released" && !is_nested(&ended.owner) && !was_release_requested(&ended, batch) {
                     let what = format!("{ended:?} was released though its owner did not ask");
                     return Err(violation("L2", what));
                 }
@@ -198,11 +200,11 @@ impl Checkers {
         Ok(())
     }
 
-    /// L2: views and events tell the same.
-    fn views_agree(&self) -> Result<(), Violation> {
+    /// Checks that the views show the same grants as the events reported (L2).
+    fn check_views_match_events(&self) -> Result<(), Violation> {
         let mut seen = Vec::new();
         for lock in &self.locks {
-            seen.extend(lock.holders.iter().map(|holder| shadow(lock, holder)));
+            seen.extend(lock.holders.iter().map(|holder| observed_grant(lock, holder)));
         }
         let mut told = self.held.clone();
         told.sort_by_key(|s| (s.lock.clone(), s.token));
@@ -214,35 +216,36 @@ impl Checkers {
     }
 }
 
-impl Shadow {
+impl ObservedGrant {
     fn new(lock: &Name, token: Token, mode: Mode, (session, owner): (SessionId, &Name)) -> Self {
         let (session, owner) =
             if is_nested(owner) { (SessionId(0), name(NESTED)) } else { (session, owner.clone()) };
         Self { lock: lock.clone(), token, session, owner, mode }
     }
 
-    fn is(&self, lock: &Name, token: Token) -> bool {
+    fn has_lock_and_token(&self, lock: &Name, token: Token) -> bool {
         self.lock == *lock && self.token == token
     }
 }
 
-fn shadow(lock: &LockView, holder: &Holder) -> Shadow {
-    Shadow::new(&lock.name, holder.token, holder.mode, (holder.session, &holder.owner))
+fn observed_grant(lock: &LockView, holder: &Holder) -> ObservedGrant {
+    ObservedGrant::new(&lock.name, holder.token, holder.mode, (holder.session, &holder.owner))
 }
 
-/// True for a command with ids. When its grants may end is judged by the reference model and `levels.rs`.
+/// Returns whether the owner is a nested command. The reference model and `levels.rs` check when
+/// its grants may end.
 fn is_nested(owner: &Name) -> bool {
     owner.as_str().starts_with(NESTED)
 }
 
-/// True when a new token is the answer to a conversion.
+/// Returns whether a grant is the result of a conversion in this entry.
 fn is_upgrade(grant: &Grant, applied: &Applied) -> bool {
     let mut outcomes = applied.outcomes.iter().chain(applied.settled.iter().map(|(_, o)| o));
     outcomes.any(|outcome| matches!(outcome, Outcome::Converted(to) if to == grant))
 }
 
-/// True when all these may hold together.
-fn fit(modes: &[Mode]) -> bool {
+/// Returns whether all these modes can be held at the same time.
+fn are_compatible(modes: &[Mode]) -> bool {
     let permits =
         |m: &Mode| if let Mode::Permits { take, of } = m { Some((*take, *of)) } else { None };
     if modes.len() <= 1 || modes.iter().all(|m| *m == Mode::Shared) {
@@ -253,8 +256,8 @@ fn fit(modes: &[Mode]) -> bool {
     taken.iter().all(|(_, of)| sum <= *of)
 }
 
-/// True when a request of the batch is the owner's wish to end the grant.
-fn was_asked(grant: &Shadow, batch: &Batch) -> bool {
+/// Returns whether the batch contains a request by the owner to end the grant.
+fn was_release_requested(grant: &ObservedGrant, batch: &Batch) -> bool {
     batch.requests.iter().any(|request| {
         let (session, detached) = match request.key {
             RequestKey::Session { session, .. } => (Some(session), false),

@@ -1,4 +1,4 @@
-//! L6 and L8: one request, one effect, and none after its end.
+//! Checks that each request takes effect once (L8), and leaves nothing behind when it ends (L6).
 
 use dsync_core::lock::{
     Applied, Batch, Command, LockMachine, Lookup, Outcome, Request, RequestKey, SessionId,
@@ -8,8 +8,8 @@ use super::super::suite::Violation;
 use super::{Checkers, Waiting, violation};
 
 impl Checkers {
-    /// L8: the same request gives the same answer, and acts once.
-    pub(super) fn one_effect(&mut self, batch: &Batch, applied: &Applied) -> Result<(), Violation> {
+    /// Checks that a repeated request gets the same answer and takes effect once (L8).
+    pub(super) fn check_idempotency(&mut self, batch: &Batch, applied: &Applied) -> Result<(), Violation> {
         if self.expect_no_effect && !(applied.events.is_empty() && applied.settled.is_empty()) {
             return Err(violation("L8", format!("{:?} acted again: {applied:?}", batch.requests)));
         }
@@ -59,11 +59,13 @@ impl Checkers {
                 Waiting { session, owner: owner.clone() }
             }
             Command::Convert { lock, token, .. } => {
-                // Two upgrades can wait at one lock if one of the grants is wounded: the token tells whose it is.
+                // Two upgrades can wait at one lock if one of the grants is wounded, so identify
+                // the waiter by its token.
                 let mut holders =
                     self.locks.iter().filter(|l| l.name == *lock).flat_map(|l| &l.holders);
                 let waiter = holders.find(|h| h.token == *token).map(|h| (h.session, &h.owner));
-                // If none is shown, it must be settled in this entry, or it has lost its place.
+                // If no holder has this token, the request must be settled in this entry. Otherwise
+                // a later check reports that it has lost its queue position.
                 let (session, owner) = waiter.unwrap_or((SessionId(0), lock));
                 Waiting { session, owner: owner.clone() }
             }
@@ -80,9 +82,9 @@ impl Checkers {
                 Ok(())
             }
             Some(first) if first == outcome => Ok(()),
-            // The client gave up its claim to the answer, or the session that kept it is over.
+            // The client no longer awaits the answer, or the session that stored it has ended.
             Some(_) if matches!(outcome, Outcome::StaleSeq | Outcome::SessionExpired) => Ok(()),
-            // Its client did not confirm the grant in time.
+            // The client did not confirm the grant in time.
             Some(Outcome::Taken { .. })
                 if *outcome == Outcome::Cancelled && matches!(key, RequestKey::Session { .. }) =>
             {
@@ -94,8 +96,8 @@ impl Checkers {
         }
     }
 
-    /// L6: whoever is shown waiting waits, once, and nobody else does.
-    pub(super) fn no_ghosts(&self, machine: &LockMachine) -> Result<(), Violation> {
+    /// Checks that the views list exactly the waiting requests, each of them once (L6).
+    pub(super) fn check_no_stale_waiters(&self, machine: &LockMachine) -> Result<(), Violation> {
         for lock in &self.locks {
             let total = lock.waiters.len();
             for w in &lock.waiters {
@@ -132,7 +134,7 @@ impl Checkers {
             }
         }
         let counts = machine.counts();
-        // An entry of a lock that nothing is left of shows nowhere but here.
+        // A leaked entry for an unused lock is visible only in these counts.
         if counts.tickets != self.pending.len() || counts.locks != self.locks.len() {
             return Err(violation("L6", format!("{counts:?}, {} wait", self.pending.len())));
         }

@@ -1,4 +1,5 @@
-//! L4, L5 and L9: the order of queues, and no end to none of them.
+//! Checks that waiters are granted promptly (L4) and in order (L5), and that deadlocks are detected
+//! exactly (L9).
 
 use std::collections::BTreeMap;
 
@@ -9,19 +10,19 @@ use dsync_core::lock::{
 use dsync_core::protocol::name::Name;
 
 use super::super::suite::Violation;
-use super::{Checkers, Waiting, conflict, fit, is_nested, is_upgrade, violation};
+use super::{Checkers, Waiting, conflict, are_compatible, is_nested, is_upgrade, violation};
 
-fn same(a: &Waiter, b: &Waiter) -> bool {
+fn is_same_owner(a: &Waiter, b: &Waiter) -> bool {
     a.session == b.session && a.owner == b.owner
 }
 
-fn view<'a>(locks: &'a [LockView], name: &Name) -> Option<&'a LockView> {
+fn find_lock_view<'a>(locks: &'a [LockView], name: &Name) -> Option<&'a LockView> {
     locks.iter().find(|lock| lock.name == *name)
 }
 
 impl Checkers {
-    /// L5: nobody is granted what one who waited before, and still waits, cannot share with him.
-    pub(super) fn nobody_overtakes(
+    /// Checks that no grant overtakes an earlier incompatible request that is still waiting (L5).
+    pub(super) fn check_fifo_order(
         &self,
         before: &[LockView],
         pending_before: &BTreeMap<RequestKey, Waiting>,
@@ -29,16 +30,16 @@ impl Checkers {
     ) -> Result<(), Violation> {
         for event in &applied.events {
             let EventKind::Granted { grant, owner, session } = &event.kind else { continue };
-            let (Some(was), Some(is)) = (view(before, &grant.lock), view(&self.locks, &grant.lock))
+            let (Some(was), Some(is)) = (find_lock_view(before, &grant.lock), find_lock_view(&self.locks, &grant.lock))
             else {
                 continue;
             };
             let of_grantee = |s: SessionId, o: &Name| s == *session && o == owner;
             if is_upgrade(grant, applied) {
-                continue; // an upgrade goes before all
+                continue; // Upgrades take priority over all waiters.
             }
             let place = was.waiters.iter().find(|w| of_grantee(w.session, &w.owner));
-            for passed in was.waiters.iter().filter(|w| is.waiters.iter().any(|o| same(o, w))) {
+            for passed in was.waiters.iter().filter(|w| is.waiters.iter().any(|o| is_same_owner(o, w))) {
                 let still = pending_before.iter().any(|(key, p)| {
                     p.session == passed.session
                         && p.owner == passed.owner
@@ -59,11 +60,12 @@ impl Checkers {
         Ok(())
     }
 
-    /// L9: every cycle was reported: among those who wait now, someone can always go on.
-    pub(super) fn no_cycle_stays(&self) -> Result<(), Violation> {
+    /// Checks that no deadlock goes unreported: among the current waiters, one can always make
+    /// progress (L9).
+    pub(super) fn check_no_undetected_deadlock(&self) -> Result<(), Violation> {
         let mut stuck: Vec<(SessionId, Name)> =
             self.pending.values().map(|p| (p.session, p.owner.clone())).collect();
-        stuck.retain(|who| !self.counts_on_a_revoked_grant(who));
+        stuck.retain(|who| !self.depends_on_revoked_grant(who));
         loop {
             let count = stuck.len();
             let snapshot = stuck.clone();
@@ -77,8 +79,8 @@ impl Checkers {
         }
     }
 
-    /// L4: whoever could be granted now is.
-    pub(super) fn nobody_waits_in_vain(&self) -> Result<(), Violation> {
+    /// Checks that no request is still waiting although it could be granted (L4).
+    pub(super) fn check_no_grantable_waiter(&self) -> Result<(), Violation> {
         for waiting in self.pending.values() {
             let who = (waiting.session, waiting.owner.clone());
             if !self.is_blocked(&who, None) {
@@ -88,15 +90,15 @@ impl Checkers {
         Ok(())
     }
 
-    /// True for one who waits to enter again, or to upgrade, what is being taken from him: that
+    /// Returns whether the owner waits to re-enter or upgrade a grant that is being revoked. Such a
     /// wait ends with the grant.
-    fn counts_on_a_revoked_grant(&self, who: &(SessionId, Name)) -> bool {
+    fn depends_on_revoked_grant(&self, who: &(SessionId, Name)) -> bool {
         let waiters = self.locks.iter().flat_map(|l| l.waiters.iter().map(move |w| (l, w)));
         let mut own = waiters.filter(|(_, w)| w.session == who.0 && w.owner == who.1);
         own.any(|(lock, w)| {
             let names = w.group.iter().chain(w.upgrade.then_some(&lock.name));
-            names.filter_map(|name| view(&self.locks, name)).any(|lock| {
-                let enters = is_nested(&who.1) && !lock.waiters.iter().any(|o| same(o, w));
+            names.filter_map(|name| find_lock_view(&self.locks, name)).any(|lock| {
+                let enters = is_nested(&who.1) && !lock.waiters.iter().any(|o| is_same_owner(o, w));
                 let own = |h: &&Holder| enters || h.session == who.0 && h.owner == who.1;
                 lock.holders.iter().filter(own).any(|h| self.is_revoked(lock, h))
             })
@@ -107,7 +109,8 @@ impl Checkers {
         self.revoked.contains_key(&(lock.name.clone(), holder.token))
     }
 
-    /// True when some lock is closed to that waiter, counting all others or only `stuck` ones.
+    /// Returns whether the waiter is blocked at any lock. If `stuck` is given, only those owners
+    /// count as blockers.
     fn is_blocked(&self, who: &(SessionId, Name), stuck: Option<&[(SessionId, Name)]>) -> bool {
         let counts = |session: SessionId, owner: &Name| {
             stuck.is_none_or(|stuck| stuck.iter().any(|s| s.0 == session && s.1 == *owner))
@@ -120,7 +123,7 @@ impl Checkers {
             };
             let waiter = &lock.waiters[place];
             if stuck.is_none() && lock.delay.is_some() {
-                return true; // what is delayed does not show
+                return true; // The view does not show the mode of a delayed grant.
             }
             let holders = lock
                 .holders
@@ -132,13 +135,14 @@ impl Checkers {
             let mut modes: Vec<Mode> = holders.map(|h| h.mode).collect();
             modes.extend(ahead.map(|w| w.mode));
             modes.push(waiter.mode);
-            !fit(&modes)
+            !are_compatible(&modes)
         })
     }
 }
 
-/// L9: no victim without a cycle: each step is true, and the last leads to the first.
-pub(super) fn cycles_are_real(
+/// Checks that each reported deadlock is a real cycle: every step is valid, and the last leads back
+/// to the first (L9).
+pub(super) fn check_reported_cycles(
     before: &[LockView],
     batch: &Batch,
     applied: &Applied,
@@ -158,22 +162,24 @@ pub(super) fn cycles_are_real(
         {
             return Err(violation("L9", format!("{cycle:?} is not of {owner}")));
         }
-        // What was true in the middle of an entry cannot be seen from outside.
+        // Intermediate states within an entry are not observable, so check the steps only if the
+        // entry did nothing else.
         let alone = batch.requests.len() == 1
             && applied.settled.is_empty()
             && matches!(applied.events.as_slice(), [e] if matches!(e.kind, EventKind::Deadlock(_)));
-        if alone && !cycle.iter().all(|step| is_true(step, step == first, before)) {
+        if alone && !cycle.iter().all(|step| is_valid_cycle_step(step, step == first, before)) {
             return Err(violation("L9", format!("{cycle:?} is not true of {before:?}")));
         }
     }
     Ok(())
 }
 
-/// True when the step's waiter waits (the first one only asks) and its holder is in the way.
-fn is_true(step: &CycleStep, first: bool, locks: &[LockView]) -> bool {
-    let Some(lock) = view(locks, &step.lock) else { return false };
+/// Returns whether the step's waiter is waiting and its holder blocks it. The first step's waiter
+/// is the refused request, which is not queued.
+fn is_valid_cycle_step(step: &CycleStep, first: bool, locks: &[LockView]) -> bool {
+    let Some(lock) = find_lock_view(locks, &step.lock) else { return false };
     let waits = first || lock.waiters.iter().any(|w| w.owner == step.waiter);
-    // A command inside the holder stands for it.
+    // A nested command may be reported in place of the holder that encloses it.
     let is_for =
         |owner: &Name| *owner == step.holder || is_nested(owner) && is_nested(&step.holder);
     let in_way = lock.holders.iter().any(|h| is_for(&h.owner))

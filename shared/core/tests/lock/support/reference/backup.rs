@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use dsync_core::lock::{Mode, SessionId};
 
-use super::{HeldGrant, Keeper, Reference, Session, go_together};
+use super::{HeldGrant, Keeper, Reference, Session, are_compatible};
 
 impl Reference {
-    /// A backup is restored, and the counters go on from `floor`. Only the first restore of another
-    /// cluster's backup brings anything: that is `foreign`.
+    /// Restores a backup, and continues the counters from `floor`. Only the first restore of
+    /// another cluster's backup adds any state, and that backup is passed as `foreign`.
     pub(crate) fn restore(&mut self, foreign: Option<&Self>, floor: u64) {
         (self.last_token, self.last_session, self.term) = (floor, floor, 0);
         let Some(backup) = foreign else { return };
@@ -52,6 +52,6 @@ impl Reference {
             (Mode::Permits { of, .. }, Mode::Permits { of: theirs, .. }) => of != theirs,
             _ => false,
         };
-        !tokens.contains(&grant.token) && go_together(&modes) && !all.any(disagrees)
+        !tokens.contains(&grant.token) && are_compatible(&modes) && !all.any(disagrees)
     }
 }

@@ -1,4 +1,4 @@
-//! Commands inside others, and their levels of a grant.
+//! Nested commands and their levels of a grant in the reference model.
 
 use dsync_core::lock::{EventKind, Grant, LockSpec, Outcome, SessionId, Token};
 use dsync_core::protocol::name::Name;
@@ -7,7 +7,7 @@ use super::requests::covers;
 use super::{HeldGrant, Keeper, Reference, Session, Standing, Ticket};
 
 impl Session {
-    pub(super) fn is_kept_by_token(&self) -> bool {
+    pub(super) fn is_renewed_by_token(&self) -> bool {
         self.keeper == Keeper::Token && self.then == 0
     }
 }
@@ -19,8 +19,8 @@ impl HeldGrant {
 }
 
 impl Reference {
-    /// The other sessions whose own ids a session names, the outermost first.
-    pub(super) fn around(&self, id: SessionId) -> Vec<SessionId> {
+    /// Returns the sessions of the commands that enclose this session's command, outermost first.
+    pub(super) fn enclosing_sessions(&self, id: SessionId) -> Vec<SessionId> {
         let mut found = Vec::new();
         for named in self.session(id).into_iter().flat_map(|s| &s.line) {
             let others = self.sessions.iter().filter(|s| s.id != id);
@@ -32,26 +32,26 @@ impl Reference {
         found
     }
 
-    /// The grant that a request for a lock would enter.
-    pub(super) fn entry(&self, ticket: &Ticket, lock: &Name) -> Option<&HeldGrant> {
+    /// Returns the grant that a request for `lock` would re-enter, if any.
+    pub(super) fn reenterable_grant(&self, ticket: &Ticket, lock: &Name) -> Option<&HeldGrant> {
         let of = |id| self.grants.iter().find(|g| g.lock == *lock && g.levels().contains(&id));
         let own = self.held_by(ticket.session, &ticket.owner, lock);
-        own.or_else(|| self.around(ticket.session).into_iter().find_map(of))
+        own.or_else(|| self.enclosing_sessions(ticket.session).into_iter().find_map(of))
     }
 
     pub(super) fn can_enter(&self, ticket: &Ticket, want: &LockSpec) -> bool {
-        self.entry(ticket, &want.lock).is_some_and(|held| covers(held.mode, want.mode))
+        self.reenterable_grant(ticket, &want.lock).is_some_and(|held| covers(held.mode, want.mode))
     }
 
-    /// A lock that a request counts on entering, and cannot.
-    pub(super) fn lost_entry(&self, ticket: &Ticket) -> Option<Outcome> {
+    /// Returns a refusal if the request can no longer re-enter a lock that it depends on.
+    pub(super) fn refuse_if_reentry_lost(&self, ticket: &Ticket) -> Option<Outcome> {
         let entered = ticket.wants.iter().filter(|(_, standing)| *standing == Standing::Held);
         let lost = entered.map(|(want, _)| want).find(|want| !self.can_enter(ticket, want));
         lost.map(|want| self.not_holder(&want.lock))
     }
 
     pub(super) fn enter(&mut self, ticket: &Ticket, lock: &Name) -> Grant {
-        let token = self.entry(ticket, lock).unwrap().token;
+        let token = self.reenterable_grant(ticket, lock).unwrap().token;
         let held = self.held_mut(lock, token).unwrap();
         held.count += 1;
         if held.session != ticket.session {
@@ -61,16 +61,16 @@ impl Reference {
         Grant { lock: lock.clone(), mode: held.mode, token, count: held.count }
     }
 
-    /// True if a grant cannot be released while this request waits.
+    /// Returns whether a grant cannot be released while this request waits.
     pub(super) fn is_held_up_by(&self, grant: &HeldGrant, ticket: &Ticket) -> bool {
-        let around = self.around(ticket.session);
+        let around = self.enclosing_sessions(ticket.session);
         (grant.session, &grant.owner) == (ticket.session, &ticket.owner)
             || grant.guests.contains(&ticket.session)
             || grant.levels().iter().any(|level| around.contains(level))
     }
 
-    /// The request, counting on all that it can enter now.
-    pub(super) fn entering(&self, ticket: &Ticket) -> Ticket {
+    /// Returns a copy of the ticket in which all locks that it can now re-enter are marked as held.
+    pub(super) fn with_reentrant_locks(&self, ticket: &Ticket) -> Ticket {
         let mut entering = ticket.clone();
         for (want, standing) in &mut entering.wants {
             if *standing == Standing::Queued && self.can_enter(ticket, want) {
@@ -80,14 +80,15 @@ impl Reference {
         entering
     }
 
-    /// Puts the oldest request right that has lost an entry, or gained one.
-    pub(super) fn stand_again(&mut self) -> bool {
+    /// Refuses or updates the oldest request that has lost or gained a lock to re-enter. Returns
+    /// whether there was one.
+    pub(super) fn recheck_next_request(&mut self) -> bool {
         for (place, ticket) in self.tickets.clone().into_iter().enumerate() {
-            if let Some(refusal) = self.lost_entry(&ticket) {
+            if let Some(refusal) = self.refuse_if_reentry_lost(&ticket) {
                 self.settle(ticket.id, refusal);
                 return true;
             }
-            let entering = self.entering(&ticket);
+            let entering = self.with_reentrant_locks(&ticket);
             if entering.wants != ticket.wants {
                 self.tickets[place] = entering;
                 return true;
@@ -96,9 +97,9 @@ impl Reference {
         false
     }
 
-    /// Refuses a request that waits for ever, if there is any.
+    /// Refuses one deadlocked request, and returns whether there was one.
     pub(super) fn break_cycle(&mut self) -> bool {
-        let stuck = self.stuck(&[]);
+        let stuck = self.stuck_tickets(&[]);
         let chosen = self.victims.iter().find_map(|key| stuck.iter().find(|t| t.key == *key));
         let Some(id) = chosen.or(stuck.last()).map(|t| t.id) else { return false };
         self.event(EventKind::Deadlock(Vec::new()));
@@ -106,7 +107,7 @@ impl Reference {
         true
     }
 
-    pub(super) fn pass_on(&mut self, lock: &Name, token: Token) {
+    pub(super) fn transfer_grant(&mut self, lock: &Name, token: Token) {
         let heir = self.held(lock, token).unwrap().guests[0];
         let owner = self.session(heir).unwrap().owner.clone();
         let held = self.held_mut(lock, token).unwrap();
@@ -114,13 +115,13 @@ impl Reference {
         held.count -= 1;
     }
 
-    fn kept_by_token(&self, held: &HeldGrant) -> Vec<&Session> {
+    fn levels_renewed_by_token(&self, held: &HeldGrant) -> Vec<&Session> {
         let levels = held.levels().into_iter().map(|id| self.session(id).unwrap());
-        levels.filter(|session| session.is_kept_by_token()).collect()
+        levels.filter(|session| session.is_renewed_by_token()).collect()
     }
 
-    pub(super) fn release_first(&mut self, held: &HeldGrant) -> Outcome {
-        let mut levels: Vec<Session> = self.kept_by_token(held).into_iter().cloned().collect();
+    pub(super) fn release_earliest_level(&mut self, held: &HeldGrant) -> Outcome {
+        let mut levels: Vec<Session> = self.levels_renewed_by_token(held).into_iter().cloned().collect();
         levels.sort_by_key(|s| (s.expires, s.id));
         if let Some(first) = held.expired.first() {
             self.forget_expired(held, *first);
@@ -156,32 +157,34 @@ impl Reference {
         held.renewed &= !held.expired.is_empty();
     }
 
-    /// The grant with that token, or what a conversion has made of it for a command with ids.
-    fn named(&self, (lock, token): (&Name, Token), id: SessionId) -> Option<HeldGrant> {
+    /// Returns the grant with this token, or its converted successor if the nested session `id` has
+    /// a level in it.
+    fn find_current_grant(&self, (lock, token): (&Name, Token), id: SessionId) -> Option<HeldGrant> {
         let has_line = self.session(id).is_some_and(|s| !s.line.is_empty());
         let mut later = self.grants.iter().filter(|g| g.lock == *lock && g.token > token);
         later.find(|g| has_line && g.levels().contains(&id)).or(self.held(lock, token)).cloned()
     }
 
-    /// A keep-alive for a session that converts a grant is for its other levels too.
+    /// Extends a keep-alive to the other levels of any grant that the session is waiting to
+    /// convert.
     pub(super) fn keep_levels_alive(&mut self, id: SessionId) {
         let converts = |g: &&HeldGrant| {
             let mut own = self.tickets.iter().filter(|t| t.session == id).flat_map(|t| &t.wants);
             g.session == id && own.any(|(w, s)| w.lock == g.lock && *s == Standing::Upgrade)
         };
-        let levels = self.grants.iter().filter(converts).flat_map(|g| self.kept_by_token(g));
+        let levels = self.grants.iter().filter(converts).flat_map(|g| self.levels_renewed_by_token(g));
         for level in levels.map(|s| s.id).collect::<Vec<_>>() {
             self.keep_alive(level);
         }
     }
 
     pub(super) fn release_level(&mut self, lock: &Name, token: Token, id: SessionId) -> Outcome {
-        let Some(held) = self.named((lock, token), id) else { return self.not_holder(lock) };
+        let Some(held) = self.find_current_grant((lock, token), id) else { return self.not_holder(lock) };
         if !held.levels().contains(&id) {
             self.forget_expired(&held, id);
             self.not_holder(lock)
-        } else if held.renewed && self.session(id).unwrap().is_kept_by_token() {
-            self.release_first(&held)
+        } else if held.renewed && self.session(id).unwrap().is_renewed_by_token() {
+            self.release_earliest_level(&held)
         } else {
             self.end_level(&held, id)
         }
@@ -195,8 +198,8 @@ impl Reference {
         }
         self.lost_something.push(id);
         if id == held.session {
-            self.pass_on(lock, token);
-            self.end_dependents(held);
+            self.transfer_grant(lock, token);
+            self.end_dependent_request(held);
         } else {
             let now = self.held_mut(lock, token).unwrap();
             now.guests.retain(|guest| *guest != id);
@@ -207,7 +210,7 @@ impl Reference {
 
     pub(super) fn renew_all(&mut self, lock: &Name, token: Token, ttl: Option<u64>) -> Outcome {
         let Some(held) = self.held(lock, token).cloned() else { return self.not_holder(lock) };
-        let mut levels: Vec<_> = self.kept_by_token(&held).iter().map(|s| s.id).collect();
+        let mut levels: Vec<_> = self.levels_renewed_by_token(&held).iter().map(|s| s.id).collect();
         if levels.is_empty() && held.expired.is_empty() {
             levels.push(held.session);
         }
@@ -224,7 +227,7 @@ impl Reference {
         session: SessionId,
         ttl: Option<u64>,
     ) -> Outcome {
-        if !self.named((lock, token), session).is_some_and(|held| held.levels().contains(&session))
+        if !self.find_current_grant((lock, token), session).is_some_and(|held| held.levels().contains(&session))
         {
             return self.not_holder(lock);
         }

@@ -1,5 +1,5 @@
-//! The lock machine once more, written for the eye: linear scans over plain lists, no index, no
-//! shortcut. It shares nothing with the real one but the types of the contract.
+//! A reference implementation of the lock machine, written for readability with linear scans over
+//! plain lists. It shares only the public types with the real machine.
 
 mod backup;
 mod levels;
@@ -21,15 +21,15 @@ struct Session {
     owner: Name,
     meta: String,
     ttl: u64,
-    /// The lease after the next keep-alive, once its only request was granted; 0: as it is.
+    /// The lease duration that starts with the first keep-alive after the grant. 0 means no change.
     then: u64,
     ephemeral: bool,
     expires: u64,
     floor: u64,
-    /// Below the floor, awaited, and not seen yet.
+    /// Sequence numbers below the floor that the client awaits, but that have not arrived yet.
     open: Vec<u64>,
     saved: Vec<(u64, Outcome)>,
-    /// Ids of the commands around it, and its own.
+    /// The ids of the enclosing commands, followed by this command's id.
     line: Vec<u128>,
     keeper: Keeper,
     short: Option<ShortLease>,
@@ -43,7 +43,7 @@ struct ShortLease {
     requests: Vec<u64>,
 }
 
-/// What a request with a session's key has come as.
+/// The kind of acquire command that created a ticket with a session key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Plain,
@@ -70,7 +70,7 @@ struct HeldGrant {
     age: u64,
     hold_until: Option<u64>,
     wound: Option<(Name, u64)>,
-    /// Sessions that have entered it, the oldest first.
+    /// The sessions that have re-entered the grant, oldest first.
     guests: Vec<SessionId>,
     /// Levels that have expired, and whether a renewal by token was confirmed beside one.
     expired: Vec<SessionId>,
@@ -100,7 +100,7 @@ struct Ticket {
     session: SessionId,
     owner: Name,
     wants: Vec<(LockSpec, Standing)>,
-    /// By wound-wait.
+    /// Whether the request uses wound-wait.
     wounds: bool,
     since: u64,
     until: u64,
@@ -127,12 +127,13 @@ pub(crate) struct Reference {
     remembered: Vec<(RequestKey, Outcome)>,
     applied: Applied,
     lost_something: Vec<SessionId>,
-    /// The requests that the machine has refused to break cycles: which of a cycle is its choice.
+    /// The requests that the real machine refused in order to break cycles. The model follows its
+    /// choice of victim.
     victims: Vec<RequestKey>,
 }
 
-/// What may be held at the same time.
-fn go_together(modes: &[Mode]) -> bool {
+/// Returns whether all these modes can be held at the same time.
+fn are_compatible(modes: &[Mode]) -> bool {
     if let [Mode::Exclusive | Mode::Shared] = modes {
         return true;
     }
@@ -172,7 +173,7 @@ impl Reference {
             let left = self.keep_alive(*id);
             self.applied.keep_alives.push(left);
         }
-        self.end_what_is_due();
+        self.process_deadlines();
         for request in &batch.requests {
             let outcome = self.request(request);
             self.applied.outcomes.push(outcome);
@@ -220,8 +221,9 @@ impl Reference {
         Some(session.expires - now)
     }
 
-    /// First what takes grants, in order of time; then delays and waits, in order of time.
-    fn end_what_is_due(&mut self) {
+    /// Processes expired deadlines in order of time: first those that revoke grants, then lock
+    /// delays and waits.
+    fn process_deadlines(&mut self) {
         let now = self.now;
         if now >= self.no_expiry_before {
             let mut due = Vec::new();
@@ -248,7 +250,7 @@ impl Reference {
                     }
                     (_, Some(lock)) => {
                         let wound = self.held(&lock, token).and_then(|h| h.wound.clone());
-                        if let Some((by, _)) = wound.filter(|_| !self.heals(&lock, token)) {
+                        if let Some((by, _)) = wound.filter(|_| !self.lift_wound(&lock, token)) {
                             self.end_grant(&lock, token, &format!("wounded by {by}"), None);
                         }
                     }
@@ -268,7 +270,7 @@ impl Reference {
 
     fn finish(&mut self) {
         self.serve();
-        while self.stand_again() || self.break_cycle() {
+        while self.recheck_next_request() || self.break_cycle() {
             self.serve();
         }
         let mut ids = std::mem::take(&mut self.lost_something);
@@ -298,7 +300,7 @@ impl Reference {
         if session.keeper == Keeper::Cluster {
             return self.end_session(id, &Outcome::Cancelled, |_| {});
         }
-        if session.is_kept_by_token() {
+        if session.is_renewed_by_token() {
             let shared = self.grants.iter_mut().filter(|g| g.levels().contains(&id));
             shared.for_each(|g| g.expired.push(id));
         }
@@ -307,7 +309,7 @@ impl Reference {
         });
     }
 
-    /// Ends the tickets, then the grants of a session that is out of the list already.
+    /// Ends the tickets and then the grants of a session that was already removed from the list.
     fn end_session(&mut self, id: SessionId, outcome: &Outcome, between: impl FnOnce(&mut Self)) {
         let mut tickets: Vec<_> = self.tickets.iter().filter(|t| t.session == id).collect();
         tickets.sort_by_key(|t| t.owner.clone());
@@ -325,7 +327,7 @@ impl Reference {
         grants.sort_by_key(|g| (g.owner.clone(), g.lock.clone()));
         for g in grants {
             if !g.guests.is_empty() {
-                self.pass_on(&g.lock, g.token);
+                self.transfer_grant(&g.lock, g.token);
             } else if *outcome == Outcome::SessionExpired {
                 let reason = format!("lease of {} expired", g.owner);
                 self.end_grant(&g.lock, g.token, "lease expired", Some(reason));
@@ -354,11 +356,11 @@ impl Reference {
             why: why.to_owned(),
         });
         self.lost_something.extend(held.levels());
-        self.end_dependents(&held);
+        self.end_dependent_request(&held);
     }
 
-    /// A holder has lost its grant: its request that counts on it ends.
-    fn end_dependents(&mut self, held: &HeldGrant) {
+    /// Ends the holder's waiting request if it depends on the grant that the holder has lost.
+    fn end_dependent_request(&mut self, held: &HeldGrant) {
         let lock = &held.lock;
         let leaning = self.tickets.iter().find(|t| {
             t.session == held.session

@@ -18,8 +18,8 @@ pub(super) fn covers(held: Mode, wanted: Mode) -> bool {
 }
 
 impl Session {
-    /// It was answered, and the answer is given up.
-    fn is_over(&self, seq: u64) -> bool {
+    /// Returns whether the request is stale, because its outcome has been discarded.
+    fn is_stale(&self, seq: u64) -> bool {
         seq < self.floor && !self.open.contains(&seq)
     }
 }
@@ -30,7 +30,7 @@ fn invalid() -> Outcome {
 
 impl Reference {
     pub(super) fn request(&mut self, request: &Request) -> Outcome {
-        if let Some(known) = self.recall(request) {
+        if let Some(known) = self.outcome_if_repeated(request) {
             return known;
         }
         let outcome = self.execute(request.key, &request.command);
@@ -43,7 +43,7 @@ impl Reference {
         outcome
     }
 
-    fn recall(&mut self, request: &Request) -> Option<Outcome> {
+    fn outcome_if_repeated(&mut self, request: &Request) -> Option<Outcome> {
         let key = request.key;
         if let RequestKey::Session { session, .. } = key
             && let Some(live) = self.session_mut(session)
@@ -64,10 +64,10 @@ impl Reference {
         if let Some((_, outcome)) = live.saved.iter().find(|(s, _)| *s == seq) {
             return Some(outcome.clone());
         }
-        live.is_over(seq).then_some(Outcome::StaleSeq)
+        live.is_stale(seq).then_some(Outcome::StaleSeq)
     }
 
-    /// False when the key is of a session that is over.
+    /// Saves an outcome. Returns false if the key belongs to a session that has ended.
     pub(super) fn save_if_known(&mut self, key: RequestKey, outcome: Outcome) -> bool {
         match key {
             RequestKey::Detached(_) => self.remember(key, outcome),
@@ -151,7 +151,7 @@ impl Reference {
         let short = short.filter(|_| !self.session(session).unwrap().ephemeral);
         let kind = if short.is_some() { Kind::Short } else { Kind::Plain };
         let outcome =
-            self.ask(Ticket { age, max_hold: *max_hold_ms, kind, ..ticket }, wants, *policy);
+            self.grant_or_wait(Ticket { age, max_hold: *max_hold_ms, kind, ..ticket }, wants, *policy);
         if let (Some(ttl), Outcome::Queued { .. }) = (short, &outcome) {
             self.begin_short_lease(session, seq, ttl);
         }
@@ -180,9 +180,9 @@ impl Reference {
         }
     }
 
-    fn ask(&mut self, ticket: Ticket, wants: &[LockSpec], policy: Policy) -> Outcome {
-        let Some(ticket) = self.stand(ticket, wants) else { return invalid() };
-        if self.is_clear(&ticket) {
+    fn grant_or_wait(&mut self, ticket: Ticket, wants: &[LockSpec], policy: Policy) -> Outcome {
+        let Some(ticket) = self.resolve_lock_statuses(ticket, wants) else { return invalid() };
+        if self.is_grantable(&ticket) {
             self.grant_all(&ticket)
         } else if ticket.until == self.now {
             self.would_block(&ticket)
@@ -191,7 +191,7 @@ impl Reference {
         }
     }
 
-    /// A session with one request.
+    /// Opens a dedicated session, and requests the locks in it.
     fn take(&mut self, key: RequestKey, command: &Command) -> Outcome {
         let (Command::Take { wants, owner, meta, ttl_ms, waiting_ttl_ms, wait_ms, policy, line }
         | Command::TakeAndKeep {
@@ -215,25 +215,25 @@ impl Reference {
         if let Command::TakeAndKeep { .. } = command {
             opened.keeper = Keeper::Client;
         }
-        let age = self.around(session).into_iter().fold(session, SessionId::min).0;
-        self.only_request(
+        let age = self.enclosing_sessions(session).into_iter().fold(session, SessionId::min).0;
+        self.request_in_dedicated_session(
             Ticket { age, ..self.ticket(key, session, owner, *wait_ms) },
             wants,
             *policy,
         )
     }
 
-    pub(super) fn only_request(
+    pub(super) fn request_in_dedicated_session(
         &mut self,
         ticket: Ticket,
         wants: &[LockSpec],
         policy: Policy,
     ) -> Outcome {
         let session = ticket.session;
-        match self.ask(ticket, wants, policy) {
+        match self.grant_or_wait(ticket, wants, policy) {
             Outcome::Granted(grants) => {
                 self.keep_alive(session);
-                self.taken(session, grants)
+                self.taken_outcome(session, grants)
             }
             waits @ Outcome::Waits { .. } => waits,
             refused => {
@@ -243,7 +243,7 @@ impl Reference {
         }
     }
 
-    pub(super) fn taken(&self, session: SessionId, grants: Vec<Grant>) -> Outcome {
+    pub(super) fn taken_outcome(&self, session: SessionId, grants: Vec<Grant>) -> Outcome {
         Outcome::Taken { session, ttl_ms: self.session(session).unwrap().ttl, grants }
     }
 
@@ -284,9 +284,9 @@ impl Reference {
         Outcome::Acknowledged
     }
 
-    fn stand(&self, mut ticket: Ticket, wants: &[LockSpec]) -> Option<Ticket> {
+    fn resolve_lock_statuses(&self, mut ticket: Ticket, wants: &[LockSpec]) -> Option<Ticket> {
         for want in wants {
-            let standing = match self.entry(&ticket, &want.lock) {
+            let standing = match self.reenterable_grant(&ticket, &want.lock) {
                 Some(held) if covers(held.mode, want.mode) => Standing::Held,
                 Some(_) => return None,
                 None => Standing::Queued,
@@ -338,7 +338,7 @@ impl Reference {
             RequestKey::Session { session, seq } => {
                 let live = self.session(session).unwrap();
                 let saved = live.saved.iter().find(|(s, _)| *s == seq).map(|(_, o)| o.clone());
-                saved.or_else(|| live.is_over(seq).then_some(Outcome::StaleSeq))
+                saved.or_else(|| live.is_stale(seq).then_some(Outcome::StaleSeq))
             }
         };
         match known {
@@ -375,8 +375,8 @@ impl Reference {
         Some(0)
     }
 
-    /// The token, if it holds and is the caller's.
-    fn own(&self, key: RequestKey, lock: &Name, token: Token) -> Option<Token> {
+    /// Returns the token if it holds the lock and the caller may use it.
+    fn own_token(&self, key: RequestKey, lock: &Name, token: Token) -> Option<Token> {
         let held = self.held(lock, token)?;
         match key {
             RequestKey::Session { session, .. } if session != held.session => None,
@@ -392,9 +392,9 @@ impl Reference {
         all: bool,
     ) -> Outcome {
         let token = match (token, key, owner) {
-            (Some(token), _, None) => self.own(key, lock, token),
+            (Some(token), _, None) => self.own_token(key, lock, token),
             (Some(token), _, Some(owner)) => self
-                .own(key, lock, token)
+                .own_token(key, lock, token)
                 .filter(|_| self.held(lock, token).unwrap().owner == *owner),
             (None, RequestKey::Session { session, .. }, Some(owner)) => {
                 self.held_by(session, owner, lock).map(|g| g.token)
@@ -405,7 +405,7 @@ impl Reference {
         if let Some(held) = held.filter(|g| !all && g.guests.len() + g.expired.len() > 0) {
             return match key {
                 RequestKey::Session { session, .. } => self.end_level(&held, session),
-                RequestKey::Detached(_) => self.release_first(&held),
+                RequestKey::Detached(_) => self.release_earliest_level(&held),
             };
         }
         match token.and_then(|token| Some((token, self.leave(lock, token, all)?))) {
@@ -415,7 +415,7 @@ impl Reference {
     }
 
     fn renew(&mut self, key: RequestKey, lock: &Name, token: Token, ttl: Option<u64>) -> Outcome {
-        match (self.own(key, lock, token), key) {
+        match (self.own_token(key, lock, token), key) {
             (None, _) => self.not_holder(lock),
             (_, RequestKey::Session { session, .. }) => {
                 self.renew_level((lock, token), session, ttl)
@@ -432,7 +432,7 @@ impl Reference {
         to: Mode,
         wait_ms: u64,
     ) -> Outcome {
-        let Some(token) = self.own(key, lock, token) else {
+        let Some(token) = self.own_token(key, lock, token) else {
             return self.not_holder(lock);
         };
         let held = self.held(lock, token).unwrap().clone();
@@ -472,7 +472,7 @@ impl Reference {
                 let second = self.tickets.iter().any(|t| {
                     t.wants.iter().any(|(w, s)| w.lock == *lock && *s == Standing::Upgrade)
                 });
-                if !second && self.is_clear(&ticket) {
+                if !second && self.is_grantable(&ticket) {
                     return Outcome::Converted(self.upgrade(lock, token));
                 }
                 if wait_ms == 0 && !second {

@@ -1,4 +1,5 @@
-//! Requests of the reference model that wait under a shorter lease than their session was opened with.
+//! Requests of the reference model that wait under a shorter lease than their session was opened
+//! with.
 
 use dsync_core::lock::{Command, Outcome, RequestKey, SessionId};
 
@@ -33,7 +34,8 @@ impl Reference {
         }
     }
 
-    /// Histories give it no ids and no maximum hold time.
+    /// Executes a `TakeInSession`. Generated histories never give it command ids or a maximum hold
+    /// time.
     pub(super) fn take_in_session(&mut self, key: RequestKey, command: &Command) -> Outcome {
         let (
             RequestKey::Session { session: id, .. },
@@ -56,6 +58,6 @@ impl Reference {
         session.expires = now + session.ttl;
         let owner = session.owner.clone();
         let ticket = Ticket { kind: Kind::Take, ..self.ticket(key, id, &owner, *wait_ms) };
-        self.only_request(ticket, wants, *policy)
+        self.request_in_dedicated_session(ticket, wants, *policy)
     }
 }

@@ -1,4 +1,4 @@
-//! What the reference model shows.
+//! Views of the reference model's state.
 
 use dsync_core::lock::{Delay, Holder, LockView, Outcome, SessionView, Waiter};
 use dsync_core::protocol::name::Name;
@@ -6,31 +6,31 @@ use dsync_core::protocol::name::Name;
 use super::{HeldGrant, Reference, Standing, Ticket, conflict};
 
 impl Reference {
-    fn left(&self, until: u64) -> u64 {
+    fn time_left(&self, until: u64) -> u64 {
         until.max(self.no_expiry_before).saturating_sub(self.now)
     }
 
     fn holder(&self, held: &HeldGrant) -> Holder {
         let levels = held.levels().into_iter().filter_map(|id| self.session(id));
-        let lease = levels.map(|s| self.left(s.expires)).max().unwrap_or(0);
+        let lease = levels.map(|s| self.time_left(s.expires)).max().unwrap_or(0);
         Holder {
             owner: held.owner.clone(),
             session: held.session,
             mode: held.mode,
             token: held.token,
             count: held.count,
-            expires_in_ms: held.hold_until.map_or(lease, |until| lease.min(self.left(until))),
+            expires_in_ms: held.hold_until.map_or(lease, |until| lease.min(self.time_left(until))),
         }
     }
 
-    fn at(&self, lock: &Name) -> Vec<&HeldGrant> {
+    fn grants_of_lock(&self, lock: &Name) -> Vec<&HeldGrant> {
         let mut held: Vec<&HeldGrant> = self.grants.iter().filter(|g| g.lock == *lock).collect();
         held.sort_by_key(|g| g.token);
         held
     }
 
     pub(super) fn holders(&self, lock: &Name) -> Vec<Holder> {
-        self.at(lock).into_iter().take(16).map(|g| self.holder(g)).collect()
+        self.grants_of_lock(lock).into_iter().take(16).map(|g| self.holder(g)).collect()
     }
 
     pub(super) fn not_holder(&self, lock: &Name) -> Outcome {
@@ -43,7 +43,7 @@ impl Reference {
             if *standing == Standing::Held {
                 continue;
             }
-            for g in self.at(&want.lock) {
+            for g in self.grants_of_lock(&want.lock) {
                 let own = g.session == ticket.session && g.owner == ticket.owner;
                 if !own && conflict(g.mode, want.mode) {
                     found.push(self.holder(g));
@@ -103,7 +103,7 @@ impl Reference {
         Outcome::WouldBlock { holders, delay }
     }
 
-    /// Every lock that is held, delayed or waited for, by name.
+    /// Returns every lock that is held, delayed or waited for, sorted by name.
     pub(crate) fn locks(&self) -> Vec<LockView> {
         let mut names: Vec<Name> = self.grants.iter().map(|g| g.lock.clone()).collect();
         names.extend(self.lost.iter().map(|l| l.lock.clone()));
@@ -137,8 +137,8 @@ impl Reference {
         };
         LockView {
             name: name.clone(),
-            mode: self.at(name).first().map(|g| g.mode),
-            holders: self.at(name).into_iter().map(|g| self.holder(g)).collect(),
+            mode: self.grants_of_lock(name).first().map(|g| g.mode),
+            holders: self.grants_of_lock(name).into_iter().map(|g| self.holder(g)).collect(),
             waiters: self.queue(name).iter().enumerate().map(waiter).collect(),
             delay: self.delay(name),
             more_holders: 0,
@@ -146,7 +146,7 @@ impl Reference {
         }
     }
 
-    /// Every live session.
+    /// Returns every live session, sorted by id.
     pub(crate) fn sessions(&self) -> Vec<SessionView> {
         let count = |n: usize| u32::try_from(n).unwrap();
         let mut views: Vec<SessionView> = self
@@ -157,7 +157,7 @@ impl Reference {
                 owner: s.owner.clone(),
                 meta: s.meta.clone(),
                 ttl_ms: s.ttl,
-                expires_in_ms: self.left(s.expires),
+                expires_in_ms: self.time_left(s.expires),
                 grants: count(self.grants.iter().filter(|g| g.session == s.id).count()),
                 tickets: count(
                     self.tickets

@@ -3,15 +3,15 @@
 use dsync_core::lock::{EventKind, Grant, LockSpec, Mode, Outcome, Policy, RequestKey, Token};
 use dsync_core::protocol::name::Name;
 
-use super::{HeldGrant, Kind, Reference, Standing, Ticket, conflict, go_together};
+use super::{HeldGrant, Kind, Reference, Standing, Ticket, conflict, are_compatible};
 
 impl Ticket {
-    fn at(&self, lock: &Name) -> Option<(Mode, Standing)> {
+    fn queued_mode(&self, lock: &Name) -> Option<(Mode, Standing)> {
         let found = self.wants.iter().find(|(w, _)| w.lock == *lock);
         found.map(|(w, s)| (w.mode, *s)).filter(|(_, s)| *s != Standing::Held)
     }
 
-    /// The request of a `Take`.
+    /// Returns whether the ticket belongs to a `Take` request.
     pub(super) fn is_take(&self) -> bool {
         self.kind == Kind::Take
             || matches!(self.key, RequestKey::Detached(_))
@@ -19,7 +19,7 @@ impl Ticket {
     }
 
     fn is_ahead_of(&self, other: &Self, lock: &Name) -> bool {
-        let (Some((_, mine)), Some((_, theirs))) = (self.at(lock), other.at(lock)) else {
+        let (Some((_, mine)), Some((_, theirs))) = (self.queued_mode(lock), other.queued_mode(lock)) else {
             return false;
         };
         (mine != Standing::Upgrade, self.id) < (theirs != Standing::Upgrade, other.id)
@@ -27,39 +27,41 @@ impl Ticket {
 }
 
 impl Reference {
-    /// What a ticket is measured against at a lock: holders, lost grants and those ahead.
-    fn before(&self, lock: &Name, ticket: &Ticket) -> Vec<Mode> {
-        let upgrade = ticket.at(lock).is_some_and(|(_, s)| s == Standing::Upgrade);
+    /// Returns the modes that a ticket must be compatible with at a lock: those of the holders, the
+    /// lost grants and the waiters ahead.
+    fn modes_ahead(&self, lock: &Name, ticket: &Ticket) -> Vec<Mode> {
+        let upgrade = ticket.queued_mode(lock).is_some_and(|(_, s)| s == Standing::Upgrade);
         let own = |g: &HeldGrant| upgrade && g.session == ticket.session && g.owner == ticket.owner;
         let holders = self.grants.iter().filter(|g| g.lock == *lock && !own(g)).map(|g| g.mode);
         let lost = self.lost.iter().filter(|l| l.lock == *lock).map(|l| l.mode);
         let ahead = self.tickets.iter().filter(|t| t.is_ahead_of(ticket, lock));
-        let ahead = ahead.filter_map(|t| Some(t.at(lock)?.0));
+        let ahead = ahead.filter_map(|t| Some(t.queued_mode(lock)?.0));
         holders.chain(lost).chain(ahead).collect()
     }
 
-    pub(super) fn is_clear(&self, ticket: &Ticket) -> bool {
+    pub(super) fn is_grantable(&self, ticket: &Ticket) -> bool {
         ticket.wants.iter().filter(|(_, s)| *s != Standing::Held).all(|(want, _)| {
-            let mut modes = self.before(&want.lock, ticket);
+            let mut modes = self.modes_ahead(&want.lock, ticket);
             modes.push(want.mode);
-            go_together(&modes)
+            are_compatible(&modes)
         })
     }
 
-    /// In rounds: a request that is refused leaves its places to those of the next one.
+    /// Grants waiting requests in rounds, because a refused request frees its queue positions for
+    /// the next round.
     pub(super) fn serve(&mut self) {
         loop {
-            let clear: Vec<_> = self.tickets.iter().filter(|t| self.is_clear(t)).cloned().collect();
+            let clear: Vec<_> = self.tickets.iter().filter(|t| self.is_grantable(t)).cloned().collect();
             if clear.is_empty() {
                 return;
             }
             for ticket in clear {
                 self.tickets.retain(|t| t.id != ticket.id);
-                let ticket = self.entering(&ticket);
-                let outcome = self.lost_entry(&ticket).unwrap_or_else(|| self.grant_all(&ticket));
+                let ticket = self.with_reentrant_locks(&ticket);
+                let outcome = self.refuse_if_reentry_lost(&ticket).unwrap_or_else(|| self.grant_all(&ticket));
                 let outcome = match outcome {
                     Outcome::Granted(all) if ticket.is_take() || ticket.kind == Kind::Short => {
-                        self.taken(ticket.session, all)
+                        self.taken_outcome(ticket.session, all)
                     }
                     outcome => outcome,
                 };
@@ -143,24 +145,24 @@ impl Reference {
             let mut alone = ticket.clone();
             alone.id = u64::MAX;
             alone.wants.retain(|(w, s)| w.lock == want.lock && *s != Standing::Held);
-            if self.is_clear(&alone) {
+            if self.is_grantable(&alone) {
                 continue;
             }
             match policy {
                 Policy::Detect => {}
                 Policy::WaitDie => {
-                    if let Some(by) = self.older(&want, &ticket) {
+                    if let Some(by) = self.find_older_blocker(&want, &ticket) {
                         return Outcome::Wounded { lock: want.lock, by };
                     }
                 }
-                Policy::WoundWait => victims.extend(self.younger(&want, &ticket)),
+                Policy::WoundWait => victims.extend(self.select_wound_victims(&want, &ticket)),
             }
         }
         self.last_ticket += 1;
         ticket.id = self.last_ticket;
         ticket.wounds = policy == Policy::WoundWait;
         self.tickets.push(ticket.clone());
-        if self.stuck(&victims).iter().any(|t| t.id == ticket.id) {
+        if self.stuck_tickets(&victims).iter().any(|t| t.id == ticket.id) {
             self.tickets.pop();
             self.lost_something.push(ticket.session);
             self.event(EventKind::Deadlock(Vec::new()));
@@ -178,21 +180,21 @@ impl Reference {
         self.queued(&ticket)
     }
 
-    fn older(&self, want: &LockSpec, ticket: &Ticket) -> Option<Name> {
+    fn find_older_blocker(&self, want: &LockSpec, ticket: &Ticket) -> Option<Name> {
         let mut holders: Vec<&HeldGrant> =
             self.grants.iter().filter(|g| g.lock == want.lock).collect();
         holders.sort_by_key(|g| g.token);
         let holder = holders.iter().find(|g| g.age < ticket.age && conflict(g.mode, want.mode));
         let mut waiters: Vec<&Ticket> =
-            self.tickets.iter().filter(|t| t.at(&want.lock).is_some()).collect();
-        waiters.sort_by_key(|t| (t.at(&want.lock).unwrap().1 != Standing::Upgrade, t.id));
+            self.tickets.iter().filter(|t| t.queued_mode(&want.lock).is_some()).collect();
+        waiters.sort_by_key(|t| (t.queued_mode(&want.lock).unwrap().1 != Standing::Upgrade, t.id));
         let waiter = waiters
             .iter()
-            .find(|t| t.age < ticket.age && conflict(t.at(&want.lock).unwrap().0, want.mode));
+            .find(|t| t.age < ticket.age && conflict(t.queued_mode(&want.lock).unwrap().0, want.mode));
         holder.map(|g| g.owner.clone()).or_else(|| waiter.map(|t| t.owner.clone()))
     }
 
-    fn younger(&self, want: &LockSpec, ticket: &Ticket) -> Vec<(Name, Token)> {
+    fn select_wound_victims(&self, want: &LockSpec, ticket: &Ticket) -> Vec<(Name, Token)> {
         let at: Vec<&HeldGrant> = self.grants.iter().filter(|g| g.lock == want.lock).collect();
         let taken: u32 = at
             .iter()
@@ -225,12 +227,12 @@ impl Reference {
         victims
     }
 
-    /// Nobody who waits by wound-wait wants it any more: the holder keeps it, unless it would stand in a
-    /// cycle then.
-    pub(super) fn heals(&mut self, lock: &Name, token: Token) -> bool {
+    /// Lifts a wound if no wound-wait request wants the grant any more, unless the holder would
+    /// then be in a deadlock. Returns whether the wound was lifted.
+    pub(super) fn lift_wound(&mut self, lock: &Name, token: Token) -> bool {
         let held = self.held(lock, token).unwrap().clone();
         let wanted = self.tickets.iter().any(|t| {
-            let at = t.at(lock);
+            let at = t.queued_mode(lock);
             t.wounds
                 && t.age < held.age
                 && (t.session, &t.owner) != (held.session, &held.owner)
@@ -240,7 +242,7 @@ impl Reference {
             return false;
         }
         let wound = self.held_mut(lock, token).unwrap().wound.take();
-        if self.stuck(&[]).iter().any(|ticket| self.is_held_up_by(&held, ticket)) {
+        if self.stuck_tickets(&[]).iter().any(|ticket| self.is_held_up_by(&held, ticket)) {
             self.held_mut(lock, token).unwrap().wound = wound;
             return false;
         }
@@ -268,18 +270,18 @@ impl Reference {
         }
     }
 
-    /// Strikes out, again and again, whoever could go on if all who are not stuck gave back what
-    /// they have; gives the rest.
-    pub(super) fn stuck(&self, victims: &[(Name, Token)]) -> Vec<&Ticket> {
+    /// Returns the deadlocked tickets. It repeatedly removes any ticket that could be granted if
+    /// all owners that are not stuck released their locks.
+    pub(super) fn stuck_tickets(&self, victims: &[(Name, Token)]) -> Vec<&Ticket> {
         let ends =
             |g: &HeldGrant| g.wound.is_some() || victims.contains(&(g.lock.clone(), g.token));
-        let leans_on_ending = |t: &Ticket| {
+        let depends_on_ending_grant = |t: &Ticket| {
             t.wants
                 .iter()
                 .filter(|(_, s)| *s != Standing::Queued)
-                .any(|(w, _)| self.entry(t, &w.lock).is_some_and(ends))
+                .any(|(w, _)| self.reenterable_grant(t, &w.lock).is_some_and(ends))
         };
-        let mut stuck: Vec<&Ticket> = self.tickets.iter().filter(|t| !leans_on_ending(t)).collect();
+        let mut stuck: Vec<&Ticket> = self.tickets.iter().filter(|t| !depends_on_ending_grant(t)).collect();
         loop {
             let goes_on = stuck.iter().position(|t| {
                 t.wants.iter().filter(|(_, s)| *s != Standing::Held).all(|(want, standing)| {
@@ -296,10 +298,10 @@ impl Reference {
                         stuck
                             .iter()
                             .filter(|s| s.is_ahead_of(t, &want.lock))
-                            .filter_map(|s| Some(s.at(&want.lock)?.0)),
+                            .filter_map(|s| Some(s.queued_mode(&want.lock)?.0)),
                     );
                     modes.push(want.mode);
-                    go_together(&modes)
+                    are_compatible(&modes)
                 })
             });
             match goes_on {
