@@ -1,8 +1,9 @@
 //! Notices that this node is cut off from the majority of its group.
 //!
 //! Without a leader, a node holds requests until one is elected. A node that is cut off would hold
-//! each for its whole time, while the others serve: behind a proxy that keeps choosing it, a caller
-//! has only a few attempts, and a lease ends. So such a node refuses, and the caller tries again.
+//! each request until its deadline, although the other nodes are serving. Behind a proxy that keeps
+//! choosing that node, a caller would get only a few attempts, and its lease could expire. So such
+//! a node refuses requests, and the caller retries.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,13 +12,13 @@ use std::time::Duration;
 use dsync_core::protocol::error::{Cause, CausedFault};
 use tokio::time::Instant;
 
-use super::leader_route::{POLL_INTERVAL, others, ping_timeout};
+use super::leader_route::{POLL_INTERVAL, other_members, ping_timeout};
 use crate::cluster::forward::Forwarder;
 use crate::raft::Core;
 use crate::task::join_few;
 
-/// Adds to a refusal that its node is cut off.
-pub(super) fn cut_off(node: &str, fault: CausedFault) -> CausedFault {
+/// Extends `fault` to say that `node` is cut off from the majority.
+pub(super) fn add_cut_off_cause(node: &str, fault: CausedFault) -> CausedFault {
     let cause = Cause::CutOff { node: node.to_owned() };
     CausedFault { message: format!("{fault}; {cause}"), ..fault }.because(cause)
 }
@@ -31,10 +32,11 @@ impl Isolation {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Keeps the answer up to date. It never returns.
+    /// Periodically checks whether this node is cut off. Never returns.
     pub(super) async fn monitor(self, engine: Core, forwarder: Arc<Forwarder>) {
         let patience = Duration::from_millis(2 * engine.timers().election_max_ms);
-        // While the nodes start one by one, requests wait for the others.
+        // A node that has never had a leader does not count as cut off, so that requests wait while
+        // the nodes start one by one.
         let mut led_at = None;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -58,7 +60,7 @@ fn has_leader(engine: &Core) -> bool {
 
 async fn reaches_majority(engine: &Core, forwarder: &Forwarder) -> bool {
     let within = ping_timeout(engine);
-    let answers = join_few(others(engine).into_iter().map(|(_, other)| async move {
+    let answers = join_few(other_members(engine).into_iter().map(|(_, other)| async move {
         forwarder.is_up(&forwarder.address_of(&other), &other.node, within).await
     }))
     .await;

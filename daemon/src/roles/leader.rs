@@ -15,40 +15,41 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::isolation::{Isolation, cut_off};
+use super::isolation::{Isolation, add_cut_off_cause};
 use super::leader_route::{POLL_INTERVAL, monitor_route};
 use crate::cluster::forward::Forwarder;
 use crate::raft::{Core, Engine, Leadership, Machine, ProposeError, RaftNode};
 use crate::task::spawn;
 
 /// Time between two checks for a leader that was elected without a notification.
-const RETRY: Duration = Duration::from_millis(25);
+const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 /// A request is answered at least this long before its caller's deadline: a timely error is better
 /// than a late answer. This is more than the rounding of a deadline.
 const MARGIN: Duration = Duration::from_millis(200);
 
 /// A request that only the leader can serve.
 pub trait LeaderCall: Sync {
-    /// Its reply.
+    /// The type of the reply.
     type Reply: Send;
 
-    /// Whether it only waits for an event: a stopping node does not wait for it.
+    /// Returns whether the request only waits for an event. A stopping node aborts such requests.
     fn is_long_poll(&self) -> bool;
 
-    /// Whether another node forwarded it. That node looks for the leader itself.
-    fn was_handed_on(&self) -> bool;
+    /// Returns whether another node forwarded the request. That node then looks for the leader
+    /// itself.
+    fn was_forwarded(&self) -> bool;
 
-    /// How long after its execution it can be repeated without a second effect.
+    /// Returns how long after its execution the request can be retried without a second effect.
     fn known_for(&self) -> Duration {
         Duration::MAX
     }
 
-    /// Serves it at this node, which is the leader.
-    fn here(&self, until: Instant)
+    /// Serves the request at this node, which is the leader.
+    fn serve_locally(&self, until: Instant)
     -> impl Future<Output = Result<Self::Reply, CausedFault>> + Send;
 
-    /// Forwards it to the leader at this address.
-    fn there(
+    /// Forwards the request to the leader at this address.
+    fn forward_to(
         &self,
         address: &str,
         until: Instant,
@@ -96,8 +97,8 @@ enum Route {
 }
 
 impl<M: Machine> LeaderClient<M> {
-    /// For requests to the nodes of `role` with this engine. Long polls end with `stopping`; until
-    /// then, the connection to the leader is monitored.
+    /// Creates a client for the Raft group of `role`. The connection to the leader is monitored
+    /// until `stopping` is cancelled, which also ends long polls.
     pub fn new(
         engine: Engine<M>,
         leadership: watch::Receiver<Leadership>,
@@ -114,22 +115,22 @@ impl<M: Machine> LeaderClient<M> {
         Self { engine, leadership, forwarder, role, stopping, isolation }
     }
 
-    /// The Raft engine.
+    /// Returns the Raft engine.
     pub fn engine(&self) -> &Engine<M> {
         &self.engine
     }
 
-    /// The current leader, with notifications of changes.
+    /// Returns a receiver for the current leader and its changes.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.clone()
     }
 
-    /// Cancelled when the node stops.
+    /// Returns the token that is cancelled when the node stops.
     pub fn stopping(&self) -> &CancellationToken {
         &self.stopping
     }
 
-    /// Forwards requests.
+    /// Returns the forwarder that sends requests to other nodes.
     pub fn forwarder(&self) -> &Arc<Forwarder> {
         &self.forwarder
     }
@@ -145,7 +146,7 @@ impl<M: Machine> LeaderClient<M> {
         }
         tokio::select! {
             answer = self.serve(call, until) => answer,
-            // The client can repeat it at another node. Here the log does not advance any more.
+            // The log no longer advances on this node, so let the client retry at another node.
             () = self.stopping.cancelled() => self.forwarder.answer(Err(stopping())),
         }
     }
@@ -162,32 +163,34 @@ impl<M: Machine> LeaderClient<M> {
         loop {
             let sent = begun.elapsed();
             let outcome = match self.route() {
-                Route::Here => call.here(until).await.map_err(Some),
+                Route::Here => call.serve_locally(until).await.map_err(Some),
                 Route::To(leader, node) => {
                     let known = (!astray).then(|| self.forwarder.address_of(&node));
                     let to = known.unwrap_or(node.address);
-                    // Clients go to the leader by themselves. The box keeps their futures small.
+                    // Forwarding is rare, because clients contact the leader directly. Boxing keeps
+                    // the common future small.
                     let told =
                         Box::pin(self.forward(call, leader, to, &mut leadership, until)).await;
                     match told {
-                        Ok(answer) if !asks_elsewhere(&answer) => return answer,
+                        Ok(answer) if !should_retry_elsewhere(&answer) => return answer,
                         Ok(answer) => {
                             astray = !astray;
                             Err(answer.result.err())
                         }
                         Err(fault) => {
-                            // Nobody answers there: the directory may be wrong, or the log.
+                            // Nothing answers at this address. Either the directory or the log may
+                            // be wrong, so try the other one next.
                             astray ^= fault.effect == Effect::None;
                             Err(Some(fault))
                         }
                     }
                 }
-                Route::Alone(age) => Err(Some(self.alone(age))),
-                Route::Through(_) | Route::Nowhere if call.was_handed_on() => {
+                Route::Alone(age) => Err(Some(self.no_quorum_fault(age))),
+                Route::Through(_) | Route::Nowhere if call.was_forwarded() => {
                     return self.forwarder.answer(Err(unknown.worst(or_no_leader(last))));
                 }
                 Route::Through(by) => match self.relay(call, &by, until).await {
-                    Ok(answer) if !asks_elsewhere(&answer) => return answer,
+                    Ok(answer) if !should_retry_elsewhere(&answer) => return answer,
                     told => Err(told.and_then(|answer| answer.result).err()),
                 },
                 Route::Nowhere => Err(None),
@@ -202,15 +205,15 @@ impl<M: Machine> LeaderClient<M> {
                 Err(None) => {}
             }
             until = begun + unknown.deadline(until.saturating_duration_since(begun));
-            if self.is_in_vain(begun) {
+            if self.should_stop_waiting(begun) {
                 let fault = unknown.worst(or_no_leader(last));
-                return self.forwarder.answer(Err(cut_off(self.forwarder.node(), fault)));
+                return self.forwarder.answer(Err(add_cut_off_cause(self.forwarder.node(), fault)));
             }
-            if Instant::now() + RETRY >= until {
+            if Instant::now() + RETRY_INTERVAL >= until {
                 return self.forwarder.answer(Err(unknown.worst(or_no_leader(last))));
             }
             // A new leader ends the pause immediately. Temporary errors are retried soon.
-            let pause = tokio::time::sleep(RETRY);
+            let pause = tokio::time::sleep(RETRY_INTERVAL);
             tokio::select! {
                 changed = leadership.changed() => if changed.is_err() {
                     return self.forwarder.answer(Err(stopping()));
@@ -220,9 +223,9 @@ impl<M: Machine> LeaderClient<M> {
         }
     }
 
-    /// Whether waiting for a leader would only keep the caller from a node that has one. It waits a
-    /// little even so: some callers ask again without a pause.
-    fn is_in_vain(&self, begun: Instant) -> bool {
+    /// Returns whether this node is cut off, so that the caller should try another node. Requests
+    /// still wait briefly, because some callers retry without a pause.
+    fn should_stop_waiting(&self, begun: Instant) -> bool {
         self.isolation.is_cut_off()
             && begun.elapsed() >= POLL_INTERVAL
             && matches!(self.route(), Route::Alone(_) | Route::Nowhere)
@@ -238,11 +241,11 @@ impl<M: Machine> LeaderClient<M> {
         until: Instant,
     ) -> Result<NodeAnswer<C::Reply>, CausedFault> {
         let transport = self.engine.transport();
-        let around = transport.relay_route_address(leader).filter(|_| !call.was_handed_on());
-        let may_go_around = around.is_none() && !call.was_handed_on();
+        let around = transport.relay_route_address(leader).filter(|_| !call.was_forwarded());
+        let may_go_around = around.is_none() && !call.was_forwarded();
         let address = around.unwrap_or(address);
         let deposed = async {
-            self.deposed(leader, leadership).await;
+            self.wait_until_deposed(leader, leadership).await;
             // After a handover, the old leader's answer is in flight. Without it, the outcome of a
             // request that cannot be repeated would be unknown.
             if call.known_for().is_zero() {
@@ -251,17 +254,17 @@ impl<M: Machine> LeaderClient<M> {
         };
         let told = tokio::select! {
             biased;
-            told = call.there(&address, until) => told,
+            told = call.forward_to(&address, until) => told,
             // A leader that was deposed may never answer. Its log may contain the request
             // nevertheless, and the next leader recognises it by its key.
             () = deposed => {
                 self.forwarder.forget(&address);
                 Err(fault_of(ProposeError::NotLeader))
             }
-            () = transport.await_relay(leader), if may_go_around => Err(unanswered()),
+            () = transport.await_relay(leader), if may_go_around => Err(unanswered_fault()),
         };
-        // The cache has connections of its own. If it cannot open one, old ones that still answer
-        // pings must not hide it.
+        // The cache has connections of its own. If it cannot open one, reconnect, so that old
+        // connections that still answer pings do not hide the failure.
         let is_unsent = |fault: &CausedFault| fault.retryable && fault.effect == Effect::None;
         if self.role == Role::Cache && told.as_ref().is_err_and(is_unsent) {
             self.forwarder.reconnect(&address);
@@ -284,16 +287,17 @@ impl<M: Machine> LeaderClient<M> {
             // The leader may merely be reachable again: an answer that is in flight still counts.
             tokio::time::sleep(POLL_INTERVAL).await;
         };
-        // This is rare. The box keeps the future of every request small.
+        // Relaying is rare, so box it to keep the future of every request small.
         tokio::select! {
             biased;
-            told = Box::pin(call.there(by, until)) => told,
-            () = lost => Err(unanswered()),
+            told = Box::pin(call.forward_to(by, until)) => told,
+            () = lost => Err(unanswered_fault()),
         }
     }
 
-    /// Returns when another node is the leader, possibly this one; not if there is no leader.
-    async fn deposed(&self, leader: RaftId, leadership: &mut watch::Receiver<Leadership>) {
+    /// Waits until a node other than `leader` is the leader, possibly this node. Keeps waiting
+    /// while there is no leader.
+    async fn wait_until_deposed(&self, leader: RaftId, leadership: &mut watch::Receiver<Leadership>) {
         loop {
             match self.route() {
                 Route::To(now, _) if now == leader => {}
@@ -325,7 +329,7 @@ impl<M: Machine> LeaderClient<M> {
         }
     }
 
-    fn alone(&self, age: Duration) -> CausedFault {
+    fn no_quorum_fault(&self, age: Duration) -> CausedFault {
         let me = self.forwarder.node();
         let role = self.role;
         CausedFault::unavailable(format!(
@@ -336,14 +340,14 @@ impl<M: Machine> LeaderClient<M> {
     }
 }
 
-/// When a request must be answered whose caller waits until this time: early enough for the reply
-/// to arrive.
+/// Returns the time by which to answer a request whose caller waits until `until`, so that the
+/// reply arrives in time.
 pub fn answer_by(until: Instant) -> Instant {
     let left = until.saturating_duration_since(Instant::now());
     until - MARGIN.min(left / 2)
 }
 
-/// The fault for a proposal that was not executed, or may not have been.
+/// Returns the fault for a proposal that was not executed, or may not have been.
 pub fn fault_of(error: ProposeError) -> CausedFault {
     match error {
         // The entry may be in a deposed leader's log. The request key deduplicates a retry.
@@ -361,17 +365,17 @@ pub fn fault_of(error: ProposeError) -> CausedFault {
     }
 }
 
-/// The fault for a read, which has no effect in any case.
+/// Converts the error of a read into a fault. A read never has an effect.
 pub fn read_fault(error: ProposeError) -> CausedFault {
     CausedFault { effect: Effect::None, ..fault_of(error) }
 }
 
-/// The fault while the node is stopping.
+/// Returns the fault for requests that are refused because the node is stopping.
 pub fn stopping() -> CausedFault {
     CausedFault::outage(Cause::Stopping)
 }
 
-/// The fault while there is no leader.
+/// Returns the fault for requests that fail because there is no leader.
 pub fn no_leader(role: Role) -> CausedFault {
     CausedFault::outage(Cause::NoLeader { role }).hint(format!(
         "see `dsctl raft leader`: a majority of the {role} nodes must run and reach each other, \
@@ -379,15 +383,15 @@ pub fn no_leader(role: Role) -> CausedFault {
     ))
 }
 
-/// The fault for a request that is abandoned on one route to the leader, to try another.
-fn unanswered() -> CausedFault {
+/// Returns the fault for a request that is abandoned on one route to the leader, to try another.
+fn unanswered_fault() -> CausedFault {
     CausedFault {
         code: Code::Unavailable,
         ..CausedFault::unknown("the leader does not answer this node")
     }
 }
 
-/// Whether the node that was asked is not the leader either.
-fn asks_elsewhere<T>(answer: &NodeAnswer<T>) -> bool {
+/// Returns whether the answer is a retryable `Unavailable`, as from a node that is not the leader.
+fn should_retry_elsewhere<T>(answer: &NodeAnswer<T>) -> bool {
     answer.result.as_ref().is_err_and(|f| f.retryable && f.code == Code::Unavailable)
 }

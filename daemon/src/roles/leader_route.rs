@@ -25,10 +25,10 @@ use crate::task::join_few;
 
 /// Minimum time between the starts of two checks.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Time for the answer to a ping, or the election timeout if that is longer.
-const PING: Duration = Duration::from_millis(500);
+/// Minimum timeout of a ping. The election timeout is used if that is longer.
+const PING_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// Pause between two checks of the connections to the members that do not lead.
-const KEEP: Duration = Duration::from_secs(2);
+const KEEP_OPEN_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Monitors the connections to the leader until `stop`.
 pub(super) async fn monitor_route(
@@ -38,7 +38,7 @@ pub(super) async fn monitor_route(
     stop: CancellationToken,
 ) {
     let ping_timeout = ping_timeout(&engine);
-    let keeping = keep_others(engine.clone(), Arc::clone(&forwarder));
+    let keeping = keep_connections_open(engine.clone(), Arc::clone(&forwarder));
     let started = Instant::now();
     let mut way = LeaderRoute {
         engine,
@@ -59,27 +59,27 @@ pub(super) async fn monitor_route(
     stop.run_until_cancelled(async { tokio::join!(biased; looking, keeping) }).await;
 }
 
-/// Time for the answer to a ping.
+/// Returns the timeout of a ping.
 pub(super) fn ping_timeout(engine: &Core) -> Duration {
-    PING.max(Duration::from_millis(engine.timers().election_min_ms))
+    PING_TIMEOUT_MIN.max(Duration::from_millis(engine.timers().election_min_ms))
 }
 
-/// Keeps the connections to the members open that do not lead.
-async fn keep_others(engine: Core, forwarder: Arc<Forwarder>) {
+/// Keeps connections open to all members other than the leader.
+async fn keep_connections_open(engine: Core, forwarder: Arc<Forwarder>) {
     loop {
-        tokio::time::sleep(KEEP).await;
+        tokio::time::sleep(KEEP_OPEN_INTERVAL).await;
         let leader = engine.leader().map(|(id, _)| id);
         let forwarder = &forwarder;
-        let others = others(&engine).into_iter().filter(|(id, _)| Some(*id) != leader);
+        let others = other_members(&engine).into_iter().filter(|(id, _)| Some(*id) != leader);
         join_few(others.map(|(_, other)| async move {
-            forwarder.keep_open(&forwarder.address_of(&other), &other.node, KEEP).await
+            forwarder.keep_open(&forwarder.address_of(&other), &other.node, KEEP_OPEN_INTERVAL).await
         }))
         .await;
     }
 }
 
-/// The members except this node.
-pub(super) fn others(engine: &Core) -> Vec<(RaftId, RaftNode)> {
+/// Returns all members except this node.
+pub(super) fn other_members(engine: &Core) -> Vec<(RaftId, RaftNode)> {
     let metrics = engine.metrics();
     let me = engine.transport().raft_id();
     let others = metrics.membership_config.membership().nodes().filter(|(id, _)| **id != me);
@@ -90,7 +90,7 @@ struct LeaderRoute {
     engine: Core,
     forwarder: Arc<Forwarder>,
     role: Role,
-    /// Time for the answer to a ping.
+    /// The timeout of a ping.
     ping_timeout: Duration,
     started: Instant,
     /// The address at which a leader answered the last check.
@@ -112,15 +112,16 @@ impl LeaderRoute {
         if transport.relay().is_some() {
             transport.set_relay(None);
         }
-        // One failure may be that of an old connection: the others are asked from the second on.
+        // A single failure may be due to an old connection, so ask the other followers only from
+        // the second failure on.
         let since = self.failing.filter(|(of, _)| *of == id).map(|(_, since)| since);
         let others = async {
             match since {
-                Some(_) => self.ask_others(id, &leader).await,
+                Some(_) => self.ping_through_followers(id, &leader).await,
                 None => FollowerAnswers::Silent,
             }
         };
-        let (address, others) = tokio::join!(biased; self.reach(id, &leader), others);
+        let (address, others) = tokio::join!(biased; self.find_leader_address(id, &leader), others);
         self.answered_at = address.map(|address| (id, address));
         if self.answered_at.is_some() {
             self.failing = None;
@@ -139,8 +140,11 @@ impl LeaderRoute {
         }
     }
 
-    /// The address of a member that has a leader, if this node needs one. A member that itself
-    /// needs one does not call itself serving, so requests do not go in circles.
+    /// Returns the address of a member that can relay requests to the leader, if this node needs a
+    /// relay.
+    ///
+    /// A member that needs a relay itself does not report that it is serving, so requests cannot
+    /// loop.
     async fn find_relay(&self) -> Option<String> {
         let is_needed = || self.engine.leader_time().is_none() && !self.engine.hears_leader();
         // After a start, the leader needs a moment to connect.
@@ -163,16 +167,16 @@ impl LeaderRoute {
             found = serves(known).await;
         }
         if found.is_none() {
-            let others = others(&self.engine).into_iter();
+            let others = other_members(&self.engine).into_iter();
             let asked = others.map(|(_, other)| serves(self.forwarder.address_of(&other)));
             found = join_few(asked).await.into_iter().flatten().next();
         }
         found.filter(|_| is_needed())
     }
 
-    /// The address at which the leader answers. That in the log is outdated if it has moved, and
-    /// that in the directory may be the one of another process.
-    async fn reach(&self, id: RaftId, leader: &RaftNode) -> Option<String> {
+    /// Returns the address at which the leader answers. The address in the log is outdated if the
+    /// leader has moved, and the address in the directory may belong to another process.
+    async fn find_leader_address(&self, id: RaftId, leader: &RaftNode) -> Option<String> {
         let known = self.answered_at.as_ref().filter(|(of, _)| *of == id);
         let both = || vec![leader.address.clone(), self.forwarder.address_of(leader)];
         let mut addresses = known.map_or_else(both, |(_, address)| vec![address.clone()]);
@@ -187,15 +191,15 @@ impl LeaderRoute {
     }
 
     /// Sends a ping to the leader through each of the other followers.
-    async fn ask_others(&self, id: RaftId, leader: &RaftNode) -> FollowerAnswers {
-        let others = others(&self.engine).into_iter().filter(|(other, _)| *other != id);
+    async fn ping_through_followers(&self, id: RaftId, leader: &RaftNode) -> FollowerAnswers {
+        let others = other_members(&self.engine).into_iter().filter(|(other, _)| *other != id);
         let head = &RequestHeader { target: Some(leader.node.clone()), ..RequestHeader::default() };
-        // It has two hops.
+        // Allow extra time, because this ping takes two hops.
         let until = Instant::now() + self.ping_timeout * 3 / 2;
         let tried = join_few(others.map(|(_, other)| async move {
             let address = self.forwarder.address_of(&other);
-            // A follower whose packets to the leader are dropped says nothing in this time, like
-            // one that is down. Its own ping tells them apart.
+            // A follower whose packets to the leader are dropped does not answer in time, just like
+            // one that is down. A direct ping distinguishes the two.
             let (is_up, answer) = tokio::join!(
                 biased;
                 self.forwarder.is_up(&address, &other.node, self.ping_timeout),

@@ -1,11 +1,12 @@
 //! Batches requests into log entries: while one entry is being replicated, the next one fills. Used
 //! by every role whose machine takes batches.
 //!
-//! An entry costs one sync on the disks of a majority, whatever it holds, so all who wait share that
-//! cost. No timer collects requests: while the disk is idle, one leaves at once, alone. Only what
-//! [lingers](Batched::lingers), as keep-alives do, waits a moment for company. The log cannot refuse a
-//! single request of an entry: each is checked before it is put in. If more requests are waiting
-//! than fit into one entry, [`Lanes`] decides which go first.
+//! An entry costs one sync on the disks of a majority, whatever its size, so all waiting requests
+//! share that cost. No timer collects requests: while the disk is idle, a request is proposed
+//! immediately. Only requests that [may be delayed](Batched::can_delay), such as keep-alives, wait
+//! briefly to be batched. The log cannot refuse a single request of an entry, so each is checked
+//! before it is added. If more requests are waiting than fit into one entry, [`Lanes`] decides
+//! which go first.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -28,7 +29,7 @@ use crate::raft::{Engine, Leadership, Machine, ProposeError};
 use crate::task::spawn;
 use crate::telemetry::Metrics;
 
-/// Maximum requests in one entry, not counting those that linger.
+/// Maximum requests in one entry, not counting delayable ones such as keep-alives.
 pub(super) static BATCH_REQUESTS: TunableLimit =
     TunableLimit::new("requests of an entry", 1, 1_024);
 /// Maximum size of an entry: a full one, plus a last command with a thousand jobs.
@@ -36,14 +37,14 @@ pub const COMMAND_MAX: usize = 3 * 512 * 1024;
 /// How long keep-alives wait to be batched.
 const LINGER: Duration = Duration::from_millis(50);
 /// Pause before the first entry of a term is proposed again after it was refused.
-const OPEN_AGAIN: Duration = Duration::from_millis(25);
+const TERM_OPEN_RETRY_PAUSE: Duration = Duration::from_millis(25);
 /// Maximum total size of the waiting requests of each priority. The limits are separate so that new
 /// work cannot use up the capacity of other requests.
 const QUEUE_BYTES: usize = 64 * 1024 * 1024;
 /// Minimum size charged to [`QUEUE_BYTES`] per request, which allows 16 384 requests per priority.
 const REQUEST_BYTES_MIN: usize = 4 * 1024;
 /// Interval at which empty entries are proposed while the memory budget is exhausted.
-pub const TIDY_EVERY: Duration = Duration::from_secs(2);
+pub const CLEANUP_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A machine whose log entries are batches of requests. An empty batch is a tick: it advances time,
 /// and expires what is due.
@@ -54,29 +55,30 @@ pub trait Batched: Machine {
     /// at once, a tick if necessary.
     const OPENS_TERMS: bool = false;
 
-    /// A request.
+    /// The type of a request.
     type Item: Send + 'static;
-    /// Its outcome.
+    /// The result of one request.
     type Outcome: Send + 'static;
     /// Settings that the leader adds to each entry.
     type Settings: Clone + Send + 'static;
 
-    /// Bytes of a request, about.
+    /// Returns the approximate size of a request in bytes.
     fn size(item: &Self::Item) -> usize;
-    /// True if the request may be delayed briefly to fill a batch. Such requests come first in an
-    /// entry.
-    fn lingers(_item: &Self::Item) -> bool {
+    /// Returns true if the request may be delayed briefly to fill a batch. Such requests come first
+    /// in an entry.
+    fn can_delay(_item: &Self::Item) -> bool {
         false
     }
     /// Returns the priority and ordering key that determine the request's position in the queue.
-    fn place(item: &Self::Item) -> (Priority, OrderKey);
-    /// True if the request adds data, and may be dropped from a [`Backlog`].
+    fn queue_position(item: &Self::Item) -> (Priority, OrderKey);
+    /// Returns true if the request adds data, and may be dropped from a [`Backlog`].
     fn is_new_work(item: &Self::Item) -> bool;
     /// Builds a log entry from `items`, in a form that all nodes of the active format can read.
     fn entry(items: Vec<Self::Item>, settings: &Self::Settings, format: Format) -> Self::Command;
-    /// The outcomes, one per request and in order; the rest of the response goes to the metrics.
+    /// Returns one outcome per request, in order, and records the rest of the response in
+    /// `metrics`.
     fn outcomes(response: Self::Response, metrics: &Metrics) -> Vec<Self::Outcome>;
-    /// Cluster time at which an empty entry would have an effect, with notifications of changes.
+    /// Returns a receiver for the cluster time at which an empty entry would have an effect.
     fn deadlines(&self) -> watch::Receiver<Option<u64>>;
 }
 
@@ -90,20 +92,20 @@ struct Job<M: Batched> {
     submitted: Instant,
     /// The time after which the request is rejected instead of being added to an entry.
     deadline: Option<Instant>,
-    /// Its share of the memory limit, until its entry was answered.
+    /// The request's share of the memory limit, held until its entry has been answered.
     memory: OwnedSemaphorePermit,
 }
 
 /// Why a request was not carried out.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum NotProposed {
-    /// Nothing was done.
+    /// The queue is full, so the request had no effect.
     #[error("too many requests are already waiting")]
     QueueFull,
     /// The deadline passed before the request was proposed, so it had no effect.
     #[error("the deadline of the request has passed")]
     Late,
-    /// The engine's error.
+    /// The Raft engine returned an error.
     #[error(transparent)]
     NotDone(#[from] ProposeError),
 }
@@ -179,7 +181,7 @@ impl<M: Batched> Proposer<M> {
     /// If the command may have been executed, the error converts to a fault with an unknown effect.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves open whether the request is carried out.
+    /// If the future is dropped, the request may or may not be executed.
     pub async fn submit(&self, item: M::Item) -> Result<M::Outcome, NotProposed> {
         self.submit_with_deadline(item, None).await
     }
@@ -208,7 +210,7 @@ impl<M: Batched> Proposer<M> {
     ) -> Result<impl Future<Output = Result<M::Outcome, NotProposed>> + use<M>, NotProposed> {
         let (reply, answer) = oneshot::channel();
         let size = M::size(&item);
-        let place = M::place(&item);
+        let place = M::queue_position(&item);
         let permits = u32::try_from(size.max(REQUEST_BYTES_MIN)).unwrap_or(u32::MAX);
         let memory = Arc::clone(place.0.select(&self.memory));
         let memory = memory.try_acquire_many_owned(permits).map_err(|_| NotProposed::QueueFull)?;
@@ -224,13 +226,13 @@ struct Task<M: Batched> {
     leadership: watch::Receiver<Leadership>,
     deadlines: watch::Receiver<Option<u64>>,
     settings: M::Settings,
-    /// What may wait a moment, and until when.
+    /// Requests such as keep-alives that wait to be batched, until `lingering_until`.
     lingering: VecDeque<Job<M>>,
     lingering_until: Option<Instant>,
     waiting: Lanes<Job<M>>,
-    /// Bytes of both.
+    /// Total size of the requests in `lingering` and `waiting`.
     bytes: usize,
-    /// Requests in the last entry, without those that lingered.
+    /// Number of requests in the last entry, not counting delayable ones.
     last_requests: usize,
     /// The term whose first entry this node has proposed.
     opened_term: Option<u64>,
@@ -260,21 +262,22 @@ impl<M: Batched> Task<M> {
             tokio::select! {
                 biased;
                 Some((done, deadline)) = in_flight.next(), if !in_flight.is_empty() => if let Some(done) = done {
-                    self.backlog.answered(done.heard, done.unheard, self.ms(Instant::now()));
+                    self.backlog.answered(done.heard, done.unheard, self.elapsed_ms(Instant::now()));
                     self.ticks.on_commit(deadline);
-                    self.take_what_is_there();
+                    self.drain_channel();
                 } else {
                     // The first entries of a new leader may be refused. Then the first entry of the
                     // term must be proposed again.
                     self.opened_term = None;
-                    self.open_again = Instant::now() + OPEN_AGAIN;
+                    self.open_again = Instant::now() + TERM_OPEN_RETRY_PAUSE;
                 },
                 job = self.jobs.recv() => match job {
                     Some(job) => {
-                        self.take(job);
-                        // Other connections may have requests that are not read yet.
+                        self.add_job(job);
+                        // Other connections may have unread requests, so yield to let them join
+                        // this entry.
                         tokio::task::yield_now().await;
-                        self.take_what_is_there();
+                        self.drain_channel();
                     }
                     None => return,
                 },
@@ -298,14 +301,14 @@ impl<M: Batched> Task<M> {
         requests >= BATCH_REQUESTS.get() || bytes >= M::ENTRY_BYTES
     }
 
-    /// Milliseconds from the start of this task.
-    fn ms(&self, at: Instant) -> u64 {
+    /// Converts `at` to milliseconds since this task started.
+    fn elapsed_ms(&self, at: Instant) -> u64 {
         millis(at.saturating_duration_since(self.started))
     }
 
-    fn take(&mut self, job: Job<M>) {
+    fn add_job(&mut self, job: Job<M>) {
         self.bytes += job.size;
-        if M::lingers(&job.item) {
+        if M::can_delay(&job.item) {
             self.lingering.push_back(job);
             self.lingering_until.get_or_insert_with(|| Instant::now() + LINGER);
         } else {
@@ -313,14 +316,14 @@ impl<M: Batched> Task<M> {
         }
     }
 
-    fn take_what_is_there(&mut self) {
+    fn drain_channel(&mut self) {
         while let Ok(job) = self.jobs.try_recv() {
-            self.take(job);
+            self.add_job(job);
         }
     }
 
     /// Dequeues the requests for one entry, starting with those that were [delayed to fill a
-    /// batch](Batched::lingers). Also returns the number of other requests in the entry.
+    /// batch](Batched::can_delay). Also returns the number of other requests in the entry.
     fn take_batch(&mut self, now_ms: u64) -> (Vec<Job<M>>, usize) {
         let mut jobs = Vec::new();
         let mut requests = 0;
@@ -330,18 +333,18 @@ impl<M: Batched> Task<M> {
                 self.lingering.pop_front().or_else(|| self.waiting.pop(Priority::Work))
         {
             self.bytes -= job.size;
-            if job.deadline.is_some_and(|deadline| self.ms(deadline) < now_ms) {
+            if job.deadline.is_some_and(|deadline| self.elapsed_ms(deadline) < now_ms) {
                 drop(job.reply.send(Err(NotProposed::Late)));
                 continue;
             }
-            let since_ms = self.ms(job.submitted);
+            let since_ms = self.elapsed_ms(job.submitted);
             if M::is_new_work(&job.item)
                 && !self.backlog.admits(since_ms, job.reply.is_closed(), now_ms)
             {
                 drop(job.reply.send(Err(NotProposed::QueueFull)));
                 continue;
             }
-            requests += usize::from(!M::lingers(&job.item));
+            requests += usize::from(!M::can_delay(&job.item));
             bytes += job.size;
             jobs.push(job);
         }
@@ -349,16 +352,18 @@ impl<M: Batched> Task<M> {
         (jobs, requests)
     }
 
-    /// What the next entry has, if one is due: requests, those that have lingered for long enough, the
-    /// opening of a term, a deadline that has passed, or time that the log does not know of.
+    /// Returns the requests for the next entry, or `None` if no entry is due.
+    ///
+    /// An entry is due if requests are waiting, the delay of keep-alives has ended, a term must be
+    /// opened, a deadline has passed, the log's time is behind, or memory must be freed.
     fn next_entry(&mut self) -> Option<Vec<Job<M>>> {
         let (term, t) = self.engine.leader_time().unzip();
-        let now_ms = self.ms(Instant::now());
+        let now_ms = self.elapsed_ms(Instant::now());
         let deadline = *self.deadlines.borrow();
         let tick = t.is_some_and(|t| {
             self.ticks.is_due(deadline, t, now_ms) || self.ticks.is_unnoted(deadline, t)
         });
-        let by_itself = [self.lingering_until, self.opening(term)].into_iter().flatten().min();
+        let by_itself = [self.lingering_until, self.term_opening_time(term)].into_iter().flatten().min();
         let is_due =
             by_itself.is_some_and(|at| at <= Instant::now()) | self.check_memory_if_due(term);
         if self.waiting.is_empty() && !is_due && !tick {
@@ -376,8 +381,8 @@ impl<M: Batched> Task<M> {
         Some(jobs)
     }
 
-    /// When the term in which this node leads is to be opened, if that is left to do.
-    fn opening(&self, term: Option<u64>) -> Option<Instant> {
+    /// Returns when to propose the first entry of this leader's term, if that is still necessary.
+    fn term_opening_time(&self, term: Option<u64>) -> Option<Instant> {
         let is_new = term.is_some() && term != self.opened_term;
         (M::OPENS_TERMS && is_new).then_some(self.open_again)
     }
@@ -386,26 +391,26 @@ impl<M: Batched> Task<M> {
     /// memory limit.
     fn next_memory_check(&self, term: Option<u64>) -> Option<Instant> {
         (term.is_some() && self.engine.memory().own < u64::MAX)
-            .then(|| self.last_memory_check + TIDY_EVERY)
+            .then(|| self.last_memory_check + CLEANUP_INTERVAL)
     }
 
     /// Returns true if the periodic memory check is due and finds the budget exhausted. An empty
     /// entry is then needed: expired answers are only dropped when an entry is applied, and refused
     /// requests create no entries.
     fn check_memory_if_due(&mut self, term: Option<u64>) -> bool {
-        if self.last_memory_check.elapsed() < TIDY_EVERY || self.next_memory_check(term).is_none() {
+        if self.last_memory_check.elapsed() < CLEANUP_INTERVAL || self.next_memory_check(term).is_none() {
             return false;
         }
         self.last_memory_check = Instant::now();
         self.engine.memory().is_full()
     }
 
-    /// When the next entry is due without a new command.
+    /// Returns when the next entry is due without a new command.
     fn wake_at(&self) -> Option<Instant> {
         let (term, t) = self.engine.leader_time().unzip();
         let pause = t.zip(*self.deadlines.borrow()).map(|(t, deadline)| pause_ms(deadline, t));
         let tick = pause.map(|ms| Instant::now() + Duration::from_millis(ms));
-        [self.lingering_until, tick, self.opening(term), self.next_memory_check(term)]
+        [self.lingering_until, tick, self.term_opening_time(term), self.next_memory_check(term)]
             .into_iter()
             .flatten()
             .min()

@@ -1,7 +1,8 @@
 //! Makes room in the backing store. [`dsync_core::cache::eviction`] chooses the keys.
 //!
-//! Every node does this for the writes that pass through it, so there is no evictor that could fail. It looks at the
-//! store whenever it has written a hundredth of the limit, and at once if a write finds no room.
+//! Every node does this for the writes that pass through it, so there is no evictor that could
+//! fail. A node checks the store's usage whenever it has written a hundredth of the limit, and at
+//! once if a write finds no room.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,34 +26,36 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use crate::roles::cache::shared::{Cache, PAUSE, PAUSE_MAX, count, unexpected};
+use crate::roles::cache::shared::{Cache, PAUSE, PAUSE_MAX, count, unexpected_reply};
 
-/// Time between two looks at a store that this node does not fill.
-const LOOK: Duration = Duration::from_secs(2);
+/// Interval at which the store's usage is checked while this node writes little.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum time for one request to the backing store.
-const ANSWER: Duration = Duration::from_secs(1);
-/// How long another node has to answer. Without it, keys are chosen a little worse, or others are.
+const STORE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for eviction requests to other nodes. A missing answer only makes the choice of keys
+/// less accurate, or causes other keys to be evicted.
 const NODE_TIMEOUT: Duration = Duration::from_millis(300);
-/// More than any store needs for a key besides its name and its value.
+/// An upper bound on the bytes that any store needs for a key, apart from its name and value.
 const OVERHEAD: u64 = 1_024;
 
-/// A write that waits for room for so many bytes.
+/// The number of bytes that a write needs, and the channel that tells it when they are free.
 type Waiter = (u64, oneshot::Sender<Result<(), CausedFault>>);
 
-/// What a node knows of the room in the backing store.
+/// This node's record of the backing store's usage, and the writes that wait for space.
 #[derive(Debug, Default)]
 pub(crate) struct Room {
     waiters: Mutex<Vec<Waiter>>,
     wanted: Notify,
-    /// About the bytes that this node has written since it last looked.
+    /// Approximate number of bytes that this node has written since they last triggered a usage
+    /// check.
     written: AtomicU64,
     usage: Mutex<Option<Usage>>,
     pub(crate) turnover: Mutex<Turnover>,
 }
 
 impl Room {
-    /// Asks the node to make room for this many bytes. The receiver tells when there was room, or
-    /// that there can be none.
+    /// Asks the node to make room for this many bytes. The receiver completes when they are free,
+    /// or with an error if they never can be.
     pub(crate) fn request(&self, bytes: u64) -> oneshot::Receiver<Result<(), CausedFault>> {
         let (sender, made) = oneshot::channel();
         self.waiters.lock().push((bytes, sender));
@@ -62,15 +65,15 @@ impl Room {
 }
 
 impl Cache {
-    /// How full the backing store was a moment ago, if it has answered.
+    /// Returns the result of the last usage query, if the store answered it.
     pub(crate) fn last_usage(&self) -> Option<Usage> {
         *self.shared.room.usage.lock()
     }
 
-    /// How full the backing store is. It must have format 3.
+    /// Queries the usage of the backing store. Requires format 3.
     pub(crate) async fn usage(&self, until: Instant) -> Result<Usage, CausedFault> {
-        let QueryResult::Usage(usage) = self.look(Query::Usage, until).await? else {
-            return Err(unexpected());
+        let QueryResult::Usage(usage) = self.query_store(Query::Usage, until).await? else {
+            return Err(unexpected_reply());
         };
         *self.shared.room.usage.lock() = Some(usage);
         if usage.policy == Policy::Evict {
@@ -79,8 +82,9 @@ impl Cache {
         Ok(usage)
     }
 
-    /// Takes note of a change that may take room.
-    pub(crate) fn will_write(&self, key: &Key, value_bytes: usize) {
+    /// Counts the size of a write, and triggers a usage check once the total reaches 1% of the
+    /// limit.
+    pub(crate) fn record_write_size(&self, key: &Key, value_bytes: usize) {
         let room = &self.shared.room;
         let bytes = u64::try_from(key.as_str().len() + value_bytes).unwrap_or(0) + OVERHEAD;
         if room.written.fetch_add(bytes, Ordering::Relaxed) + bytes
@@ -102,10 +106,11 @@ impl Cache {
         }
     }
 
-    /// Waits until there was room for so many bytes; another write may take it.
+    /// Waits until `bytes` are free in the store. The space is not reserved, so another write may
+    /// take it.
     ///
     /// # Errors
-    /// `LimitReached`: there can be none. `Unavailable`: the time ran out.
+    /// `LimitReached` if eviction cannot free that much. `Unavailable` on timeout.
     pub(crate) async fn wait_for_room(
         &self,
         bytes: u64,
@@ -117,11 +122,11 @@ impl Cache {
     }
 
     /// Keeps the store below its limit, as long as the node runs.
-    pub(crate) async fn keep_room(self) {
+    pub(crate) async fn run_eviction_loop(self) {
         let shared = &*self.shared;
         let mut rounds = 0_u64;
         loop {
-            drop(tokio::time::timeout(LOOK, shared.room.wanted.notified()).await);
+            drop(tokio::time::timeout(CHECK_INTERVAL, shared.room.wanted.notified()).await);
             if self.ordered().is_some() {
                 shared.table.clear_idle_shards();
             }
@@ -137,7 +142,7 @@ impl Cache {
         let mut pause = PAUSE;
         let mut evicted = None;
         loop {
-            let Ok(usage) = self.usage(Instant::now() + ANSWER).await else {
+            let Ok(usage) = self.usage(Instant::now() + STORE_TIMEOUT).await else {
                 *self.shared.room.usage.lock() = None;
                 if self.answer_waiters(None) == 0 {
                     return;
@@ -156,16 +161,16 @@ impl Cache {
                 pause = (pause * 2).min(PAUSE_MAX);
             }
             (mark, *rounds) = (LOW_PERCENT, *rounds + 1);
-            // The other nodes may be doing the same.
+            // Evict only this node's share, because the other nodes may be evicting too.
             let nodes = u64::try_from(self.shared.active.read().view.members.len()).unwrap_or(1);
             let share = usage.above(LOW_PERCENT).div_ceil(nodes.max(1));
             let lacking = usage.size.bytes.saturating_add(needed).saturating_sub(usage.size.limit);
             let bytes = share.max(lacking);
             let random = hash_of(self.shared.me.incarnation, &(&self.shared.me.node, *rounds));
             let runs = sample(&usage, bytes, needed > 0, random);
-            let until = Instant::now() + ANSWER;
-            if let Ok(QueryResult::Sample(found)) = self.look(Query::Sample(runs), until).await {
-                let counted = self.with_reads(found).await;
+            let until = Instant::now() + STORE_TIMEOUT;
+            if let Ok(QueryResult::Sample(found)) = self.query_store(Query::Sample(runs), until).await {
+                let counted = self.add_use_counts(found).await;
                 let reads: Vec<u32> = counted.iter().map(|(_, reads)| *reads).collect();
                 let victims = victims(counted, bytes);
                 let freed = victims.iter().map(|one| one.bytes).sum();
@@ -176,7 +181,8 @@ impl Cache {
         }
     }
 
-    /// Answers the writes that need not wait any more, and returns the most that one of the others needs.
+    /// Answers the writes that need not wait any longer. Returns the largest number of bytes that a
+    /// remaining write needs, or 0.
     fn answer_waiters(&self, usage: Option<&Usage>) -> u64 {
         let mut waiters = self.shared.room.waiters.lock();
         for (bytes, to) in std::mem::take(&mut *waiters) {
@@ -184,7 +190,7 @@ impl Cache {
                 if usage.policy != Policy::Evict || usage.has_room(bytes) {
                     return Some(Ok(()));
                 }
-                (!usage.can_have_room(bytes)).then(|| Err(no_room(usage, bytes)))
+                (!usage.can_have_room(bytes)).then(|| Err(no_room_error(usage, bytes)))
             });
             match answer {
                 Some(answer) => drop(to.send(answer)),
@@ -197,10 +203,10 @@ impl Cache {
 
     /// Pairs each eviction candidate with its number of recent uses, summed over the nodes that
     /// respond.
-    async fn with_reads(&self, found: Vec<Candidate>) -> Vec<(Candidate, u32)> {
+    async fn add_use_counts(&self, found: Vec<Candidate>) -> Vec<(Candidate, u32)> {
         let keys: Vec<Key> = found.iter().map(|one| one.key.clone()).collect();
         let members = self.shared.active.read().view.members.clone();
-        let asked: Vec<_> = members.iter().map(|member| self.reads_at(member, &keys)).collect();
+        let asked: Vec<_> = members.iter().map(|member| self.fetch_use_counts(member, &keys)).collect();
         let mut all: Vec<_> = found.into_iter().map(|one| (one, 0)).collect();
         for counts in join_all(asked).await {
             for ((_, sum), count) in all.iter_mut().zip(counts) {
@@ -210,9 +216,9 @@ impl Cache {
         all
     }
 
-    async fn reads_at(&self, member: &Member, keys: &[Key]) -> Vec<u8> {
+    async fn fetch_use_counts(&self, member: &Member, keys: &[Key]) -> Vec<u8> {
         if *member == self.shared.me || keys.is_empty() {
-            return self.shared.table.reads(keys);
+            return self.shared.table.use_counts(keys);
         }
         let answer = self.call_with_short_timeout(member, CacheCall::Reads(keys.to_vec())).await;
         if let Some(CacheAnswer::Reads(counts)) = answer { counts } else { Vec::new() }
@@ -223,8 +229,8 @@ impl Cache {
         if self.ordered().is_some() {
             let by = Writer::Home(self.shared.active.read().view.epoch);
             let keys = victims.into_iter().map(|one| (one.key, one.version)).collect();
-            // The next look at the store shows whether this has succeeded.
-            drop(self.run(Command::Evict { by, keys }, Instant::now() + ANSWER).await);
+            // The next usage check shows whether the eviction has succeeded.
+            drop(self.run(Command::Evict { by, keys }, Instant::now() + STORE_TIMEOUT).await);
             return;
         }
         let mut of_homes: BTreeMap<(Member, u64), Vec<(Key, u64)>> = BTreeMap::new();
@@ -249,14 +255,14 @@ impl Cache {
         call: CacheCall,
     ) -> Option<CacheAnswer> {
         // A call that runs into its own deadline would close the connection that leases depend on.
-        let until = Instant::now() + Duration::from_millis(member.lease_ms) + ANSWER;
+        let until = Instant::now() + Duration::from_millis(member.lease_ms) + STORE_TIMEOUT;
         let asking = self.shared.peers.call(&member.address, member.incarnation, call, until);
         tokio::time::timeout(NODE_TIMEOUT, Box::pin(asking)).await.ok()?.ok()
     }
 }
 
-/// Why so many bytes do not fit, whatever is evicted.
-pub(crate) fn no_room(usage: &Usage, bytes: u64) -> CausedFault {
+/// Returns the error for a write of `bytes` that no eviction can make room for.
+pub(crate) fn no_room_error(usage: &Usage, bytes: u64) -> CausedFault {
     let limit = usage.size.limit;
     let pinned = usage.pinned_bytes;
     if bytes > limit {

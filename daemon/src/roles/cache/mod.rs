@@ -44,8 +44,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use self::api::ordered::result_of;
-use self::api::requests::admit;
+use self::api::ordered::to_get_result;
+use self::api::requests::validate_request;
 use self::backing::NOT_STABLE;
 pub use self::backing::{BackingState, BackingStore, KeyBudget, RaftBacking, RedisBacking, noop};
 use self::directory::home::Home;
@@ -63,14 +63,14 @@ use crate::task::spawn;
 
 /// Maximum time for a request. Its write is resent for at least as long.
 const BUDGET: Duration = Duration::from_millis(dsync_core::cache::resend::RESEND_WINDOW_MS);
-/// Maximum time that a request waits for a loader on top of that.
+/// Maximum time that a request waits for a loader, in addition to `BUDGET`.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 /// Maximum time for deleting all keys with a prefix or a tag.
-const INVALIDATE: Duration = Duration::from_secs(600);
-/// How long others are asked for the current value if this node has only an older copy.
-const CURRENT: Duration = Duration::from_secs(1);
-/// Minimum time left for asking another node.
-const LEFT_MIN: Duration = Duration::from_millis(300);
+const INVALIDATION_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long a read that accepts stale data tries to get the current value first.
+const FRESH_READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// Minimum time that must remain before the deadline to forward a request to another node.
+const FORWARD_TIME_MIN: Duration = Duration::from_millis(300);
 
 /// The cache service of one node. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -80,7 +80,7 @@ pub struct CacheRole {
     forwarder: Arc<Forwarder>,
 }
 
-/// The current value of a key; `None`: it does not exist.
+/// The current value of a key, or `None` if the key does not exist.
 #[derive(Debug)]
 pub struct Hit(pub Option<Bytes>);
 
@@ -99,7 +99,7 @@ pub struct CacheState {
     pub known_version: u64,
 }
 
-/// What the role needs.
+/// The dependencies that the cache role is started with.
 #[derive(Debug)]
 pub struct Parts {
     /// This node.
@@ -110,7 +110,7 @@ pub struct Parts {
     pub peers: Peers,
     /// Forwards requests of clients.
     pub forwarder: Arc<Forwarder>,
-    /// Random bits, so that others cannot choose keys whose hashes collide.
+    /// A random seed, so that clients cannot choose keys whose hashes collide.
     pub seed: u64,
     /// Cancelled when the node has stopped.
     pub stop: CancellationToken,
@@ -121,7 +121,7 @@ pub struct Parts {
 }
 
 impl CacheRole {
-    /// Addresses of the nodes that form the cache.
+    /// Returns the addresses of the nodes that form the cache.
     pub fn addresses(&self) -> BTreeSet<String> {
         let active = self.cache.shared.active.read();
         active.view.members.iter().map(|member| member.address.clone()).collect()
@@ -131,7 +131,7 @@ impl CacheRole {
     pub fn start(parts: Parts, config: CacheConfig) -> Self {
         let Parts { me, backing, peers, forwarder, seed, stop, notes, store_mismatch } = parts;
         let journal = Arc::new(Journal::open(&notes, me.node.as_str(), me.writes_back));
-        let (notifier, rung) = ViewNotifier::new();
+        let (notifier, view_events) = ViewNotifier::new();
         let standing = Arc::new(Mutex::new(Membership::new(me.clone())));
         let room = Arc::<eviction::Room>::default();
         let replica = match &backing {
@@ -178,9 +178,9 @@ impl CacheRole {
         };
         let cache = Cache { shared: Arc::new(shared) };
         let members = Members { cache: cache.clone(), standing };
-        members.start(rung);
+        members.start(view_events);
         let stop = cache.shared.stop.clone();
-        let keeping = Box::pin(cache.clone().keep_room());
+        let keeping = Box::pin(cache.clone().run_eviction_loop());
         spawn(async move { stop.run_until_cancelled(keeping).await });
         Self { cache, members, forwarder }
     }
@@ -196,12 +196,13 @@ impl CacheRole {
         self.cache.shared.backing.failure()
     }
 
-    /// Whether the node is part of the cache: the backing store answers, and it is in the view.
+    /// Returns whether the node is part of the cache: the backing store answers, and it is in the
+    /// view.
     pub fn has_lease(&self) -> bool {
         self.cache.now() < self.cache.shared.active.read().until
     }
 
-    /// The value of a key, or that it has none, if this node can tell alone.
+    /// Reads a key if this node can do so without waiting or a remote call.
     pub fn hit(&self, key: &str) -> Option<Hit> {
         if let Some(replica) = self.cache.ordered() {
             let held = self.cache.read_ordered_at_once(replica, key)?;
@@ -245,14 +246,14 @@ impl CacheRole {
         while (shared.table.dirty() > 0 && self.has_lease())
             || (has_unfinished_changes() && self.state().cannot_serve.is_none())
         {
-            cache.with(true, |ctx| ((), shared.table.flush(ctx.now, ctx)));
+            cache.with_context(true, |ctx| ((), shared.table.flush(ctx.now, ctx)));
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 
     /// Leaves the cache, so that the others need not wait for this node.
     pub async fn leave(&self) {
-        // This is rare and large. The box keeps other futures small.
+        // This future is large and rarely used, so box it to keep the caller's future small.
         Box::pin(self.members.leave()).await;
     }
 
@@ -271,7 +272,8 @@ impl CacheRole {
     pub async fn wait_for_restore(&self, within: Duration) -> Result<(), CausedFault> {
         let until = answer_by(Instant::now() + within);
         if self.cache.ordered().is_none() {
-            // The nodes answer from their cache lines until they learn of it, for at most one lease.
+            // The nodes answer from their cache lines until they learn of the restore, for at most
+            // one lease.
             tokio::time::sleep(Duration::from_millis(self.cache.shared.config.lease_ms)).await;
         }
         match self.cache.ordered() {
@@ -284,10 +286,10 @@ impl CacheRole {
         }
     }
 
-    /// Answers another node.
+    /// Handles a request from another cache node.
     ///
     /// # Errors
-    /// What is wrong with the request; `Unavailable` if it may be repeated.
+    /// The request is invalid, or `Unavailable` if it may be retried.
     ///
     /// # Cancel safety
     /// The request may still take effect.
@@ -297,7 +299,7 @@ impl CacheRole {
         call: CacheCall,
         until: Instant,
     ) -> Result<CacheAnswer, CausedFault> {
-        Box::pin(self.cache.asked(from, call, until)).await
+        Box::pin(self.cache.handle_peer_request(from, call, until)).await
     }
 
     /// Handles a client's cache request.
@@ -324,17 +326,17 @@ impl CacheRole {
             let role = self.clone();
             let head = head.clone();
             let done =
-                spawn(async move { Box::pin(role.work_on(&head, request, within)).await }).await;
+                spawn(async move { Box::pin(role.handle_request(&head, request, within)).await }).await;
             return done.unwrap_or_else(|_| {
                 self.forwarder.answer(Err(CausedFault::unknown("the node is shutting down")))
             });
         }
-        // This is large, and less frequent than a hit. The box keeps hits fast.
-        let working: BoxFuture<'_, _> = Box::pin(self.work_on(head, request, within));
+        // Box this large future, so that it does not slow down the more frequent cache hits.
+        let working: BoxFuture<'_, _> = Box::pin(self.handle_request(head, request, within));
         working.await
     }
 
-    /// Answers the read of one key, if this node can do so alone.
+    /// Answers a read of a single key, if that needs no waiting or remote call.
     pub fn call_at_once(&self, request: &CacheRequest) -> Option<NodeAnswer<CacheReply>> {
         let key = if let CacheRequest::Get { keys, .. } = request
             && let [key] = &keys[..]
@@ -349,69 +351,70 @@ impl CacheRole {
         };
         let got = match self.cache.ordered() {
             Some(replica) => {
-                result_of(self.cache.read_ordered_at_once(replica, key)?, Source::Shared)
+                to_get_result(self.cache.read_ordered_at_once(replica, key)?, Source::Shared)
             }
             None => self.cache.hit(key)?,
         };
         Some(self.forwarder.answer(Ok(CacheReply::Read(vec![got]))))
     }
 
-    async fn work_on(
+    async fn handle_request(
         &self,
         head: &RequestHeader,
         request: CacheRequest,
         within: Duration,
     ) -> NodeAnswer<CacheReply> {
         let budget = if is_bulk_removal(&request) {
-            INVALIDATE
+            INVALIDATION_TIMEOUT
         } else {
             BUDGET + request.wait().min(WAIT_MAX)
         };
         let until = answer_by(Instant::now() + within.min(budget));
-        if let Err(fault) = admit(&request) {
+        if let Err(fault) = validate_request(&request) {
             return self.forwarder.answer(Err(fault));
         }
         if !self.has_lease()
             && let CacheRequest::Key(KeyRequest::Get { keys, max_stale_ms }) = &request
         {
             if head.hops > 0 && max_stale_ms.is_none() {
-                // Another cache node asks, which has others to ask, or an older copy.
+                // Another cache node forwarded this read. It can try other nodes, or use a stale
+                // copy.
                 return self.forwarder.answer(Err(self.cache.unavailable("no lease")));
             }
             if let (Some(most), [key]) = (max_stale_ms, &keys[..])
-                && self.cache.recent(key, *most).is_some()
+                && self.cache.peek_stale_copy(key, *most).is_some()
             {
                 let strict = KeyRequest::Get { keys: keys.clone(), max_stale_ms: None }.into();
-                let soon = until.min(Instant::now() + CURRENT);
-                let current = Box::pin(self.elsewhere(head, &strict, soon)).await;
+                let soon = until.min(Instant::now() + FRESH_READ_TIMEOUT);
+                let current = Box::pin(self.forward_to_other_nodes(head, &strict, soon)).await;
                 if let Some(answer) = current.filter(|answer| answer.result.is_ok()) {
                     return answer;
                 }
-                // The copy has grown older meanwhile.
-                if let Some(old) = self.cache.stale(key, *most) {
+                // Check the copy's age again, because forwarding took time.
+                if let Some(old) = self.cache.read_stale_copy(key, *most) {
                     return self.forwarder.answer(Ok(CacheReply::Read(vec![old])));
                 }
             }
         }
         // Rare paths are boxed to keep this future small, because every request copies it.
         if (!self.has_lease() || self.cache.is_leaving())
-            && let Some(answer) = Box::pin(self.elsewhere(head, &request, until)).await
+            && let Some(answer) = Box::pin(self.forward_to_other_nodes(head, &request, until)).await
         {
             return answer;
         }
         if matches!(request, CacheRequest::Invalidate { .. })
             && self.cache.ordered().is_none()
-            && let Some(answer) = Box::pin(self.where_it_is_known(head, &request, until)).await
+            && let Some(answer) = Box::pin(self.forward_invalidation(head, &request, until)).await
         {
             return answer;
         }
-        let result = self.here(head, request, until).await;
+        let result = self.serve_locally(head, request, until).await;
         self.forwarder.answer(result)
     }
 
-    /// Forwards a request to other nodes if the backing store does not answer this one, or if it
-    /// stops; `None`: no node could serve it.
-    async fn elsewhere(
+    /// Forwards a request to other nodes if this node is stopping or cannot reach the backing
+    /// store. Returns `None` if the request was not forwarded, or no node could serve it.
+    async fn forward_to_other_nodes(
         &self,
         head: &RequestHeader,
         request: &CacheRequest,
@@ -442,7 +445,7 @@ impl CacheRole {
             // If the next node is cut off too, there must be time for another one, and for the
             // answer.
             let left = until.saturating_duration_since(Instant::now());
-            if left < LEFT_MIN {
+            if left < FORWARD_TIME_MIN {
                 break;
             }
             let by = Instant::now() + left / 3;

@@ -43,9 +43,9 @@ use super::membership::members::ViewNotifier;
 use super::replica::Replica;
 use super::transport::peers::Peers;
 
-/// Maximum time for one answer of the backing store, before the request is repeated.
-pub(crate) const ANSWER: Duration = Duration::from_secs(1);
-/// Pauses between attempts: the first and the longest one.
+/// Timeout for one request to the backing store, after which it is retried.
+pub(crate) const STORE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The initial and the maximum pause between attempts.
 pub(crate) const PAUSE: Duration = Duration::from_millis(10);
 pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(200);
 
@@ -55,7 +55,7 @@ pub(crate) struct Cache {
     pub(crate) shared: Arc<Shared>,
 }
 
-/// Its parts.
+/// The state that all tasks of a cache node share.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) me: Member,
@@ -75,11 +75,11 @@ pub(crate) struct Shared {
     /// Notifies the membership task.
     pub(crate) notifier: ViewNotifier,
     pub(crate) stop: CancellationToken,
-    /// Most other nodes use another store.
+    /// Set while most other cache nodes use a different store.
     pub(crate) store_mismatch: Arc<AtomicBool>,
-    /// The last heartbeat has failed.
+    /// Whether the last heartbeat failed.
     pub(crate) is_store_silent: AtomicBool,
-    /// Dirty keys whose write was repeated, and is about to end its session.
+    /// Number of dirty keys whose flush was resent, and that are waiting to end their session.
     pub(crate) ending: AtomicUsize,
     /// Why the node has no lease.
     pub(crate) problem: Mutex<Option<Problem>>,
@@ -102,7 +102,7 @@ pub(crate) struct Shared {
     pub(crate) counters: Counters,
 }
 
-/// Counters since the start.
+/// Event counts since the node started.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) stale: AtomicU64,
@@ -128,13 +128,13 @@ pub(crate) fn count(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
 
-/// The error for a reply that does not match its request.
-pub(crate) fn unexpected() -> CausedFault {
+/// Returns the error for a reply that does not match its request.
+pub(crate) fn unexpected_reply() -> CausedFault {
     CausedFault::unavailable("the backing store sent an unexpected reply")
 }
 
 impl Cache {
-    /// The node's clock, in milliseconds.
+    /// Returns the node's clock, in milliseconds.
     pub(crate) fn now(&self) -> u64 {
         let now = self.shared.peers.net().boot_time();
         u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
@@ -142,7 +142,7 @@ impl Cache {
 
     /// Sends a request to the backing store. Boxed, because the futures are large and mostly run in
     /// their own tasks.
-    pub(crate) fn ask_memory<'a>(
+    pub(crate) fn send_store_request<'a>(
         &'a self,
         req: &'a StoreRequest,
         until: Instant,
@@ -151,12 +151,13 @@ impl Cache {
         Box::pin(self.shared.backing.ask(req, until))
     }
 
-    /// Whether the node stops: from then on it serves only what it still has.
+    /// Returns whether the node is stopping. From then on, it serves only what it has locally.
     pub(crate) fn is_leaving(&self) -> bool {
         self.shared.active.read().leaving
     }
 
-    /// The error if there is no answer now.
+    /// Returns an `Unavailable` error with the reason `why`. If the node has no lease, the message
+    /// also explains that.
     pub(crate) fn unavailable(&self, why: &str) -> CausedFault {
         let mut cause = self.shared.backing.failure();
         let text = if self.now() < self.shared.active.read().until {
@@ -174,8 +175,8 @@ impl Cache {
         )
     }
 
-    /// Reads a key, its remaining time and the latest version of all keys from the backing store.
-    pub(crate) async fn read_memory(
+    /// Reads a key, its remaining TTL and the latest version of any key from the backing store.
+    pub(crate) async fn read_store(
         &self,
         key: &Key,
         until: Instant,
@@ -184,12 +185,12 @@ impl Cache {
         let mut pause = PAUSE;
         loop {
             let by =
-                until.min(Instant::now() + ANSWER + self.shared.backing.extra_commit_timeout());
-            match self.ask_memory(&req, by).await {
+                until.min(Instant::now() + STORE_TIMEOUT + self.shared.backing.extra_commit_timeout());
+            match self.send_store_request(&req, by).await {
                 Ok(StoreReply::Found(QueryResult::Item { item, ttl_ms, versions })) => {
                     return Ok((item, ttl_ms, versions));
                 }
-                Ok(_) => return Err(unexpected()),
+                Ok(_) => return Err(unexpected_reply()),
                 Err(fault) if !fault.retryable || Instant::now() + pause >= until => {
                     return Err(fault);
                 }

@@ -40,7 +40,7 @@ pub struct LockRole {
     skipped: Arc<Mutex<SkippedLocks>>,
 }
 
-/// Time settings that the leader writes into every entry.
+/// Returns the time settings that the leader writes into every entry.
 pub fn settings(config: &NodeConfig) -> Settings {
     Settings {
         new_term_grace_ms: 2 * config.timers.election_max_ms,
@@ -50,7 +50,7 @@ pub fn settings(config: &NodeConfig) -> Settings {
     }
 }
 
-/// An empty entry.
+/// Returns a log entry without requests.
 pub fn noop(config: &NodeConfig) -> Batch {
     Batch { settings: settings(config), ..Batch::default() }
 }
@@ -68,7 +68,7 @@ impl LockRole {
         Self { to_leader, proposer, skipped: Arc::default() }
     }
 
-    /// The Raft engine.
+    /// Returns the Raft engine.
     pub fn engine(&self) -> &Engine<LockState> {
         self.to_leader.engine()
     }
@@ -79,7 +79,8 @@ impl LockRole {
     /// See [`CausedFault`]: after effect `Unknown`, repeat the request only with the same request key.
     ///
     /// # Cancel safety
-    /// A request that was proposed may still be executed. Its key finds the outcome.
+    /// A request that was proposed may still be executed. A retry with the same key returns its
+    /// outcome.
     pub async fn call(
         &self,
         head: &RequestHeader,
@@ -95,7 +96,7 @@ impl LockRole {
         self.to_leader.call(&LockCall { role: self, head, request }, until).await
     }
 
-    async fn here(&self, request: &LockRequest, until: Instant) -> Result<LockReply, CausedFault> {
+    async fn serve_locally(&self, request: &LockRequest, until: Instant) -> Result<LockReply, CausedFault> {
         match request {
             LockRequest::Do(request) => self.execute_command(request, until).await,
             LockRequest::KeepAlive { session } => {
@@ -130,7 +131,7 @@ impl LockRole {
     ) -> Result<LockReply, CausedFault> {
         let spec = request.command.spec();
         if spec.since > self.engine().format() {
-            return not_yet(&request.command);
+            return answer_unsupported_command(&request.command);
         }
         if spec.needs_disk_space {
             self.engine().check_room()?;
@@ -140,10 +141,12 @@ impl LockRole {
             change.command = change.command.with_keeper_named();
         }
         let mut reply = self.propose(Change::Do(change), until).await.map_err(|f| {
-            if f.effect == Effect::Unknown { name_request(f, &request.key) } else { f }
+            if f.effect == Effect::Unknown { add_retry_hint(f, &request.key) } else { f }
         })?;
         self.count_if_blocked(&request.command, &reply);
-        // Who renews by token watches for no revocation. Not in the machine: its outcomes are a part of its state.
+        // A client that renews by token does not watch for revocations, so limit its lease to the
+        // grace period. This is done outside the state machine, whose outcomes are part of its
+        // state.
         if let Command::Renew { lock, token, .. } | Command::RenewLevel { lock, token, .. } =
             &request.command
             && let LockReply::Outcome(Outcome::Renewed { expires_in_ms: left, .. }) = &mut reply
@@ -177,17 +180,17 @@ impl LockRole {
     }
 }
 
-/// The answer to a command that nodes of an earlier version could not read in the log.
-fn not_yet(command: &Command) -> Result<LockReply, CausedFault> {
+/// Answers a command that nodes of an earlier version could not read from the log.
+fn answer_unsupported_command(command: &Command) -> Result<LockReply, CausedFault> {
     if let Command::Acknowledge { .. } = command {
-        // Nothing is lost: the answers are only stored longer.
+        // Ignoring an acknowledgement is harmless: the outcomes are only stored for longer.
         return Ok(LockReply::Outcome(Outcome::Acknowledged));
     }
     let text = "this request needs the latest format: finish the upgrade of the lock nodes first";
     Err(CausedFault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`"))
 }
 
-/// A request in progress.
+/// A lock request that is being routed to the leader.
 struct LockCall<'a> {
     role: &'a LockRole,
     head: &'a RequestHeader,
@@ -207,15 +210,15 @@ impl LeaderCall for LockCall<'_> {
         )
     }
 
-    fn was_handed_on(&self) -> bool {
+    fn was_forwarded(&self) -> bool {
         self.head.hops > 0
     }
 
-    async fn here(&self, until: Instant) -> Result<LockReply, CausedFault> {
-        self.role.here(&self.request, until).await
+    async fn serve_locally(&self, until: Instant) -> Result<LockReply, CausedFault> {
+        self.role.serve_locally(&self.request, until).await
     }
 
-    async fn there(
+    async fn forward_to(
         &self,
         address: &str,
         until: Instant,
@@ -225,7 +228,7 @@ impl LeaderCall for LockCall<'_> {
     }
 }
 
-fn name_request(fault: CausedFault, key: &RequestKey) -> CausedFault {
+fn add_retry_hint(fault: CausedFault, key: &RequestKey) -> CausedFault {
     let name = match key {
         RequestKey::Detached(id) => format!("--request-id {id:032x}"),
         RequestKey::Session { session, seq } => format!("session {} seq {seq}", session.0),

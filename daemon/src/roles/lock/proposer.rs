@@ -1,5 +1,5 @@
-//! What the [proposer](crate::roles::proposer) must know of locks: which requests its entries have, and
-//! that keep-alives come first in them. So they count before any session is judged expired.
+//! Adapts locks to the [proposer](crate::roles::proposer). Keep-alives come first in each entry, so
+//! that they are applied before any session is checked for expiry.
 
 use dsync::api::LockReply;
 use dsync_core::collections::priority_queue::{OrderKey, Priority};
@@ -13,23 +13,24 @@ use super::state::LockState;
 use crate::roles::proposer::Batched;
 use crate::telemetry::Metrics;
 
-/// A request that changes something.
+/// A request that changes the lock state.
 #[derive(Debug)]
 pub enum Change {
     /// Extends a session's lease.
     KeepAlive(SessionId),
-    /// All else.
+    /// Any request other than a keep-alive.
     Do(Request),
 }
 
 impl Batched for LockState {
-    /// Well below the engine's limit for a command, which the last request may come near to.
+    /// This is well below the engine's limit for a command, because the last request added to an
+    /// entry may itself be almost that large.
     const ENTRY_BYTES: usize = 96 * 1024;
-    /// The grace in which nothing expires begins with it.
+    /// The first entry of a term starts the grace period in which nothing expires.
     const OPENS_TERMS: bool = true;
 
     type Item = Change;
-    /// Of a keep-alive whose session is over: `SessionExpired`.
+    /// A keep-alive for a session that has ended gets `SessionExpired`.
     type Outcome = LockReply;
     type Settings = Settings;
 
@@ -40,11 +41,11 @@ impl Batched for LockState {
         }
     }
 
-    fn lingers(change: &Change) -> bool {
+    fn can_delay(change: &Change) -> bool {
         matches!(change, Change::KeepAlive(_))
     }
 
-    fn place(change: &Change) -> (Priority, OrderKey) {
+    fn queue_position(change: &Change) -> (Priority, OrderKey) {
         let Change::Do(request) = change else { return (Priority::Renewal, OrderKey::NONE) };
         // A cancellation uses the order key of its target, so that it cannot overtake that request.
         let key =

@@ -16,9 +16,9 @@ use crate::roles::leader::read_fault;
 use crate::telemetry::{LockFigures, wall_ms};
 
 /// Maximum wait of one long poll.
-const SLICE: Duration = Duration::from_secs(5);
+const LONG_POLL_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of items on one page.
-const PAGE: u32 = 1_000;
+const PAGE_MAX: u32 = 1_000;
 /// Maximum number of events on one page.
 static EVENTS_PAGE: TunableLimit = TunableLimit::new("lock: events told at once", 1, 1_000);
 
@@ -48,9 +48,9 @@ impl LockRole {
                 Ok(LockReply::Watched(page))
             }
             LockRequest::Holding { lock, token, known, wait_ms } => {
-                let slice = SLICE.min(Duration::from_millis(*wait_ms)).min(within);
+                let slice = LONG_POLL_MAX.min(Duration::from_millis(*wait_ms)).min(within);
                 self.engine().read(within, |_| ()).await.map_err(read_fault)?;
-                Ok(LockReply::Holding(self.holding((lock, *token), known, slice).await?))
+                Ok(LockReply::Holding(self.wait_for_grant_change((lock, *token), known, slice).await?))
             }
             LockRequest::Skipped { lock } => {
                 let look = |state: &LockState| {
@@ -66,9 +66,9 @@ impl LockRole {
             | LockRequest::Sessions { .. } => {
                 let look = |state: &LockState| query(&state.machine, now, request);
                 let seen = self.engine().read(within, look).await;
-                seen.map_err(read_fault)?.ok_or_else(not_a_read)
+                seen.map_err(read_fault)?.ok_or_else(not_a_read_fault)
             }
-            LockRequest::Do(_) | LockRequest::KeepAlive { .. } => Err(not_a_read()),
+            LockRequest::Do(_) | LockRequest::KeepAlive { .. } => Err(not_a_read_fault()),
         }
     }
 
@@ -78,9 +78,9 @@ impl LockRole {
         wait_ms: u64,
         within: Duration,
     ) -> Result<LockReply, CausedFault> {
-        let slice = SLICE.min(Duration::from_millis(wait_ms)).min(within);
+        let slice = LONG_POLL_MAX.min(Duration::from_millis(wait_ms)).min(within);
         self.engine().read(within, |_| ()).await.map_err(read_fault)?;
-        let receiver = match self.engine().peek(|state| state.look_or_wait(key)) {
+        let receiver = match self.engine().peek(|state| state.lookup_or_subscribe(key)) {
             PendingReply::Now(known) => return Ok(LockReply::Lookup(known)),
             PendingReply::Later(receiver) => receiver,
         };
@@ -117,7 +117,7 @@ impl LockRole {
         let (_, now) = self.engine().leader_time()?;
         let (oldest, findings) = self.engine().peek(|LockState { machine, .. }| {
             let age = now.saturating_sub(machine.now_ms());
-            let (awaited, _) = machine.list("", true, None, page(PAGE));
+            let (awaited, _) = machine.list("", true, None, page_size(PAGE_MAX));
             let finding = |lock: LockView| {
                 let first = machine.holders(std::slice::from_ref(&lock.name), 1).aged(age);
                 explain_lock(&lock.aged(age), first.first())
@@ -142,7 +142,7 @@ impl LockRole {
         wait_ms: u64,
         within: Duration,
     ) -> Result<EventPage, CausedFault> {
-        let slice = SLICE.min(Duration::from_millis(wait_ms)).min(within);
+        let slice = LONG_POLL_MAX.min(Duration::from_millis(wait_ms)).min(within);
         self.engine().read(within, |_| ()).await.map_err(read_fault)?;
         let mut progress = self.engine().peek(|state| state.progress());
         let from = if from_index == 0 { *progress.borrow() + 1 } else { from_index };
@@ -154,19 +154,20 @@ impl LockRole {
             if !quiet || Instant::now() >= until {
                 return Ok(EventPage { items, next_index, gap });
             }
-            // An expired wait and an empty list of events give the same answer.
+            // Ignore a timeout: the next iteration then returns an empty page.
             drop(tokio::time::timeout_at(until, progress.changed()).await);
         }
     }
 
-    async fn holding(
+    async fn wait_for_grant_change(
         &self,
         of: (&Name, Token),
         known: &GrantStatus,
         slice: Duration,
     ) -> Result<GrantStatus, CausedFault> {
         let until = Instant::now() + slice;
-        // Dropped after the receiver below, which then counts as gone.
+        // This guard is dropped after the receiver below, so it finds the channel closed and
+        // removes it.
         let _watching = StopWatching { role: self, of };
         let same = |now: &GrantStatus| std::mem::discriminant(now) == std::mem::discriminant(known);
         loop {
@@ -178,7 +179,7 @@ impl LockRole {
             if !same(&status) || Instant::now() >= until {
                 return Ok(status);
             }
-            // Ends with a change, with a restored state, or after the wait.
+            // The wait ends when the grant changes, when the state is restored, or on timeout.
             drop(tokio::time::timeout_at(until, change).await);
         }
     }
@@ -190,19 +191,19 @@ fn query(machine: &LockMachine, now: u64, request: &LockRequest) -> Option<LockR
     match request {
         LockRequest::Get { lock } => Some(LockReply::Lock(machine.get(lock.as_str()).aged(age))),
         LockRequest::List { prefix, waiting, after, limit } => {
-            let (items, more) = machine.list(prefix, *waiting, after.as_ref(), page(*limit));
+            let (items, more) = machine.list(prefix, *waiting, after.as_ref(), page_size(*limit));
             Some(LockReply::Locks { items: items.aged(age), more })
         }
         LockRequest::Validate { lock, token } => {
             Some(LockReply::Valid(machine.validate(lock.as_str(), *token).aged(age)))
         }
         LockRequest::Sessions { after, limit } => {
-            let (items, more) = machine.sessions(*after, page(*limit));
+            let (items, more) = machine.sessions(*after, page_size(*limit));
             Some(LockReply::Sessions { items: items.aged(age), more })
         }
         LockRequest::Holders { locks, each } => {
-            let locks = locks.get(..page(PAGE)).unwrap_or(locks);
-            Some(LockReply::Holders(machine.holders(locks, page(*each)).aged(age)))
+            let locks = locks.get(..page(PAGE_MAX)).unwrap_or(locks);
+            Some(LockReply::Holders(machine.holders(locks, page_size(*each)).aged(age)))
         }
         LockRequest::WaitGraph => {
             let (steps, more) = machine.wait_graph();
@@ -218,12 +219,12 @@ fn query(machine: &LockMachine, now: u64, request: &LockRequest) -> Option<LockR
     }
 }
 
-fn not_a_read() -> CausedFault {
+fn not_a_read_fault() -> CausedFault {
     CausedFault::new(dsync_core::Code::Internal, "a write was handled as a read")
 }
 
-fn page(limit: u32) -> usize {
-    usize::try_from(limit.clamp(1, PAGE)).unwrap_or(1)
+fn page_size(limit: u32) -> usize {
+    usize::try_from(limit.clamp(1, PAGE_MAX)).unwrap_or(1)
 }
 
 /// Removes a waiting request when its poll ends, for whatever reason.
@@ -234,7 +235,7 @@ struct StopWaiting<'a> {
 
 impl Drop for StopWaiting<'_> {
     fn drop(&mut self) {
-        self.role.engine().peek(|state| state.stopped_waiting(&self.key));
+        self.role.engine().peek(|state| state.remove_closed_waiters(&self.key));
     }
 }
 
@@ -246,6 +247,6 @@ struct StopWatching<'a> {
 
 impl Drop for StopWatching<'_> {
     fn drop(&mut self) {
-        self.role.engine().peek(|state| state.stopped_watching(self.of.0, self.of.1));
+        self.role.engine().peek(|state| state.remove_closed_watchers(self.of.0, self.of.1));
     }
 }

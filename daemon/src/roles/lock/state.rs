@@ -1,4 +1,5 @@
-//! The lock machine for the Raft engine, and the requests that wait for its decisions.
+//! Adapts the lock state machine to the Raft engine, and tracks the requests that wait for its
+//! decisions.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -32,12 +33,12 @@ pub struct LockState {
     waiting: HashMap<RequestKey, Vec<oneshot::Sender<Outcome>>>,
     watching: Watchers,
     events: VecDeque<EventDetails>,
-    /// The index of an event is that of its log entry plus this, the base of the cluster's origin. So
-    /// a watcher of an earlier cluster asks for events that are not kept.
+    /// The offset from a log index to an event index, taken from the cluster's origin. It ensures
+    /// that a watcher of an earlier cluster asks for events that are not kept.
     base: u64,
     /// First index whose events are complete.
     events_from: u64,
-    /// That index of the last applied entry, which notifies watchers.
+    /// The event index of the last applied entry. Watchers are notified when it changes.
     applied: watch::Sender<u64>,
     /// Cluster time at which an empty entry would have an effect.
     pub(super) deadline: watch::Sender<Option<u64>>,
@@ -50,7 +51,7 @@ pub(super) enum PendingReply {
 }
 
 impl LockState {
-    /// An empty state, which updates `metrics`.
+    /// Creates an empty state, which updates `metrics`.
     pub fn new(metrics: Arc<Metrics>) -> Self {
         Self {
             metrics,
@@ -65,7 +66,7 @@ impl LockState {
         }
     }
 
-    /// The largest fencing token that was issued.
+    /// Returns the largest fencing token that was issued.
     pub fn last_token(&self) -> Token {
         self.machine.counts().last_token
     }
@@ -76,7 +77,7 @@ impl LockState {
 
     /// Looks up a request. If it is pending, registers for the decision in the same step, so that
     /// it cannot be missed.
-    pub(super) fn look_or_wait(&mut self, key: RequestKey) -> PendingReply {
+    pub(super) fn lookup_or_subscribe(&mut self, key: RequestKey) -> PendingReply {
         let known = self.machine.lookup(&key);
         if !matches!(known, Lookup::Pending { .. }) {
             return PendingReply::Now(known);
@@ -88,8 +89,8 @@ impl LockState {
         PendingReply::Later(receiver)
     }
 
-    /// Removes waiting requests that were given up.
-    pub(super) fn stopped_waiting(&mut self, key: &RequestKey) {
+    /// Removes the waiters for `key` whose callers have gone.
+    pub(super) fn remove_closed_waiters(&mut self, key: &RequestKey) {
         if let Some(waiting) = self.waiting.get_mut(key) {
             waiting.retain(|one| !one.is_closed());
             if waiting.is_empty() {
@@ -98,7 +99,8 @@ impl LockState {
         }
     }
 
-    /// The state of a grant at cluster time `now_ms`, and a receiver that ends when it changes.
+    /// Returns the state of a grant at cluster time `now_ms`, and a receiver that is closed when it
+    /// changes.
     pub(super) fn holding(
         &mut self,
         lock: &Name,
@@ -115,26 +117,27 @@ impl LockState {
     }
 
     /// Removes watchers of a grant that have given up.
-    pub(super) fn stopped_watching(&mut self, lock: &Name, token: Token) {
-        self.watching.tidy(lock, token);
+    pub(super) fn remove_closed_watchers(&mut self, lock: &Name, token: Token) {
+        self.watching.remove_closed(lock, token);
     }
 
-    /// Whether any grant is being watched.
+    /// Returns whether any grant is being watched.
     #[cfg(test)]
     pub(super) fn is_watched(&self) -> bool {
         !self.watching.is_empty()
     }
 
-    /// Events of entries from `index` on, the next index to ask for, and whether some are missing.
+    /// Returns the events from `index` on, the next index to ask for, and whether events are
+    /// missing.
     ///
     /// The events of an entry are returned together. If an entry has more than fit on a page, the
     /// rest is left out and reported as a gap, because an index cannot point into an entry.
     pub(super) fn events(&self, index: u64, most: usize) -> (Vec<EventDetails>, u64, bool) {
         let next = *self.applied.borrow() + 1;
-        // The beginning of the log, which is also what watchers are told before the origin is known.
+        // Index 1 means the beginning of the log. Watchers also get it before the origin is known.
         let index = if index == 1 { self.base + 1 } else { index };
         if index > next {
-            // Of a log that was there before this one.
+            // The index belongs to an earlier log.
             return (Vec::new(), next, true);
         }
         let gap = index < self.events_from;
@@ -182,7 +185,7 @@ impl LockState {
                 time_ms,
             });
         }
-        self.show();
+        self.update_metrics();
         self.applied.send_replace(index);
         let deadline = self.machine.next_deadline();
         self.deadline.send_if_modified(|known| {
@@ -194,7 +197,7 @@ impl LockState {
 }
 
 impl LockState {
-    fn show(&self) {
+    fn update_metrics(&self) {
         let counts = self.machine.counts();
         let level = |n: usize| u64::try_from(n).unwrap_or(u64::MAX);
         self.metrics.sessions.set(level(counts.sessions));
@@ -202,8 +205,9 @@ impl LockState {
         self.metrics.waiters.set(level(counts.tickets));
     }
 
-    /// Waiting requests continue to wait in the new state of log index `index`, or get an answer.
-    fn begin_anew(&mut self, index: u64) {
+    /// Resets events and watchers after the state was replaced at log index `index`. Waiting
+    /// requests are answered if the new state has their outcome.
+    fn reset_after_restore(&mut self, index: u64) {
         // The events up to this index are unknown, so watchers start again. The index in the
         // machine counts only commands, and is 0 in a backup.
         let index = self.base.saturating_add(index).max(*self.applied.borrow());
@@ -288,7 +292,7 @@ impl Machine for LockState {
 
     fn replace(&mut self, index: u64, machine: LockMachine) -> LockMachine {
         let former = std::mem::replace(&mut self.machine, machine);
-        self.begin_anew(index);
+        self.reset_after_restore(index);
         former
     }
 
@@ -308,7 +312,8 @@ impl Machine for LockState {
 
     fn begin(&mut self, origin: Origin) {
         self.machine.begin(origin);
-        // If it changes, no events are kept: it comes before all commands, or after a snapshot.
+        // No stored events need shifting: the base only changes before the first command or after a
+        // snapshot.
         let shift = origin.base.saturating_sub(std::mem::replace(&mut self.base, origin.base));
         self.events_from = self.events_from.saturating_add(shift);
         self.applied.send_modify(|index| *index = index.saturating_add(shift));

@@ -21,7 +21,7 @@ fn name(text: &str) -> Name {
     Name::parse("name", text).unwrap()
 }
 
-fn open() -> Request {
+fn open_session_request() -> Request {
     let command = Command::OpenSession {
         ttl_ms: 3_600_000,
         owner: name("o"),
@@ -31,7 +31,7 @@ fn open() -> Request {
     Request { key: RequestKey::Detached(1), first_outstanding: 0, command }
 }
 
-fn of(session: SessionId, seq: u64, command: Command) -> Request {
+fn session_request(session: SessionId, seq: u64, command: Command) -> Request {
     Request { key: RequestKey::Session { session, seq }, first_outstanding: seq, command }
 }
 
@@ -46,7 +46,7 @@ fn acquire(lock: &str, mode: Mode) -> Command {
     }
 }
 
-/// A state and the index of its last entry.
+/// A lock state with one open session, and the index of its last entry.
 struct Log {
     state: LockState,
     index: u64,
@@ -57,7 +57,7 @@ impl Log {
     fn new() -> Self {
         let state = LockState::new(Metrics::new());
         let mut log = Self { state, index: 0, session: SessionId(0) };
-        let Outcome::SessionOpened { session, .. } = log.apply(vec![open()]).remove(0) else {
+        let Outcome::SessionOpened { session, .. } = log.apply(vec![open_session_request()]).remove(0) else {
             panic!("no session");
         };
         log.session = session;
@@ -70,15 +70,16 @@ impl Log {
         self.state.apply(at, Batch { requests, ..Batch::default() }).outcomes
     }
 
-    /// One entry with so many grants.
+    /// Applies one entry that grants `count` locks.
     fn grant(&mut self, from: u64, count: u64, prefix: &str) {
         let session = self.session;
-        let one = |seq| of(session, seq, acquire(&format!("{prefix}{seq}"), Mode::Exclusive));
+        let one = |seq| session_request(session, seq, acquire(&format!("{prefix}{seq}"), Mode::Exclusive));
         let outcomes = self.apply((from..from + count).map(one).collect());
         assert!(outcomes.iter().all(|o| matches!(o, Outcome::Granted(_))));
     }
 
-    /// All events from there on in pages of ten, and the gaps told on the way.
+    /// Reads all events from index `from` in pages of ten. Also returns the number of reported
+    /// gaps.
     fn read(&self, mut from: u64) -> (Vec<Event>, usize) {
         let mut all = Vec::new();
         let mut gaps = 0;
@@ -94,7 +95,7 @@ impl Log {
 }
 
 #[test]
-fn an_entry_with_more_events_than_a_page_tells_of_the_gap() {
+fn entry_with_more_events_than_a_page_reports_a_gap() {
     let mut log = Log::new();
     log.grant(1, 5, "a");
     log.grant(11, 11, "b");
@@ -108,7 +109,7 @@ fn an_entry_with_more_events_than_a_page_tells_of_the_gap() {
 }
 
 #[test]
-fn entries_that_fit_lose_nothing() {
+fn paging_loses_no_events_if_each_entry_fits_on_a_page() {
     let mut log = Log::new();
     for (n, count) in (0..).zip([10, 1, 9, 10, 3, 3, 3, 3, 10]) {
         log.grant(1 + 100 * n, count, "l");
@@ -119,7 +120,7 @@ fn entries_that_fit_lose_nothing() {
 }
 
 #[test]
-fn a_page_of_events_ends_by_size_too() {
+fn event_pages_are_also_limited_by_size() {
     let mut log = Log::new();
     let long = "x".repeat(240);
     for n in 0..30 {
@@ -130,17 +131,17 @@ fn a_page_of_events_ends_by_size_too() {
     assert!(size < 600 * 1024 && items.len() > 1_000 && next < 30 && !gap, "{size}");
     log.grant(10_001, 1_000, &long);
     log.grant(20_001, 1_000, &long);
-    let requests = vec![of(log.session, 30_000, Command::CloseSession)];
+    let requests = vec![session_request(log.session, 30_000, Command::CloseSession)];
     log.apply(requests);
     let (items, next, gap) = log.state.events(log.index, 1_000_000);
     assert!(gap && next == log.index + 1 && !items.is_empty());
 }
 
 #[test]
-fn an_upgrade_wakes_who_watches_the_token_before() {
+fn upgrade_to_exclusive_wakes_watchers_of_the_old_token() {
     let mut log = Log::new();
     let session = log.session;
-    log.apply(vec![of(session, 1, acquire("x", Mode::Shared))]);
+    log.apply(vec![session_request(session, 1, acquire("x", Mode::Shared))]);
     let lock = name("x");
     let (status, mut change) = log.state.holding(&lock, Token(1), 0);
     assert_eq!(status, GrantStatus::Held);
@@ -150,7 +151,7 @@ fn an_upgrade_wakes_who_watches_the_token_before() {
     let to = Mode::Exclusive;
     let wait_ms = 0;
     let convert = Command::Convert { lock: lock.clone(), token: Token(1), to, wait_ms };
-    let outcome = log.apply(vec![of(session, 2, convert)]).remove(0);
+    let outcome = log.apply(vec![session_request(session, 2, convert)]).remove(0);
     let Outcome::Converted(grant) = outcome else { panic!("{outcome:?}") };
     let woken =
         change.try_recv().is_err_and(|e| e == tokio::sync::oneshot::error::TryRecvError::Closed);
@@ -158,14 +159,14 @@ fn an_upgrade_wakes_who_watches_the_token_before() {
     assert_eq!(log.state.holding(&lock, Token(1), 0).0, GrantStatus::Gone);
     let (status, mut change) = log.state.holding(&lock, grant.token, 0);
     assert_eq!(status, GrantStatus::Held);
-    log.apply(vec![of(session, 3, acquire("x", Mode::Exclusive))]);
+    log.apply(vec![session_request(session, 3, acquire("x", Mode::Exclusive))]);
     assert!(
         change.try_recv().is_err_and(|e| e == tokio::sync::oneshot::error::TryRecvError::Empty)
     );
 }
 
 #[tokio::test]
-async fn a_dropped_poll_leaves_no_watcher() {
+async fn dropping_a_long_poll_removes_its_watcher() {
     let folder = tempfile::TempDir::new().unwrap();
     let port = {
         let probe = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -178,11 +179,11 @@ async fn a_dropped_poll_leaves_no_watcher() {
     let role = node.service().parts().role.lock().unwrap().clone();
     let ask =
         async |request| role.call(&RequestHeader::default(), request, LONG).await.result.unwrap();
-    let opened = ask(LockRequest::Do(open())).await;
+    let opened = ask(LockRequest::Do(open_session_request())).await;
     let LockReply::Outcome(Outcome::SessionOpened { session, .. }) = opened else {
         panic!("{opened:?}");
     };
-    let granted = ask(LockRequest::Do(of(session, 1, acquire("x", Mode::Exclusive)))).await;
+    let granted = ask(LockRequest::Do(session_request(session, 1, acquire("x", Mode::Exclusive)))).await;
     let LockReply::Outcome(Outcome::Granted(grants)) = granted else { panic!("{granted:?}") };
     let token = grants.first().unwrap().token;
     let known = GrantStatus::Held;

@@ -12,21 +12,21 @@ use dsync_core::lock::{EventKind, Mode, Token};
 use dsync_core::protocol::name::Name;
 use tokio::sync::oneshot;
 
-/// Senders by grant. Dropping one notifies the watcher.
+/// The channels of all watchers, by lock and token. Dropping a sender notifies its watcher.
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
     locks: HashMap<Name, HashMap<Token, Vec<oneshot::Sender<()>>>>,
 }
 
 impl Watchers {
-    /// Notifies this watcher when something happens to the grant.
+    /// Registers a watcher, which is notified when the grant changes.
     pub(super) fn add(&mut self, lock: &Name, token: Token, watcher: oneshot::Sender<()>) {
-        self.tidy(lock, token);
+        self.remove_closed(lock, token);
         self.locks.entry(lock.clone()).or_default().entry(token).or_default().push(watcher);
     }
 
     /// Removes watchers of the grant that have given up.
-    pub(super) fn tidy(&mut self, lock: &Name, token: Token) {
+    pub(super) fn remove_closed(&mut self, lock: &Name, token: Token) {
         self.edit(lock, |grants| {
             if let Some(watchers) = grants.get_mut(&token) {
                 watchers.retain(|one| !one.is_closed());
@@ -67,7 +67,7 @@ impl Watchers {
         }
     }
 
-    /// Whether there are no watchers.
+    /// Returns whether there are no watchers.
     #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
         self.locks.is_empty()

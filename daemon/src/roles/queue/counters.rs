@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn jobs_are_counted_by_what_became_of_them() {
+    fn job_metrics_count_each_kind_of_outcome() {
         let metrics = Metrics::new();
         let push = Command::basic_push(Vec::new());
         let pushed = vec![

@@ -35,10 +35,10 @@ use crate::telemetry::QueueFigures;
 /// wait.
 const BUDGET: Duration = Duration::from_secs(10);
 
-/// How long a pop may still be answered when the node stops.
-const LAST_ANSWER: Duration = Duration::from_secs(1);
+/// Timeout for answering a waiting pop when the node stops.
+const FINAL_POP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// An empty entry.
+/// Returns a log entry without commands.
 pub fn noop() -> Batch {
     Batch::default()
 }
@@ -68,20 +68,20 @@ impl QueueRole {
         request: QueueRequest,
         within: Duration,
     ) -> NodeAnswer<QueueReply> {
-        let Some(wait) = wait_of(&request) else {
-            return self.ask(head, request, within).await;
+        let Some(wait) = pop_wait(&request) else {
+            return self.execute_request(head, request, within).await;
         };
-        // A stopping node does not wait for it.
+        // A stopping node ends the wait, and repeats the pop once without waiting.
         let at_once = with_wait(&request, Duration::ZERO);
         tokio::select! {
-            answer = Box::pin(self.wait(head, request, wait, within)) => answer,
-            () = self.stopping().cancelled() => Box::pin(self.ask_last(head, at_once, within)).await,
+            answer = Box::pin(self.wait_for_jobs(head, request, wait, within)) => answer,
+            () = self.stopping().cancelled() => Box::pin(self.finish_pop_at_shutdown(head, at_once, within)).await,
         }
     }
 
-    /// Answers a pop that waits. One that acknowledges does so in parts, see [`ACK_WAIT`]; an empty
-    /// answer is not kept, so they all have its id.
-    async fn wait(
+    /// Answers a pop that waits for jobs. An auto-acknowledging pop waits in slices of
+    /// [`ACK_WAIT`]. Empty answers are not stored, so all slices can use the same request id.
+    async fn wait_for_jobs(
         &self,
         head: &RequestHeader,
         request: QueueRequest,
@@ -91,29 +91,29 @@ impl QueueRole {
         let begun = Instant::now();
         loop {
             let [wait, within] = [wait, within].map(|time| time.saturating_sub(begun.elapsed()));
-            let is_last = !acknowledges(&request) || wait <= ACK_WAIT || within <= ACK_WAIT * 2;
+            let is_last = !is_auto_ack_pop(&request) || wait <= ACK_WAIT || within <= ACK_WAIT * 2;
             let part = with_wait(&request, if is_last { wait } else { ACK_WAIT });
-            let answer = self.ask(head, part, within).await;
-            if is_last || !is_empty(&answer) {
+            let answer = self.execute_request(head, part, within).await;
+            if is_last || !is_empty_pop(&answer) {
                 return answer;
             }
         }
     }
 
-    async fn ask(
+    async fn execute_request(
         &self,
         head: &RequestHeader,
         request: QueueRequest,
         within: Duration,
     ) -> NodeAnswer<QueueReply> {
-        let knows_once = match self {
-            Self::Raft(queues) => queues.knows_once(),
-            Self::Redis(queues) => queues.knows_once(),
+        let supports_once = match self {
+            Self::Raft(queues) => queues.supports_once(),
+            Self::Redis(queues) => queues.supports_once(),
         };
-        let known_for = if knows_once { request.rules().known_for() } else { Duration::ZERO };
+        let known_for = if supports_once { request.rules().known_for() } else { Duration::ZERO };
         let begun = Instant::now();
         let mut unknown = UnknownOutcome::new(known_for);
-        let acknowledges = acknowledges(&request);
+        let acknowledges = is_auto_ack_pop(&request);
         let mut answer = match self {
             Self::Raft(queues) => queues.call(head, request, within).await,
             Self::Redis(queues) => queues.call(head, request, within).await,
@@ -122,7 +122,7 @@ impl QueueRole {
             // Older clients retry for as long as the fault permits, and no client knows whether the
             // store deduplicates yet.
             unknown.add(Duration::ZERO, fault);
-            fault.retryable &= unknown.may_repeat(begun.elapsed() + LAST_ANSWER);
+            fault.retryable &= unknown.may_repeat(begun.elapsed() + FINAL_POP_TIMEOUT);
         }
         answer
     }
@@ -130,14 +130,14 @@ impl QueueRole {
     /// Answers a pop that was waiting when the node began to stop. It may have just been given
     /// jobs, which a retry with its request id returns. Without jobs, the client can wait at
     /// another node.
-    async fn ask_last(
+    async fn finish_pop_at_shutdown(
         &self,
         head: &RequestHeader,
         at_once: QueueRequest,
         within: Duration,
     ) -> NodeAnswer<QueueReply> {
-        let mut answer = self.ask(head, at_once, within.min(LAST_ANSWER)).await;
-        if is_empty(&answer) {
+        let mut answer = self.execute_request(head, at_once, within.min(FINAL_POP_TIMEOUT)).await;
+        if is_empty_pop(&answer) {
             answer.result = Err(stopping());
         } else if let Err(fault) = &mut answer.result {
             fault.effect = Effect::Unknown;
@@ -145,7 +145,7 @@ impl QueueRole {
         answer
     }
 
-    /// Cancelled when the node stops.
+    /// Returns the token that is cancelled when the node stops.
     fn stopping(&self) -> &CancellationToken {
         match self {
             Self::Raft(queues) => queues.stopping(),
@@ -161,7 +161,7 @@ impl QueueRole {
         }
     }
 
-    /// Why its Redis, which is reachable, accepts no writes.
+    /// Returns why Redis refuses writes although it is reachable. Always `None` with Raft.
     pub fn write_refusal(&self) -> Option<CausedFault> {
         match self {
             Self::Raft(_) => None,
@@ -169,7 +169,7 @@ impl QueueRole {
         }
     }
 
-    /// Number of waiting consumers.
+    /// Returns the number of waiting consumers.
     pub fn waiters(&self) -> usize {
         match self {
             Self::Raft(queues) => queues.waiters(),
@@ -188,7 +188,7 @@ impl QueueRole {
 }
 
 /// Checks a request, and returns its deadline.
-fn admit(request: &QueueRequest, within: Duration) -> Result<Instant, CausedFault> {
+fn validate_request(request: &QueueRequest, within: Duration) -> Result<Instant, CausedFault> {
     let mut budget = BUDGET;
     if let QueueRequest::Schedule { request, .. } = request {
         request.check()?;
@@ -214,23 +214,24 @@ fn admit(request: &QueueRequest, within: Duration) -> Result<Instant, CausedFaul
     Ok(Instant::now() + within.min(budget))
 }
 
-/// The fault for a request that is newer than the active format: nodes of the earlier version could
-/// not read it in the log, or do not keep its rules in Redis.
+/// Returns the fault for a request that is newer than the active format: nodes of the earlier
+/// version could not read it in the log, or do not keep its rules in Redis.
 fn needs_upgrade(Spec { name, .. }: Spec) -> CausedFault {
     let text =
         format!("{name} needs the latest format: finish the upgrade of the queue nodes first");
     CausedFault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`")
 }
 
-/// How long after its execution a node can send a command again. Before format 2, stores keep no
-/// answers: then only those are repeated that take no jobs away.
-fn known_for(command: &Command, knows_once: bool) -> Duration {
+/// Returns how long after its execution a node may resend a command. Before format 2, stores keep
+/// no answers, so commands that remove jobs are not resent.
+fn known_for(command: &Command, supports_once: bool) -> Duration {
     let takes_jobs = !command.may_repeat() || matches!(command, Command::Pop { ack: true, .. });
-    if takes_jobs && !knows_once { Duration::ZERO } else { command.known_for() }
+    if takes_jobs && !supports_once { Duration::ZERO } else { command.known_for() }
 }
 
-/// The wait of a pop, if it has one that is allowed.
-const fn wait_of(request: &QueueRequest) -> Option<Duration> {
+/// Returns how long a pop waits for jobs, or `None` for other requests and for a zero or invalid
+/// wait.
+const fn pop_wait(request: &QueueRequest) -> Option<Duration> {
     match request {
         QueueRequest::Do {
             command: Command::Pop { .. },
@@ -247,7 +248,7 @@ const fn wait_of(request: &QueueRequest) -> Option<Duration> {
     }
 }
 
-/// The same request with another wait.
+/// Returns a copy of `request` with a different wait.
 fn with_wait(request: &QueueRequest, wait: Duration) -> QueueRequest {
     let mut request = request.clone();
     if let QueueRequest::Do { wait_ms, .. } = &mut request {
@@ -256,13 +257,13 @@ fn with_wait(request: &QueueRequest, wait: Duration) -> QueueRequest {
     request
 }
 
-/// Whether it is a pop whose jobs are gone with its answer.
-const fn acknowledges(request: &QueueRequest) -> bool {
+/// Returns whether the request is a pop that acknowledges its jobs as it delivers them.
+const fn is_auto_ack_pop(request: &QueueRequest) -> bool {
     matches!(request, QueueRequest::Do { command: Command::Pop { ack: true, .. }, .. })
 }
 
-/// Whether it is the answer to a pop that found no job.
-fn is_empty(answer: &NodeAnswer<QueueReply>) -> bool {
+/// Returns whether `answer` is the reply to a pop that found no job.
+fn is_empty_pop(answer: &NodeAnswer<QueueReply>) -> bool {
     matches!(
         &answer.result,
         Ok(QueueReply::Outcome { outcome: Outcome::Popped(popped), .. }) if popped.jobs.is_empty()
@@ -278,13 +279,13 @@ fn unexpected_combined_request_fault() -> CausedFault {
     )
 }
 
-/// The fault for a step that leaves the queues as they are in any case.
+/// Marks a fault as having no effect, for operations that never change the queues.
 fn without_effect(fault: CausedFault) -> CausedFault {
     CausedFault { effect: Effect::None, ..fault }
 }
 
-/// The fault for an unsuccessful outcome.
-fn not_done(outcome: Outcome) -> CausedFault {
+/// Converts an unsuccessful or unexpected outcome into a fault.
+fn outcome_to_fault(outcome: Outcome) -> CausedFault {
     let other = || CausedFault::new(Code::Internal, "unexpected reply type for a queue command");
     outcome.into_result().err().map_or_else(other, CausedFault::from)
 }

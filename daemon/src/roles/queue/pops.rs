@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::task::spawn;
 
-/// Executes commands.
+/// A store that executes queue commands: the Raft log or Redis.
 pub(super) trait Store: Clone + Send + Sync + 'static {
     /// Executes a command.
     fn submit(
@@ -35,10 +35,11 @@ type PopResult = Result<Popped, CausedFault>;
 
 type Asker = oneshot::Sender<Arc<PopResult>>;
 
-/// Which pop it is: one caller may use a request id for several queues.
+/// Identifies a pop. It includes the queue, because a caller may use one request id for several
+/// queues.
 type PopKey = (Name, u128);
 
-/// The pops in progress. A repetition waits for the answer to the first one.
+/// The pops in progress. A retry waits for the answer to the original pop.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Pops {
     running: Arc<Mutex<HashMap<PopKey, Vec<Asker>>>>,
@@ -55,7 +56,7 @@ pub(super) struct Pop {
 }
 
 impl Pops {
-    /// Takes jobs.
+    /// Executes a pop in its own task, or joins a running pop with the same request id.
     ///
     /// # Errors
     /// Any error of the store.
@@ -93,7 +94,7 @@ impl Pops {
         let asking = PopWaiters { pops: self, key: (queue.clone(), request) };
         let given = match store.pop(pop).await {
             Ok(Outcome::Popped(popped)) => Ok(popped),
-            Ok(other) => Err(super::not_done(other)),
+            Ok(other) => Err(super::outcome_to_fault(other)),
             Err(fault) => Err(fault),
         };
         let taken = given.as_ref().is_ok_and(|popped| !popped.jobs.is_empty());

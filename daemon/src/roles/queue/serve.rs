@@ -1,4 +1,4 @@
-//! Commands and waiting pops, for every store.
+//! Executes commands and waiting pops, on any store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,8 +50,8 @@ impl<S: Store> QueueService<S> {
         count_command(&self.metrics, command, outcome);
     }
 
-    /// Executes a command, once for each `request` if the store can remember that. A pop waits up
-    /// to `wait` for a job, and is answered by `until`.
+    /// Executes a command, deduplicated by `request` if that is set. A pop waits up to `wait` for a
+    /// job, and is answered by `until`.
     ///
     /// # Errors
     /// Any error of the store; `InvalidArgument` and `LimitReached` if the command breaks a rule.
@@ -68,7 +68,7 @@ impl<S: Store> QueueService<S> {
         until: Instant,
     ) -> Result<Outcome, CausedFault> {
         let Command::Pop { request: pop, consumer, .. } = command else {
-            let named = named(queue, command, request);
+            let named = with_request_id(queue, command, request);
             let done = tokio::time::timeout_at(until, self.store.submit(queue.clone(), named));
             return match done.await {
                 Ok(done) => {
@@ -80,7 +80,7 @@ impl<S: Store> QueueService<S> {
             };
         };
         let _open = self.activities.begin_pop(queue, consumer);
-        let named = named(queue, command, request.map(|_| *pop));
+        let named = with_request_id(queue, command, request.map(|_| *pop));
         let pop = Pop { queue: queue.clone(), request: *pop, command: named, deadline: until };
         let mut popped = self.pop(&pop, (Instant::now() + wait).min(until)).await?;
         popped.shorten_errors();
@@ -122,7 +122,7 @@ impl<S: Store> QueueService<S> {
         let mut popped = self.take(pop).await?;
         loop {
             if popped.jobs.is_empty() && popped.next_ms == Some(0) && Instant::now() < last_step {
-                // More was due than one step does: what is there comes with the next one.
+                // More jobs were due than one step processes, so pop again to get the rest.
                 popped = self.take(pop).await?;
                 continue;
             }
@@ -147,14 +147,14 @@ impl<S: Store> QueueService<S> {
         }
     }
 
-    /// The fault if there was no answer in time.
+    /// Returns the fault for a command that the store did not confirm in time.
     pub(super) fn timeout_fault(&self) -> CausedFault {
         self.store.timeout_fault()
     }
 }
 
-/// The command with the key that it keeps when it is repeated.
-pub(super) fn named(queue: &Name, command: &Command, request: Option<u128>) -> Command {
+/// Returns a copy of `command` that carries the request id by which the store deduplicates retries.
+pub(super) fn with_request_id(queue: &Name, command: &Command, request: Option<u128>) -> Command {
     let command = command.clone();
     let mut command =
         if let Some(request) = request { command.once(queue, request) } else { command };

@@ -14,19 +14,20 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::cluster::forward::Forwarder;
 
-/// How long the other clocks have to answer.
-const ANSWER: Duration = Duration::from_secs(1);
+/// Timeout for reading the other clocks.
+const CLOCK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The clocks are read again after this time, while the last result is still used.
 const REFRESH: Duration = Duration::from_secs(2);
-/// How long a result is used.
+/// How long the agreed time is used before the clocks must be read again.
 const VALID: Duration = Duration::from_secs(5);
 
-/// Reads another clock, in milliseconds since 1970; `None`: it did not answer.
+/// A future that reads another clock, in milliseconds since 1970. It returns `None` if there is no
+/// answer.
 pub(super) type Reading<'a> = BoxFuture<'a, Option<u64>>;
 
-/// The clocks besides that of this node.
+/// Access to the clocks of the other nodes and of the store.
 pub(super) trait OtherClocks: Sync {
-    /// A reading of each.
+    /// Returns a future for each other clock that reads it.
     fn other_clocks(&self) -> Vec<Reading<'_>>;
 }
 
@@ -34,7 +35,7 @@ pub(super) trait OtherClocks: Sync {
 pub(super) fn clock_of_node(forwarder: &Forwarder, address: String) -> Reading<'_> {
     let read = async move {
         let head = RequestHeader::default();
-        let until = Instant::now() + ANSWER;
+        let until = Instant::now() + CLOCK_TIMEOUT;
         let answer = forwarder.forward_request(&address, &head, QueueRequest::Clock, until).await;
         if let Ok(QueueReply::Clock { wall_ms }) = answer.ok()?.result {
             Some(wall_ms)
@@ -45,7 +46,7 @@ pub(super) fn clock_of_node(forwarder: &Forwarder, address: String) -> Reading<'
     read.boxed()
 }
 
-/// A time of day, which the monotonic clock moves on.
+/// A wall-clock reading, which is extrapolated with the monotonic clock.
 #[derive(Debug, Clone, Copy)]
 struct Sample {
     ms: u64,
@@ -53,7 +54,7 @@ struct Sample {
 }
 
 impl Sample {
-    fn of(ms: u64) -> Self {
+    fn new(ms: u64) -> Self {
         Self { ms, at: Instant::now() }
     }
 
@@ -76,7 +77,7 @@ impl TimeOfDay {
         Self { forwarder, last: Mutex::default(), reading: tokio::sync::Mutex::default() }
     }
 
-    /// Milliseconds since 1970.
+    /// Returns the agreed wall-clock time in milliseconds since 1970.
     ///
     /// # Errors
     /// `Unavailable` if no other clock answers.
@@ -84,7 +85,7 @@ impl TimeOfDay {
         self.not_older_than(VALID, others).await
     }
 
-    /// The same, but reads the clocks early, so that other callers need not wait for them.
+    /// Like `now_ms`, but reads the clocks early, so that other callers need not wait for them.
     pub(super) async fn refresh(&self, others: &dyn OtherClocks) -> Result<u64, CausedFault> {
         self.not_older_than(REFRESH, others).await
     }
@@ -108,21 +109,21 @@ impl TimeOfDay {
                 "node {me} cannot verify its wall clock: no other clock is reachable"
             ))
         })?;
-        *self.last.lock() = Some(Sample::of(now_ms));
+        *self.last.lock() = Some(Sample::new(now_ms));
         Ok(now_ms)
     }
 
     async fn read(&self, others: &dyn OtherClocks) -> Option<u64> {
         let mut asked: FuturesUnordered<_> = others.other_clocks().into_iter().collect();
         let expected = asked.len() + 1;
-        let until = Instant::now() + ANSWER;
+        let until = Instant::now() + CLOCK_TIMEOUT;
         // A reading counts from its arrival, so a slow answer is never ahead.
-        let mut samples = vec![Sample::of(self.forwarder.wall_ms())];
+        let mut samples = vec![Sample::new(self.forwarder.wall_ms())];
         let readings =
             |samples: &[Sample]| samples.iter().map(|one| one.now_ms()).collect::<Vec<_>>();
         while !is_settled(&readings(&samples), expected) {
             let Ok(Some(answer)) = timeout_at(until, asked.next()).await else { break };
-            samples.extend(answer.map(Sample::of));
+            samples.extend(answer.map(Sample::new));
         }
         let before = self.last.lock().map(Sample::now_ms);
         time_of_day(&readings(&samples), expected, before)

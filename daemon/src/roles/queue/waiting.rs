@@ -1,7 +1,7 @@
-//! Waiting consumers: one line per queue, first come, first served.
+//! Tracks waiting consumers, in one FIFO wait list per queue.
 //!
 //! A notification says how many jobs are available, and wakes as many consumers from the front of
-//! the line. A consumer that gets no job keeps its place. If a consumer leaves without using its
+//! the list. A consumer that gets no job keeps its place. If a consumer leaves without using its
 //! notification, the next one gets it, so that no job is left unnoticed.
 
 use std::collections::{BTreeMap, HashMap};
@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-/// The lines of all queues at this node. Cheap to clone.
+/// The wait lists of all queues at this node. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Waiting {
     lines: Arc<Mutex<HashMap<Name, WaitQueue>>>,
@@ -25,7 +25,7 @@ pub(crate) struct Waiting {
 struct WaitQueue {
     next: u64,
     consumers: BTreeMap<u64, WaitingConsumer>,
-    /// A timer, which is removed with the line.
+    /// The timer that wakes the first consumer. It is cancelled when the wait list is removed.
     wake_timer: Option<WakeTimer>,
 }
 
@@ -59,7 +59,7 @@ impl WaitingConsumer {
 }
 
 impl Waiting {
-    /// Joins the end of the queue's line.
+    /// Adds a consumer to the end of the queue's wait list.
     pub(super) fn join(&self, queue: &Name) -> WaitGuard {
         let mut lines = self.lines.lock();
         let line = lines.entry(queue.clone()).or_default();
@@ -72,7 +72,7 @@ impl Waiting {
         WaitGuard { waiting: self.clone(), queue: queue.clone(), number, notify, by_time }
     }
 
-    /// This many jobs are available: wakes as many consumers from the front of the line.
+    /// Wakes one consumer for each of `jobs` available jobs, from the front of the wait list.
     pub(crate) fn wake(&self, queue: &Name, jobs: usize) {
         let mut lines = self.lines.lock();
         if let Some(line) = lines.get_mut(queue) {
@@ -109,12 +109,12 @@ impl Waiting {
         line.wake_timer = Some(WakeTimer { at, _sleeping: sleeping });
     }
 
-    /// Number of waiting consumers, over all queues.
+    /// Returns the number of waiting consumers, over all queues.
     pub(crate) fn count(&self) -> usize {
         self.lines.lock().values().map(|line| line.consumers.len()).sum()
     }
 
-    /// Whether consumers wait for this queue.
+    /// Returns whether consumers wait for this queue.
     pub(crate) fn is_awaited(&self, queue: &Name) -> bool {
         self.lines.lock().contains_key(queue)
     }
@@ -127,7 +127,7 @@ pub(super) struct WaitGuard {
     queue: Name,
     number: u64,
     notify: Arc<Notify>,
-    /// The last notification that was used came from a timer.
+    /// Whether the last notification that this consumer used came from a timer.
     by_time: AtomicBool,
 }
 
@@ -138,14 +138,14 @@ impl WaitGuard {
     /// Cancel safe: an unused notification goes to the next consumer when this one leaves.
     pub(super) async fn woken(&self) {
         loop {
-            if self.use_up() {
+            if self.take_notification() {
                 return;
             }
             self.notify.notified().await;
         }
     }
 
-    fn use_up(&self) -> bool {
+    fn take_notification(&self) -> bool {
         let mut lines = self.waiting.lines.lock();
         let place =
             lines.get_mut(&self.queue).and_then(|line| line.consumers.get_mut(&self.number));
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_first_in_line_are_woken_and_no_more_than_there_are_jobs() {
+    async fn wakes_one_consumer_per_job_in_fifo_order() {
         let waiting = Waiting::default();
         let turns: Vec<WaitGuard> = (0..4).map(|_| waiting.join(&queue())).collect();
         waiting.wake(&queue(), 2);
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_wake_that_was_not_used_is_handed_on() {
+    async fn unused_wakeup_passes_to_the_next_consumer() {
         let waiting = Waiting::default();
         let (first, second) = (waiting.join(&queue()), waiting.join(&queue()));
         waiting.wake(&queue(), 1);
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_wake_that_was_used_is_not_handed_on() {
+    async fn used_wakeup_does_not_pass_to_the_next_consumer() {
         let waiting = Waiting::default();
         let (first, second) = (waiting.join(&queue()), waiting.join(&queue()));
         waiting.wake(&queue(), 1);
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_alarm_wakes_the_first_and_an_earlier_one_counts() {
+    async fn earliest_timer_wakes_only_the_first_consumer() {
         let waiting = Waiting::default();
         let (first, second) = (waiting.join(&queue()), waiting.join(&queue()));
         let begun = Instant::now();
@@ -229,9 +229,10 @@ mod tests {
         assert!(second.woken().now_or_never().is_none());
     }
 
-    /// A waiter that stays polls again by itself; when it leaves, with a job or without, another must.
+    /// A waiter that stays polls again by itself. When it leaves, with or without a job, the next
+    /// waiter must be woken to poll instead.
     #[tokio::test(start_paused = true)]
-    async fn an_alarm_that_was_used_is_handed_on() {
+    async fn timer_wakeup_passes_to_the_next_consumer_even_if_used() {
         let waiting = Waiting::default();
         let (first, second) = (waiting.join(&queue()), waiting.join(&queue()));
         let third = waiting.join(&queue());

@@ -1,5 +1,5 @@
-//! Get-or-load: waits for the loader of a key, or makes the caller the loader. The backing store knows who that is
-//! ([`dsync_core::cache::marks`]), so a load outlives any node.
+//! Get-or-load: waits for the loader of a key, or makes the caller the loader. The backing store
+//! records the current loader ([`dsync_core::cache::marks`]), so a load outlives any node.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -15,18 +15,18 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::roles::cache::directory::invalidation::removals::is_removed;
-use crate::roles::cache::shared::{Cache, count, unexpected};
+use crate::roles::cache::shared::{Cache, count, unexpected_reply};
 use crate::roles::leader::stopping;
 
-/// Pauses between two looks at a load: the first and the longest one.
+/// The initial and the maximum pause between polls of a load in progress.
 const PAUSE: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// For each key that requests wait for at this node: which of them looks at the backing store.
+/// A mutex for each key that requests are waiting for, so that only one of them polls the store.
 #[derive(Debug, Default)]
 pub(crate) struct Watchers(Mutex<HashMap<Key, Weak<tokio::sync::Mutex<()>>>>);
 
-/// A place among those who wait for a key.
+/// A request's registration as a waiter for a key. The last one to be dropped removes the mutex.
 struct Watcher<'a> {
     all: &'a Watchers,
     key: &'a Key,
@@ -45,7 +45,8 @@ impl Watchers {
 impl Drop for Watcher<'_> {
     fn drop(&mut self) {
         let mut all = self.all.0.lock();
-        // Counted down under the lock, so that of two who leave together one is the last.
+        // Drop the reference under the lock, so that of two concurrent waiters one sees a count of
+        // 0.
         drop(std::mem::take(&mut self.turn));
         if all.get(self.key).is_some_and(|turn| turn.strong_count() == 0) {
             all.remove(self.key);
@@ -60,7 +61,7 @@ pub(crate) struct LoadRequest {
     pub(crate) key: Key,
     pub(crate) lease_ms: u64,
     pub(crate) stale_ms: u64,
-    /// Until when it waits for another loader.
+    /// When the request stops waiting for another loader.
     pub(crate) waits_until: Instant,
 }
 
@@ -76,7 +77,7 @@ pub(crate) fn check_ticket(op: &Op) -> Result<(), CausedFault> {
 }
 
 impl Cache {
-    /// The value of a key, or the caller's turn to load it.
+    /// Returns the value of a key, or makes the caller its loader.
     ///
     /// # Errors
     /// `Unavailable`; the request can be repeated.
@@ -106,7 +107,7 @@ impl Cache {
         Ok(LoadTurn::Busy)
     }
 
-    /// `None`: another caller loads.
+    /// Makes one attempt to read or claim the key. Returns `None` if another caller is loading it.
     async fn try_load(
         &self,
         load: &LoadRequest,
@@ -120,9 +121,9 @@ impl Cache {
                 return Ok(Some(LoadTurn::Value(got)));
             }
             let news = self.last_store_state();
-            let loading = self.look(Query::Loading(key.clone()), until).await?;
+            let loading = self.query_store(Query::Loading(key.clone()), until).await?;
             let QueryResult::Loading { is_claimed, expired } = loading else {
-                return Err(unexpected());
+                return Err(unexpected_reply());
             };
             if is_claimed {
                 let expired = expired.filter(|(item, age)| {
@@ -155,7 +156,7 @@ impl Cache {
                 CommandResult::Written { .. }
                 | CommandResult::Evicted(_)
                 | CommandResult::Batch(_) => {
-                    return Err(unexpected());
+                    return Err(unexpected_reply());
                 }
             }
             if Instant::now() >= until {
@@ -164,7 +165,7 @@ impl Cache {
                 );
             }
         }
-        // A full cache must not keep its users from their data.
+        // The cache is full. Let the caller load the value anyway, without a ticket to store it.
         Ok(Some(LoadTurn::Yours(0)))
     }
 }

@@ -20,11 +20,11 @@ use dsync_core::{Code, Effect};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::loads::check_ticket;
-use super::requests::size;
-use crate::roles::cache::CURRENT;
-use crate::roles::cache::eviction::{no_room, pinned_limit_error};
+use super::requests::reply_size;
+use crate::roles::cache::FRESH_READ_TIMEOUT;
+use crate::roles::cache::eviction::{no_room_error, pinned_limit_error};
 use crate::roles::cache::replica::{Replica, Unfinished};
-use crate::roles::cache::shared::{Cache, PAUSE, PAUSE_MAX, count, unexpected};
+use crate::roles::cache::shared::{Cache, PAUSE, PAUSE_MAX, count, unexpected_reply};
 use crate::roles::leader::stopping;
 
 /// Time limit of one query for the progress of an invalidation.
@@ -44,15 +44,15 @@ impl Cache {
         until: Instant,
     ) -> Result<Option<Vec<GetResult>>, CausedFault> {
         if let Some(most) = max_stale_ms {
-            let soon = until.min(Instant::now() + CURRENT);
+            let soon = until.min(Instant::now() + FRESH_READ_TIMEOUT);
             if let Ok(read) = self.read_current(keys, soon).await {
-                return Ok(read.map(results_of));
+                return Ok(read.map(to_get_results));
             }
-            if let Some(stale) = keys.first().and_then(|key| self.stale(key, most)) {
+            if let Some(stale) = keys.first().and_then(|key| self.read_stale_copy(key, most)) {
                 return Ok(Some(self.with_further_stale_values(stale, keys, most)));
             }
         }
-        Ok(self.read_current(keys, until).await?.map(results_of))
+        Ok(self.read_current(keys, until).await?.map(to_get_results))
     }
 
     fn with_further_stale_values(
@@ -61,10 +61,10 @@ impl Cache {
         keys: &[Key],
         most: u64,
     ) -> Vec<GetResult> {
-        let mut bytes = size(&first);
+        let mut bytes = reply_size(&first);
         let further =
-            keys.iter().skip(1).map_while(|key| self.stale(key, most)).take_while(|got| {
-                bytes += size(got);
+            keys.iter().skip(1).map_while(|key| self.read_stale_copy(key, most)).take_while(|got| {
+                bytes += reply_size(got);
                 bytes <= REPLY_BYTES
             });
         let further: Vec<_> = further.collect();
@@ -78,7 +78,7 @@ impl Cache {
         Some(held)
     }
 
-    /// Reads keys from the replica or else at the leader, and tells which it was.
+    /// Reads keys from the replica or else at the leader, and also returns which of them answered.
     async fn read_current(
         &self,
         keys: &[Key],
@@ -86,7 +86,7 @@ impl Cache {
     ) -> Result<Option<(Vec<Held>, Source)>, CausedFault> {
         let Some(replica) = self.ordered() else { return Ok(None) };
         let counters = &self.shared.counters;
-        let late = |_| self.not_answered(replica);
+        let late = |_| self.no_answer_fault(replica);
         let (items, source, counter) =
             if let Some(items) = replica.read_locally(keys, until).await.map_err(late)? {
                 (items, Source::Shared, &counters.local)
@@ -123,7 +123,7 @@ impl Cache {
         {
             WriteResult::Changed(Outcome::PinsFull, _) => Err(pinned_limit_error()),
             WriteResult::Changed(Outcome::NoRoom(bytes), _) => {
-                Err(no_room(&replica.usage(), bytes))
+                Err(no_room_error(&replica.usage(), bytes))
             }
             WriteResult::Changed(outcome, version) => {
                 self.count_unpinned_lock_write(key, &op.action, outcome);
@@ -133,7 +133,7 @@ impl Cache {
             | WriteResult::WatchFailed
             | WriteResult::TooLarge
             | WriteResult::Removed(_)
-            | WriteResult::Late => Err(CausedFault { effect: Effect::Unknown, ..unexpected() }),
+            | WriteResult::Late => Err(CausedFault { effect: Effect::Unknown, ..unexpected_reply() }),
         };
         changes.iter().zip(results).map(result).collect()
     }
@@ -173,13 +173,13 @@ impl Cache {
         Ok(results)
     }
 
-    /// A node that has just started does not know the mode yet. If it answered that the cache uses
-    /// the directory, a transaction would not be atomic.
+    /// Waits until the node knows the cache mode. A newly started node could otherwise report that
+    /// the cache uses the directory, and a transaction would then not be atomic.
     async fn wait_for_first_view(&self, until: Instant) -> Result<(), CausedFault> {
         if self.shared.replica.is_none() || *self.shared.adopted.borrow() > 0 {
             return Ok(());
         }
-        let adopted = timeout_at(until, Box::pin(self.epoch_over(0)));
+        let adopted = timeout_at(until, Box::pin(self.wait_for_later_epoch(0)));
         let adopted = self.shared.stop.run_until_cancelled(adopted).await.ok_or_else(stopping)?;
         adopted.map_err(|_| self.unavailable("this node does not know the other cache nodes yet"))
     }
@@ -231,7 +231,7 @@ impl Cache {
         let mut pause = PAUSE;
         while Instant::now() < until && !self.shared.stop.is_cancelled() {
             let by = until.min(Instant::now() + PROGRESS_TIMEOUT);
-            match self.look(Query::Removal(id), by).await {
+            match self.query_store(Query::Removal(id), by).await {
                 Ok(QueryResult::Removal(all, true)) => return Ok(all),
                 Ok(QueryResult::Removal(so_far, false)) => deleted = so_far,
                 Ok(_) | Err(_) => {}
@@ -254,7 +254,7 @@ impl Cache {
         let is_serving = self.shared.active.read().unavailable_reason(self.now()).is_none();
         replica.write(writes, is_serving, until).await.map_err(|unfinished| {
             if unfinished == Unfinished::Withdrawn {
-                return self.not_answered(replica);
+                return self.no_answer_fault(replica);
             }
             let text = format!(
                 "{}; the change may have taken effect, and the node continues it in the background",
@@ -267,7 +267,7 @@ impl Cache {
         })
     }
 
-    fn not_answered(&self, replica: &Replica) -> CausedFault {
+    fn no_answer_fault(&self, replica: &Replica) -> CausedFault {
         if self.is_leaving() { stopping() } else { self.unavailable(&replica.delay_reason()) }
     }
 
@@ -280,19 +280,19 @@ impl Cache {
 
     fn count_write(&self, key: &Key, bytes: usize, is_use: bool) {
         count(&self.shared.counters.writes);
-        self.will_write(key, bytes);
+        self.record_write_size(key, bytes);
         if is_use {
             self.shared.table.record_key_access(key.as_str());
         }
     }
 }
 
-fn results_of((items, from): (Vec<Held>, Source)) -> Vec<GetResult> {
-    items.into_iter().map(|held| result_of(held, from)).collect()
+fn to_get_results((items, from): (Vec<Held>, Source)) -> Vec<GetResult> {
+    items.into_iter().map(|held| to_get_result(held, from)).collect()
 }
 
 /// Converts a key that the replica has read into the reply to a client.
-pub(crate) fn result_of(Held { value, version, ttl_ms, .. }: Held, from: Source) -> GetResult {
+pub(crate) fn to_get_result(Held { value, version, ttl_ms, .. }: Held, from: Source) -> GetResult {
     GetResult { value, version, from, ttl_ms }
 }
 

@@ -1,4 +1,4 @@
-//! Information for people: a key at its home node and all others, statistics, the view.
+//! Diagnostic reports: the state of a key at all nodes, statistics, and the cache view.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -26,7 +26,7 @@ use crate::telemetry::{CacheCounters as Now, CacheMetrics};
 const NODE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 impl CacheRole {
-    /// The state of a key at all nodes.
+    /// Returns the state of a key at all nodes.
     ///
     /// # Errors
     /// The backing store does not answer, so it is unknown whether the key exists.
@@ -42,10 +42,10 @@ impl CacheRole {
             (home, active.view.epoch, active.view.members.clone())
         };
         let by = until.min(Instant::now() + NODE_TIMEOUT);
-        let lines = members.iter().map(|member| self.line_of(member, key, by));
+        let lines = members.iter().map(|member| self.fetch_cache_line(member, key, by));
         let (directory, backing, lines) = tokio::join!(
-            self.directory_of(home.as_ref(), key, by),
-            self.cache.read_memory(key, by),
+            self.fetch_directory_entry(home.as_ref(), key, by),
+            self.cache.read_store(key, by),
             join_few(lines)
         );
         let (directory, holders, waiting) = directory;
@@ -66,7 +66,7 @@ impl CacheRole {
         })
     }
 
-    async fn directory_of(
+    async fn fetch_directory_entry(
         &self,
         home: Option<&Member>,
         key: &Key,
@@ -76,7 +76,7 @@ impl CacheRole {
         let unknown = || ("unknown".to_owned(), Vec::new(), 0);
         let Some(home) = home else { return unknown() };
         if *home == shared.me {
-            return shared.home.look(key);
+            return shared.home.inspect(key);
         }
         let call = CacheCall::Directory { key: key.clone() };
         match shared.peers.call(&home.address, home.incarnation, call, until).await {
@@ -85,7 +85,7 @@ impl CacheRole {
         }
     }
 
-    async fn line_of(
+    async fn fetch_cache_line(
         &self,
         member: &Member,
         key: &Key,
@@ -110,7 +110,7 @@ impl CacheRole {
         (node, line)
     }
 
-    /// The cache line of a key at this node.
+    /// Returns the cache line of a key at this node.
     pub(crate) fn line(&self, key: &Key) -> LineView {
         if let Some(replica) = self.cache.ordered() {
             let lease_ms = replica.lease_left_ms();
@@ -119,9 +119,9 @@ impl CacheRole {
             return LineView { state: state.as_str().to_owned(), version, lease_ms, lapsed: false };
         }
         let shared = &*self.cache.shared;
-        let (state, version) = shared.table.look(key);
+        let (state, version) = shared.table.inspect(key);
         let lease_ms = shared.active.read().lease_left(key, self.cache.now());
-        let held = shared.table.kept(key);
+        let held = shared.table.local_copy(key);
         let now = self.cache.now();
         let session = shared.active.read().session(key, now);
         let lapsed = held.is_some_and(|(_, of, until)| {
@@ -131,11 +131,11 @@ impl CacheRole {
         LineView { state: state.as_str().to_owned(), version, lease_ms, lapsed }
     }
 
-    /// The nodes that form the cache.
+    /// Returns the current view: the nodes that form the cache.
     pub(crate) fn view(&self) -> ViewReport {
         let shared = &*self.cache.shared;
         let now = self.cache.now();
-        // This is the order in which all tasks take these locks.
+        // All tasks take these two locks in this order, which avoids a deadlock.
         let standing = self.members.standing.lock();
         let active = shared.active.read();
         let member = |(number, member): (usize, &Member)| ViewMember {
@@ -155,12 +155,12 @@ impl CacheRole {
         }
     }
 
-    /// Statistics, including those of the backing store.
+    /// Returns this node's statistics and the size of the backing store.
     pub(crate) async fn stats(&self, until: Instant) -> CacheStats {
-        let mut stats = self.figures(&self.cache.shared.table.figures());
+        let mut stats = self.local_stats(&self.cache.shared.table.stats());
         stats.misses += self.cache.shared.counters.forwarded.load(Ordering::Relaxed);
         let by = until.min(Instant::now() + NODE_TIMEOUT);
-        let size = self.cache.ask_memory(&StoreRequest::Look(Query::Size), by).await;
+        let size = self.cache.send_store_request(&StoreRequest::Look(Query::Size), by).await;
         stats.memory = match size {
             Ok(StoreReply::Found(QueryResult::Size(size))) => Some(size),
             Ok(_) | Err(_) => None::<Size>,
@@ -179,7 +179,7 @@ impl CacheRole {
     /// Updates the metrics.
     pub fn show(&self, metrics: &CacheMetrics) {
         let shared = &*self.cache.shared;
-        let figures = shared.table.figures();
+        let figures = shared.table.stats();
         let states: Vec<_> = LineState::ALL.into_iter().zip(figures.states).collect();
         let transitions: Vec<_> = LineState::ALL
             .into_iter()
@@ -201,7 +201,7 @@ impl CacheRole {
         };
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         metrics.show(&Now {
-            stats: self.figures(&figures),
+            stats: self.local_stats(&figures),
             states,
             transitions,
             epoch,
@@ -215,8 +215,8 @@ impl CacheRole {
         });
     }
 
-    /// Statistics of this node only.
-    fn figures(&self, figures: &TableStats) -> CacheStats {
+    /// Returns this node's statistics, without querying the backing store.
+    fn local_stats(&self, figures: &TableStats) -> CacheStats {
         let shared = &*self.cache.shared;
         let copies =
             Size { keys: figures.entries, bytes: figures.bytes, limit: shared.config.bytes };

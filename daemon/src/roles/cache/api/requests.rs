@@ -20,21 +20,21 @@ use dsync_core::protocol::error::CausedFault;
 use tokio::time::Instant;
 
 use super::loads::LoadRequest;
-use crate::roles::cache::shared::{Cache, unexpected};
+use crate::roles::cache::shared::{Cache, unexpected_reply};
 use crate::roles::cache::{CacheRole, may_ask_another};
 use crate::roles::leader::stopping;
 
-/// Size of the other data for each value.
+/// Bytes allowed for the metadata of each value in a reply.
 const VALUE_OVERHEAD: usize = 64;
-/// A request stops waiting for a loader so long before its time is over.
-const LAST_LOOK: Duration = Duration::from_millis(500);
+/// How long before its deadline a request stops waiting for a loader.
+const LOAD_WAIT_MARGIN: Duration = Duration::from_millis(500);
 /// Maximum total size of the prefixes in one flush. It is small because every heartbeat reply
 /// includes the prefixes of all pending removals.
 const PREFIXES_BYTES: usize = 4 * 1024;
 
 impl CacheRole {
     /// Answers a request that was [widened](CacheRequest::widened).
-    pub(crate) async fn here(
+    pub(crate) async fn serve_locally(
         &self,
         head: &RequestHeader,
         request: CacheRequest,
@@ -42,7 +42,8 @@ impl CacheRole {
     ) -> Result<CacheReply, CausedFault> {
         let format =
             if let CacheRequest::Key(KeyRequest::Run { .. } | KeyRequest::Lookups) = &request {
-                // The reply says if the cache uses the directory.
+                // Allowed in any format, because the reply reports whether the cache uses the
+                // directory.
                 Format::FIRST
             } else if let CacheRequest::Key(request) = &request {
                 request.min_store_format()
@@ -53,7 +54,7 @@ impl CacheRole {
             self.cache.require_format(format, until).await?;
         }
         match request {
-            CacheRequest::Key(request) => self.about_keys(head.request_id, request, until).await,
+            CacheRequest::Key(request) => self.handle_key_request(head.request_id, request, until).await,
             CacheRequest::Invalidate { of } => {
                 let id = head.request_id;
                 let scope = Scope::new(vec![of.clone()], None);
@@ -65,7 +66,7 @@ impl CacheRole {
                 Ok(CacheReply::Invalidated(deleted))
             }
             CacheRequest::Keys { of, after, limit } => {
-                self.short_keys(of, after.map(Into::into), limit, until).await
+                self.list_short_keys(of, after.map(Into::into), limit, until).await
             }
             CacheRequest::Stats => {
                 Ok(CacheReply::Stats(Box::new(Box::pin(self.stats(until)).await)))
@@ -88,7 +89,7 @@ impl CacheRole {
         }
     }
 
-    async fn about_keys(
+    async fn handle_key_request(
         &self,
         id: u128,
         request: KeyRequest,
@@ -103,7 +104,8 @@ impl CacheRole {
                 if self.cache.is_leaving()
                     && made.iter().all(|one| may_ask_another(one.as_ref().err()))
                 {
-                    // As a whole, it can be repeated at another node.
+                    // No change had an effect, so the client can retry the whole request at another
+                    // node.
                     return Err(stopping());
                 }
                 let made = made.into_iter().map(|one| one.map_err(Into::into));
@@ -122,7 +124,7 @@ impl CacheRole {
             }
             KeyRequest::Load { key, lease_ms, wait_ms, stale_ms } => {
                 let left = until.saturating_duration_since(Instant::now());
-                let wait = Duration::from_millis(wait_ms).min(left.saturating_sub(LAST_LOOK));
+                let wait = Duration::from_millis(wait_ms).min(left.saturating_sub(LOAD_WAIT_MARGIN));
                 let load =
                     LoadRequest { id, key, lease_ms, stale_ms, waits_until: Instant::now() + wait };
                 return Box::pin(self.cache.load(&load, until)).await.map(CacheReply::Load);
@@ -190,7 +192,8 @@ impl CacheRole {
         changes: Vec<(Key, Action)>,
         until: Instant,
     ) -> Vec<Result<Changed, CausedFault>> {
-        // Nodes of the first format do not derive ids, and may get a repetition with this one.
+        // Nodes that use the first format do not derive write ids. They may receive a retry with
+        // the plain id, so keep it unchanged.
         let named = self.cache.shared.backing.format().has(Rule::DerivedWriteIds);
         let with_id = |((key, action), place)| {
             let request = request.wrapping_add(place);
@@ -205,8 +208,9 @@ impl CacheRole {
         results
     }
 
-    /// A page for clients that cannot read long keys. It is not empty if more follow: they could not go on.
-    async fn short_keys(
+    /// Returns a page of keys for clients that cannot read long keys. The page is never empty if
+    /// more keys follow, because the client would have no key to continue from.
+    async fn list_short_keys(
         &self,
         of: Selector,
         mut after: Option<Key>,
@@ -257,21 +261,21 @@ impl CacheRole {
 }
 
 impl Cache {
-    /// A page of keys, and whether more follow.
+    /// Returns a page of keys, and whether more follow.
     pub(crate) async fn page(
         &self,
         query: Query,
         until: Instant,
     ) -> Result<(Vec<KeyView>, bool), CausedFault> {
-        let QueryResult::Keys { keys, more } = self.look(query, until).await? else {
-            return Err(unexpected());
+        let QueryResult::Keys { keys, more } = self.query_store(query, until).await? else {
+            return Err(unexpected_reply());
         };
         Ok((keys, more))
     }
 }
 
-/// Size of a value in a reply.
-pub(crate) fn size(got: &GetResult) -> usize {
+/// Returns the approximate size of a value in a reply, in bytes.
+pub(crate) fn reply_size(got: &GetResult) -> usize {
     let value = got.value.as_ref().map_or(0, |value| {
         let tags: usize = value.tags.iter().map(|tag| tag.as_str().len() + 4).sum();
         value.bytes.as_slice().len() + tags
@@ -280,7 +284,7 @@ pub(crate) fn size(got: &GetResult) -> usize {
 }
 
 /// Refuses invalid requests.
-pub(crate) fn admit(request: &CacheRequest) -> Result<(), CausedFault> {
+pub(crate) fn validate_request(request: &CacheRequest) -> Result<(), CausedFault> {
     let CacheRequest::Key(request) = request else { return Ok(()) };
     let count = match request {
         KeyRequest::Get { keys, .. } => keys.len(),
@@ -332,11 +336,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flush_has_many_prefixes_or_long_ones_but_not_both() {
+    fn flush_is_rejected_if_its_prefixes_exceed_the_total_size_limit() {
         let refusal = |count: usize, bytes: usize| {
             let prefixes = vec!["x".repeat(bytes); count];
             let flush = KeyRequest::Flush { prefixes, outside: None, is_async: false };
-            admit(&CacheRequest::Key(flush)).err().map(|fault| fault.code)
+            validate_request(&CacheRequest::Key(flush)).err().map(|fault| fault.code)
         };
         assert_eq!([refusal(KEYS_MAX, 16), refusal(2, 1_024)], [None, None]);
         assert_eq!(refusal(KEYS_MAX, 1_024), Some(Code::InvalidArgument));

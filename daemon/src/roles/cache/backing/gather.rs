@@ -1,7 +1,7 @@
-//! Gathers the writes that wait for Redis at the same time into one call of the script.
+//! Batches concurrent writes to Redis into one script call.
 //!
-//! A call costs Redis more than a write does. No write waits for others to come: those that arrive while a call is under
-//! way form the next one.
+//! A call costs Redis more than a write does. Writes are not delayed to fill a batch: those that
+//! arrive while a call is in flight form the next batch.
 
 use std::sync::Arc;
 
@@ -19,15 +19,17 @@ use tokio::time::Instant;
 use super::redis::RedisBacking;
 use crate::task::spawn;
 
-/// Another call begins when so many writes wait for each that is under way, as they do if Redis is far away.
-const WORTH_A_CALL: usize = 32;
+/// Another concurrent call starts when more than this many writes are queued per call in flight, as
+/// happens when the latency to Redis is high.
+const QUEUED_WRITES_PER_CALL: usize = 32;
 
-/// The reply to a write and the run of the server that gave it; `None`: it was not executed, and must be sent by itself.
+/// The reply to a write, and the run id of the server that sent it. `None` means that the write was
+/// not executed and must be sent individually.
 pub(super) type BatchedResult = Option<Result<(Reply, String), CausedFault>>;
 
 #[derive(Debug)]
 struct Write {
-    /// The run of the server that may get it.
+    /// The run id of the only server process that may execute this write.
     run: String,
     call: Call,
     told: oneshot::Sender<BatchedResult>,
@@ -36,7 +38,7 @@ struct Write {
 #[derive(Debug, Default)]
 struct Waiting {
     writes: Lanes<Write>,
-    /// Number of tasks that send them.
+    /// Number of tasks that are sending batches.
     senders: usize,
     window: CallWindow,
 }
@@ -51,7 +53,7 @@ impl Waiting {
     }
 }
 
-/// The writes that wait. Cheap to clone.
+/// The queue of writes for Redis. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Writes(Arc<Mutex<Waiting>>);
 
@@ -70,7 +72,7 @@ impl Writes {
             let mut waiting = self.0.lock();
             waiting.writes.push(priority, key, Write { run: run.to_owned(), call, told });
             if waiting.senders < waiting.window.size()
-                && waiting.writes.len() > waiting.senders * WORTH_A_CALL
+                && waiting.writes.len() > waiting.senders * QUEUED_WRITES_PER_CALL
             {
                 waiting.senders += 1;
                 spawn(self.clone().send_all(backing.clone()));
@@ -84,7 +86,7 @@ impl Writes {
     }
 
     async fn send_all(self, backing: RedisBacking) {
-        while let Some((run, gathered, waiters)) = self.take() {
+        while let Some((run, gathered, waiters)) = self.take_batch() {
             let count = waiters.len();
             let begun = Instant::now();
             let replies = match backing.call(Some(&run), gathered.into_call()).await {
@@ -92,7 +94,8 @@ impl Writes {
                     .into_iter()
                     .map(|reply| reply.map(|reply| Ok((reply, run.clone()))))
                     .collect(),
-                // Such as a forbidden command, which may have come after other writes.
+                // An error such as a forbidden command may have occurred after other writes of the
+                // batch were executed.
                 Err(fault) if count > 1 && !fault.retryable => {
                     vec![Some(Err(CausedFault { effect: Effect::Unknown, ..fault })); count]
                 }
@@ -105,15 +108,16 @@ impl Writes {
         }
     }
 
-    /// The next call; `None`: no write waits, or too many calls are under way, and this sender ends.
-    fn take(&self) -> Option<(String, Gathered, Vec<oneshot::Sender<BatchedResult>>)> {
+    /// Dequeues the next batch. Returns `None` and unregisters the calling sender if the queue is
+    /// empty or too many calls are in flight.
+    fn take_batch(&self) -> Option<(String, Gathered, Vec<oneshot::Sender<BatchedResult>>)> {
         let mut waiting = self.0.lock();
         let first = waiting.next().map(|first| first.run.clone());
         let first = first.filter(|_| waiting.senders <= waiting.window.size());
         let Some(run) = first else {
             waiting.senders -= 1;
             if waiting.senders == 0 {
-                // The next writes may go to another server, at another distance.
+                // Reset the window, because later writes may go to a server with another latency.
                 waiting.window = CallWindow::default();
             }
             return None;

@@ -12,9 +12,9 @@ use dsync_core::protocol::name::Name;
 use tokio::time::Instant;
 
 /// How long the heartbeat of a node outside the view is remembered.
-const FORGET: Duration = Duration::from_secs(60);
+const RETENTION: Duration = Duration::from_secs(60);
 
-/// The last heartbeats.
+/// The latest heartbeat of each node.
 #[derive(Debug, Default)]
 pub(super) struct Heartbeats {
     of: VecMap<Name, (MemberHeartbeat, Instant)>,
@@ -24,7 +24,7 @@ pub(super) struct Heartbeats {
 impl Heartbeats {
     /// Records a heartbeat. Returns the previous one with the same name, which shows whether
     /// another process uses this name.
-    pub(super) fn note(
+    pub(super) fn record(
         &mut self,
         heartbeat: &HeartbeatRequest,
         now: Instant,
@@ -41,10 +41,11 @@ impl Heartbeats {
         before
     }
 
-    /// All known heartbeats by name. Those of silent nodes outside the view are forgotten.
+    /// Returns all known heartbeats, sorted by name. Forgets those of silent nodes outside the
+    /// view.
     pub(super) fn all(&mut self, view: &View, now: Instant) -> Vec<MemberHeartbeat> {
         self.of.retain(|node, (_, at)| {
-            now.saturating_duration_since(*at) <= FORGET || view.member(node).is_some()
+            now.saturating_duration_since(*at) <= RETENTION || view.member(node).is_some()
         });
         self.of.values().map(|(beat, _)| beat.clone()).collect()
     }
@@ -56,7 +57,7 @@ mod tests {
 
     use super::*;
 
-    fn sign(node: &str, incarnation: u64, leaves: bool) -> HeartbeatRequest {
+    fn heartbeat_request(node: &str, incarnation: u64, leaves: bool) -> HeartbeatRequest {
         let node = Name::parse("node", node).unwrap();
         let address = "a:1".to_owned();
         let member = Member { node, incarnation, address, lease_ms: 1, writes_back: false };
@@ -64,21 +65,21 @@ mod tests {
     }
 
     #[test]
-    fn who_is_silent_is_forgotten_unless_it_takes_part() {
+    fn heartbeats_of_silent_nodes_expire_unless_they_are_in_the_view() {
         let mut beats = Heartbeats::default();
         let begin = Instant::now();
-        let view = View { epoch: 1, members: vec![sign("a", 1, false).member], ..View::default() };
+        let view = View { epoch: 1, members: vec![heartbeat_request("a", 1, false).member], ..View::default() };
         let names = |beats: Vec<MemberHeartbeat>| -> Vec<String> {
             beats.into_iter().map(|beat| beat.member.node.to_string()).collect()
         };
         for node in ["c", "a", "b"] {
-            assert_eq!(beats.note(&sign(node, 1, false), begin), None);
+            assert_eq!(beats.record(&heartbeat_request(node, 1, false), begin), None);
         }
-        let before = beats.note(&sign("c", 2, true), begin).unwrap();
+        let before = beats.record(&heartbeat_request("c", 2, true), begin).unwrap();
         assert_eq!(before.member.incarnation, 1, "what stood there");
         assert_eq!(names(beats.all(&view, begin)), ["a", "b", "c"], "another run of it left");
-        beats.note(&sign("c", 1, true), begin);
-        assert_eq!(names(beats.all(&view, begin + FORGET)), ["a", "b"]);
-        assert_eq!(names(beats.all(&view, begin + FORGET * 2)), ["a"]);
+        beats.record(&heartbeat_request("c", 1, true), begin);
+        assert_eq!(names(beats.all(&view, begin + RETENTION)), ["a", "b"]);
+        assert_eq!(names(beats.all(&view, begin + RETENTION * 2)), ["a"]);
     }
 }

@@ -13,10 +13,10 @@ use super::state::BackingState;
 use crate::roles::leader::{no_leader, read_fault};
 
 /// How long a reply is held while its index is not stable. A node sends one report and one batch at
-/// a time, and its next one must not wait for the lease of a dead node.
-const REPLY_HELD: Duration = Duration::from_millis(20);
+/// a time, and its next report or batch must not wait for the lease of a dead node.
+const REPLY_HOLD_MAX: Duration = Duration::from_millis(20);
 
-/// What this node tracks in order to grant leases when it leads.
+/// The state that this node needs to grant read leases while it is the leader.
 #[derive(Debug, Default)]
 pub(super) struct Leases {
     /// Set from this node's first applied entry of a term that it leads.
@@ -60,7 +60,7 @@ impl RaftBacking {
     /// stable index. Returns `None` unless this node led the term of its last applied entry.
     fn with_grantor<T>(&self, act: impl FnOnce(&mut Grantor, u64) -> T) -> Option<T> {
         let mut leases = self.leases.lock();
-        let (term, index) = self.follow_log(&mut leases)?;
+        let (term, index) = self.track_membership(&mut leases)?;
         let now = self.now_ms();
         if leases.grantor.as_ref().is_none_or(|grantor| grantor.term() != term) {
             leases.grantor = self.begin_term(&leases, term, now);
@@ -72,8 +72,8 @@ impl RaftBacking {
         Some(result)
     }
 
-    /// Notes changes of the membership, and returns the term and index of the last applied entry.
-    fn follow_log(&self, leases: &mut Leases) -> Option<(u64, u64)> {
+    /// Records changes of the membership, and returns the term and index of the last applied entry.
+    fn track_membership(&self, leases: &mut Leases) -> Option<(u64, u64)> {
         let applied = self.engine().applied();
         let applied = applied.borrow();
         let changed_index = applied.membership_index();
@@ -98,7 +98,7 @@ impl RaftBacking {
         engine.read_state_unless_loading(begin).ok()
     }
 
-    /// Answers the report of a node, or of this one.
+    /// Answers a report from another node or from this node.
     pub(super) async fn answer_report(
         &self,
         report: &Report,
@@ -120,7 +120,7 @@ impl RaftBacking {
 
     pub(super) async fn hold_reply_until_stable(&self, index: u64) {
         if index > self.stable.known() {
-            drop(timeout(REPLY_HELD, self.stable.observe(index)).await);
+            drop(timeout(REPLY_HOLD_MAX, self.stable.observe(index)).await);
         }
     }
 
@@ -145,8 +145,8 @@ impl RaftBacking {
         let (_, cluster_ms) = led.ok_or_else(|| no_leader(Role::Cache))?;
         let time = Time { cluster_ms, unix_ms: self.to_leader.forwarder().wall_ms() };
         let mut leases = self.leases.lock();
-        let index = self.follow_log(&mut leases).map_or(0, |(_, index)| index);
-        // A node that is ahead of a confirmed leader has another log.
+        let index = self.track_membership(&mut leases).map_or(0, |(_, index)| index);
+        // A node that has applied more than a confirmed leader must have a different log.
         let is_member = leases.members.contains(&report.sender.node) && report.applied <= index;
         Ok(is_member.then_some(Grant { index, lease_ms, time }))
     }
@@ -189,6 +189,6 @@ impl RaftBacking {
     }
 }
 
-/// Why a result is late although the leader has it.
+/// The error text for a result that the leader holds back because its index is not stable yet.
 pub(crate) const NOT_STABLE: &str =
     "a cache node has not confirmed the latest change, and its lease has not ended yet";

@@ -3,8 +3,9 @@
 //!
 //! # Consistency
 //! Both are linearizable: a write takes effect at one moment between request and answer, and a read
-//! sees every write that was answered before it. Redis may be restarted and lose data. Then it gets
-//! no requests of the old epoch, until there is a view for its new run.
+//! sees every write that was answered before it. Redis may be restarted and lose data. It then gets
+//! no requests of the old epoch, until the nodes have formed a view for the new server process (its
+//! *run*).
 
 mod gather;
 mod heartbeats;
@@ -30,14 +31,14 @@ pub use self::state::{BackingState, KeyBudget, noop};
 /// The backing store. Cheap to clone.
 #[derive(Debug, Clone)]
 pub enum BackingStore {
-    /// In the nodes' own Raft log.
+    /// The data is in the nodes' own Raft log.
     Raft(RaftBacking),
-    /// In Redis.
+    /// The data is in Redis.
     Redis(RedisBacking),
 }
 
 impl BackingStore {
-    /// Sends a request, and retries it until shortly before `until` if that makes sense.
+    /// Sends a request, and retries it until shortly before `until` if the error is retryable.
     ///
     /// # Errors
     /// Effect `None`: nothing was done. Effect `Unknown`, only for `Do`: it may have been done, or
@@ -75,7 +76,7 @@ impl BackingStore {
         }
     }
 
-    /// Answers a request of another node, if this one is the leader.
+    /// Answers a request of another node, if this node is the leader.
     ///
     /// # Errors
     /// Same as [`ask`](Self::ask); `Unavailable` with effect `None` if this node is not the
@@ -105,7 +106,7 @@ impl BackingStore {
         }
     }
 
-    /// The kind of store.
+    /// Returns whether the store is Raft or Redis.
     pub fn store(&self) -> StoreKind {
         match self {
             Self::Raft(_) => StoreKind::Raft,
@@ -113,7 +114,7 @@ impl BackingStore {
         }
     }
 
-    /// The active format of its data.
+    /// Returns the active format of the store's data.
     pub fn format(&self) -> Format {
         match self {
             Self::Raft(backing) => backing.engine().format(),
@@ -121,16 +122,17 @@ impl BackingStore {
         }
     }
 
-    /// Whether only an operator will raise that format: a new Redis store does so by itself, within moments.
+    /// Returns whether the format will change only if an operator raises it. A new Redis store
+    /// raises its format automatically, within moments.
     pub async fn is_format_settled(&self, until: Instant) -> bool {
         let Self::Redis(backing) = self else { return true };
         let link = backing.link();
-        // Another node may just have raised it.
+        // Another node may just have raised the format.
         let is_checked = tokio::time::timeout_at(until, link.check_now()).await.is_ok();
         is_checked && !link.auto_upgrades()
     }
 
-    /// Its name for error messages.
+    /// Returns the store's name for error messages.
     pub fn name(&self) -> String {
         match self {
             Self::Raft(_) => "the quorum of the cache nodes".to_owned(),

@@ -109,26 +109,26 @@ impl RaftBacking {
         may_relay: bool,
         until: Instant,
     ) -> Result<StoreReply, CausedFault> {
-        let is_relayed = may_relay && self.passes_on(address);
+        let is_relayed = may_relay && self.is_relay_address(address);
         let call = if is_relayed { CacheCall::PassOn(request) } else { CacheCall::Memory(request) };
         let reply = self.peers.call(address, 0, call, until).await?.into_store_reply();
         reply.ok_or_else(|| CausedFault::unknown(format!("{address} sent an unexpected reply")))
     }
 
-    /// The Raft engine.
+    /// Returns the Raft engine.
     pub fn engine(&self) -> &Engine<BackingState> {
         self.to_leader.engine()
     }
 
-    /// Sends a request to the leader: [`BackingStore::ask`](super::BackingStore::ask).
+    /// Sends a request to the leader, on behalf of `BackingStore::ask`.
     ///
     /// # Errors
-    /// Same as that function.
+    /// See [`BackingStore::ask`](super::BackingStore::ask).
     ///
     /// # Cancel safety
-    /// Like that function.
+    /// If the future is dropped, a `Do` may or may not take effect.
     pub async fn ask(&self, ask: &StoreRequest, until: Instant) -> Result<StoreReply, CausedFault> {
-        let call = StoreCall { backing: self, ask, handed_on: false };
+        let call = StoreCall { backing: self, ask, is_forwarded: false };
         self.to_leader.call(&call, until).await.result
     }
 
@@ -144,12 +144,13 @@ impl RaftBacking {
         ask: &StoreRequest,
         until: Instant,
     ) -> Result<StoreReply, CausedFault> {
-        let call = StoreCall { backing: self, ask, handed_on: true };
+        let call = StoreCall { backing: self, ask, is_forwarded: true };
         self.to_leader.call(&call, until).await.result
     }
 
-    /// Whether this address belongs to a node that forwards requests, and not to the leader.
-    pub(super) fn passes_on(&self, address: &str) -> bool {
+    /// Returns whether this address belongs to a node that forwards requests, and not to the
+    /// leader.
+    pub(super) fn is_relay_address(&self, address: &str) -> bool {
         let leader = self.engine().leader();
         let around = leader.and_then(|(id, _)| self.engine().transport().relay_route_address(id));
         around.as_deref() == Some(address) && self.engine().format().has(Rule::RelayedStoreCalls)
@@ -159,10 +160,10 @@ impl RaftBacking {
     /// [`BackingStore::serve`](super::BackingStore::serve).
     ///
     /// # Errors
-    /// Same as that function.
+    /// See [`BackingStore::ask`](super::BackingStore::ask).
     ///
     /// # Cancel safety
-    /// Like that function.
+    /// If the future is dropped, a `Do` may or may not take effect.
     pub async fn serve(
         &self,
         ask: StoreRequest,
@@ -171,7 +172,7 @@ impl RaftBacking {
         if self.engine().leader_time().is_none() {
             return Err(no_leader(Role::Cache));
         }
-        self.here(&ask, until).await
+        self.serve_locally(&ask, until).await
     }
 
     /// Synchronises the store's clock with the leader's wall clock, if `requests` or any stored key
@@ -201,7 +202,7 @@ impl RaftBacking {
         done.map(drop).map_err(|fault| CausedFault::unavailable(fault.message))
     }
 
-    async fn here(&self, ask: &StoreRequest, until: Instant) -> Result<StoreReply, CausedFault> {
+    async fn serve_locally(&self, ask: &StoreRequest, until: Instant) -> Result<StoreReply, CausedFault> {
         let received_ms = self.now_ms();
         // Do not synchronise the clock for heartbeats, because a lease renewal must not wait for a
         // log write.
@@ -221,9 +222,9 @@ impl RaftBacking {
             StoreRequest::Report(report) => {
                 self.answer_report(report, until).await.map(StoreReply::Reported)
             }
-            StoreRequest::Look(query) => self.look(query, until).await.map(StoreReply::Found),
+            StoreRequest::Look(query) => self.answer_query(query, until).await.map(StoreReply::Found),
             StoreRequest::Live(heartbeat) => {
-                self.live(heartbeat, until).await.map(StoreReply::Seen)
+                self.handle_heartbeat(heartbeat, until).await.map(StoreReply::Seen)
             }
         }
     }
@@ -259,7 +260,7 @@ impl RaftBacking {
         command: Command,
         until: Instant,
     ) -> Result<StoreReply, CausedFault> {
-        if adds(&command)
+        if adds_data(&command)
             && let Some(full) = self.refusal_if_full()
         {
             return Ok(StoreReply::Done(full));
@@ -274,10 +275,10 @@ impl RaftBacking {
     /// Reads a key. If a value has expired by this leader's clock but not yet by the log, an entry
     /// removes it before the read is answered. Otherwise it would reappear with the next leader,
     /// whose clock starts at the end of the log.
-    async fn look(&self, query: &Query, until: Instant) -> Result<QueryResult, CausedFault> {
+    async fn answer_query(&self, query: &Query, until: Instant) -> Result<QueryResult, CausedFault> {
         let mut query = query.clone();
         loop {
-            let (found, index) = self.look_now(&query, until).await?;
+            let (found, index) = self.query_state(&query, until).await?;
             match found {
                 Ok((found, false)) => {
                     return self.wait_until_stable(index, until).await.map(|()| found);
@@ -299,7 +300,7 @@ impl RaftBacking {
     }
 
     /// Returns the result of [`run_query`], and the index that it depends on.
-    async fn look_now(
+    async fn query_state(
         &self,
         query: &Query,
         until: Instant,
@@ -312,14 +313,14 @@ impl RaftBacking {
         self.engine().read(within, look).await.map_err(read_fault)
     }
 
-    async fn live(
+    async fn handle_heartbeat(
         &self,
         heartbeat: &HeartbeatRequest,
         until: Instant,
     ) -> Result<HeartbeatReply, CausedFault> {
         let term = || self.engine().leader_time().map(|(term, _)| term);
         let noted_in = term();
-        let before = self.beats.lock().note(heartbeat, Instant::now());
+        let before = self.beats.lock().record(heartbeat, Instant::now());
         let within = until.saturating_duration_since(Instant::now());
         let look = |BackingState { machine, .. }: &BackingState| {
             let stamps = self
@@ -350,8 +351,8 @@ impl RaftBacking {
     }
 }
 
-/// Whether the command sets a value. Other commands are not refused when the store is full.
-pub(super) fn adds(command: &Command) -> bool {
+/// Returns whether the command sets a value. Other commands are not refused when the store is full.
+pub(super) fn adds_data(command: &Command) -> bool {
     let Some(op) = command.op() else {
         return matches!(command, Command::Claim { .. });
     };
@@ -380,12 +381,12 @@ fn missing_keys(found: &QueryResult) -> Vec<bool> {
     vec![item.value.is_none()]
 }
 
-/// A request in progress.
+/// A store request that is being routed to the leader.
 struct StoreCall<'a> {
     backing: &'a RaftBacking,
     ask: &'a StoreRequest,
-    /// Another node sent it through this one.
-    handed_on: bool,
+    /// Whether this node is relaying the request for another node.
+    is_forwarded: bool,
 }
 
 impl LeaderCall for StoreCall<'_> {
@@ -395,25 +396,26 @@ impl LeaderCall for StoreCall<'_> {
         false
     }
 
-    fn was_handed_on(&self) -> bool {
-        self.handed_on
+    fn was_forwarded(&self) -> bool {
+        self.is_forwarded
     }
 
-    /// Callers of a write must know that an earlier copy of it may still arrive.
+    /// Disables automatic resending of writes whose outcome is unknown, because their callers must
+    /// know that an earlier copy may still arrive.
     fn known_for(&self) -> Duration {
         if matches!(self.ask, StoreRequest::Do(_)) { Duration::ZERO } else { Duration::MAX }
     }
 
-    async fn here(&self, until: Instant) -> Result<StoreReply, CausedFault> {
-        self.backing.here(self.ask, until).await
+    async fn serve_locally(&self, until: Instant) -> Result<StoreReply, CausedFault> {
+        self.backing.serve_locally(self.ask, until).await
     }
 
-    async fn there(
+    async fn forward_to(
         &self,
         address: &str,
         until: Instant,
     ) -> Result<NodeAnswer<StoreReply>, CausedFault> {
-        let reply = self.backing.send_to(address, self.ask.clone(), !self.handed_on, until).await?;
+        let reply = self.backing.send_to(address, self.ask.clone(), !self.is_forwarded, until).await?;
         Ok(self.backing.to_leader.forwarder().answer(Ok(reply)))
     }
 }

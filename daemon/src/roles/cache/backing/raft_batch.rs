@@ -14,7 +14,7 @@ use dsync_core::protocol::error::CausedFault;
 use dsync_core::{Code, Effect};
 use tokio::time::Instant;
 
-use super::raft::{RaftBacking, adds, run_query};
+use super::raft::{RaftBacking, adds_data, run_query};
 use super::state::BackingState;
 use crate::roles::leader::{LeaderCall, no_leader, read_fault};
 
@@ -51,7 +51,7 @@ impl RaftBacking {
         self.sync_clock(requests, until).await?;
         let (_, now) = self.engine().leader_time().ok_or_else(|| no_leader(Role::Cache))?;
         // Only the directory sends these batches. Readers of the replica must have learned of the
-        // switch to it before it gets a result.
+        // switch to the directory before a result is returned.
         let switch = || self.engine().peek(|state| state.changes().of_all_keys());
         if has_writes(requests) {
             let replies = self.write_all(requests, until).await;
@@ -72,7 +72,7 @@ impl RaftBacking {
         let mut replies = vec![Err(Effect::None); requests.len()];
         for (request, reply) in requests.iter().zip(&mut replies) {
             let StoreRequest::Do(command) = request else { continue };
-            if let Some(full) = full.as_ref().filter(|_| adds(command)) {
+            if let Some(full) = full.as_ref().filter(|_| adds_data(command)) {
                 *reply = Ok(StoreReply::Done(full.clone()));
             } else if let Ok(outcome) = self.proposer.enqueue(command.clone(), None) {
                 *reply = Err(Effect::Unknown);
@@ -114,7 +114,7 @@ fn read_all(state: &BackingState, now: u64, requests: &[StoreRequest]) -> Vec<Ba
     requests.iter().map(read).collect()
 }
 
-/// A batch in progress.
+/// A batch of store requests that is being routed to the leader.
 struct BatchCall<'a> {
     backing: &'a RaftBacking,
     requests: &'a [StoreRequest],
@@ -127,7 +127,7 @@ impl LeaderCall for BatchCall<'_> {
         false
     }
 
-    fn was_handed_on(&self) -> bool {
+    fn was_forwarded(&self) -> bool {
         false
     }
 
@@ -137,16 +137,16 @@ impl LeaderCall for BatchCall<'_> {
         if has_writes(self.requests) { Duration::ZERO } else { Duration::MAX }
     }
 
-    async fn here(&self, until: Instant) -> Result<Self::Reply, CausedFault> {
+    async fn serve_locally(&self, until: Instant) -> Result<Self::Reply, CausedFault> {
         self.backing.serve_batch(self.requests, until).await
     }
 
-    async fn there(
+    async fn forward_to(
         &self,
         address: &str,
         until: Instant,
     ) -> Result<NodeAnswer<Self::Reply>, CausedFault> {
-        if self.backing.passes_on(address) {
+        if self.backing.is_relay_address(address) {
             return Err(CausedFault::new(
                 Code::Incompatible,
                 "a batch cannot be relayed to the leader through another node",

@@ -1,10 +1,10 @@
 //! The backing store in Redis.
 //!
 //! # Rules
-//! - A Redis that was restarted, or that was a replica before, may have lost acknowledged
-//!   writes. So each request goes to one run of the server, that of the last answered `Live`.
-//!   Writes and reads also need a view that belongs to this run. Nodes learn of a new run by the
-//!   next `Live`, and have no lease until then.
+//! - A Redis that was restarted, or that was a replica before, may have lost acknowledged writes.
+//!   So each request is bound to one run (process) of the server: the run that answered the last
+//!   `Live` heartbeat. Writes and reads also need a view that belongs to this run. Nodes learn of a
+//!   new run by the next `Live`, and have no lease until then.
 //! - A write of an epoch before that view is fenced at once, and not only when the view takes over: until
 //!   then, it would get a version that the earlier run may have given.
 
@@ -39,31 +39,31 @@ pub struct RedisBacking {
     known: Arc<Mutex<LastLive>>,
     writes: Writes,
     count_from: CountFrom,
-    /// The bytes that all keys may take; 0: any.
+    /// The limit on the total size of all keys, in bytes. 0 means no limit.
     limit: u64,
 }
 
-/// The result of the last `Live`.
+/// What the last `Live` heartbeat and later replies have shown about the store.
 #[derive(Debug, Clone, Default)]
 struct LastLive {
-    /// The run of the server that answered it; empty: none yet.
+    /// The run id of the server that answered the heartbeat. Empty before the first answer.
     run: String,
-    /// The run that the view belongs to.
+    /// The run id of the server for which the view was formed.
     view_of: String,
-    /// The first epoch that is known to belong to that run.
+    /// The first epoch that is known to belong to the run in `view_of`.
     since: u64,
-    /// The highest version that this run has answered.
+    /// The highest version in any reply from the current run of the server.
     version: u64,
     /// Why the last `Live` failed although Redis is reachable.
     refused: Option<CausedFault>,
     /// The cause of the last command's failure, if it failed.
     failed: Option<Box<Cause>>,
-    /// The policy that the store had, in case it loses its data.
+    /// The last known eviction policy, kept to restore it if the store loses its data.
     policy: Option<Policy>,
 }
 
 impl LastLive {
-    fn sees(&mut self, view: &View) {
+    fn record_view(&mut self, view: &View) {
         if view.run != self.view_of {
             self.view_of.clone_from(&view.run);
             self.since = view.epoch;
@@ -72,10 +72,10 @@ impl LastLive {
 }
 
 impl RedisBacking {
-    /// Uses the Redis of this link.
+    /// Creates a backing store that uses `link`.
     ///
     /// # Errors
-    /// `InvalidArgument`: it is a Redis Cluster, whose restarts cannot be detected.
+    /// `InvalidArgument` if the server is a Redis Cluster, whose restarts cannot be detected.
     pub fn new(link: RedisLink) -> Result<Self, CausedFault> {
         if link.is_cluster() {
             let text = "the cache cannot use REDIS_CLUSTER: a restarted node of a Redis Cluster can \
@@ -96,7 +96,7 @@ impl RedisBacking {
         })
     }
 
-    /// Sets the bytes that all keys may take.
+    /// Sets the limit on the total size of all keys, in bytes.
     #[must_use]
     pub fn limited_to(self, limit: u64) -> Self {
         Self { limit, ..self }
@@ -108,8 +108,9 @@ impl RedisBacking {
         Self { count_from, ..self }
     }
 
-    /// Whether the versions of this empty store begin at 1: that is wanted, and it has never had
-    /// other data, as far as the nodes know. Without an append-only file, nobody knows.
+    /// Returns whether the versions of this empty store start at 1. That must be configured, and
+    /// the store must never have had other data as far as the nodes know, which requires an
+    /// append-only file.
     ///
     /// # Errors
     /// `Unavailable`: Redis does not answer.
@@ -118,7 +119,7 @@ impl RedisBacking {
         Ok(is_wanted && self.link.has_aof() && !self.link.was_emptied().await?)
     }
 
-    /// The active format of the data.
+    /// Returns the active format of the data.
     pub(super) fn format(&self) -> Format {
         self.link.format()
     }
@@ -126,18 +127,18 @@ impl RedisBacking {
     /// Sends a request to Redis once: [`BackingStore::ask`](super::BackingStore::ask).
     ///
     /// # Errors
-    /// Same as that function. `Do` and `Look` fail with effect `None` if Redis was restarted since
-    /// the last `Live`; reads and writes also fail if the view belongs to another run.
+    /// Same as `BackingStore::ask`. `Do` and `Look` fail with effect `None` if Redis was restarted
+    /// since the last `Live`; reads and writes also fail if the view belongs to another run.
     ///
     /// # Cancel safety
-    /// Like that function.
+    /// If the future is dropped, a `Do` may or may not take effect.
     pub async fn ask(
         &self,
         request: &StoreRequest,
         until: Instant,
     ) -> Result<StoreReply, CausedFault> {
         if let StoreRequest::Do(Command::Replace { epoch: 0, .. }) = request {
-            Box::pin(self.begin(until)).await?;
+            Box::pin(self.init_policy(until)).await?;
         }
         let wanted = match request {
             StoreRequest::Live(_) | StoreRequest::Report(_) => None,
@@ -149,15 +150,15 @@ impl RedisBacking {
                         | Command::Claim { .. }
                         | Command::BeginRemoval { .. }
                 );
-                Some(self.wanted(is_of_keys)?)
+                Some(self.expected_run(is_of_keys)?)
             }
-            StoreRequest::Look(_) => Some(self.wanted(true)?),
+            StoreRequest::Look(_) => Some(self.expected_run(true)?),
         };
-        let fenced = self.fenced(request);
-        let result = self.told(wanted.as_deref(), fenced.as_ref().unwrap_or(request), until).await;
+        let fenced = self.fence_if_outdated(request);
+        let result = self.send_and_decode(wanted.as_deref(), fenced.as_ref().unwrap_or(request), until).await;
         let result = result.map_err(|fault| match request {
             StoreRequest::Do(_) => fault,
-            // These change nothing important, whatever their outcome is.
+            // Queries, heartbeats and reports are safe to retry, whatever their outcome was.
             StoreRequest::Look(_) | StoreRequest::Live(_) | StoreRequest::Report(_) => {
                 CausedFault { effect: Effect::None, ..fault }
             }
@@ -167,7 +168,7 @@ impl RedisBacking {
         {
             return Box::pin(self.ask(request, until)).await;
         }
-        self.note(request, &result);
+        self.record_result(request, &result);
         result.map(|(result, _)| result)
     }
 
@@ -177,7 +178,7 @@ impl RedisBacking {
         requests: &[StoreRequest],
         until: Instant,
     ) -> Vec<BatchReply> {
-        let Ok(run) = self.wanted(true) else { return vec![Err(Effect::None); requests.len()] };
+        let Ok(run) = self.expected_run(true) else { return vec![Err(Effect::None); requests.len()] };
         let mut told = Vec::with_capacity(requests.len());
         drop(tokio::time::timeout_at(until, self.send_all(&run, requests, &mut told)).await);
         let told =
@@ -185,7 +186,7 @@ impl RedisBacking {
         let reply = |(request, told): (_, BatchedResult)| {
             let result =
                 told.ok_or(Effect::None)?.and_then(|told| self.decode_reply(request, told));
-            self.note(request, &result);
+            self.record_result(request, &result);
             result.map(|(reply, _)| reply).map_err(|fault| fault.effect)
         };
         requests.iter().zip(told).map(reply).collect()
@@ -201,7 +202,7 @@ impl RedisBacking {
         let mut writes = Vec::new();
         let mut reads = Gathered::default();
         for request in requests {
-            let call = encode(self.fenced(request).as_ref().unwrap_or(request), self.limit);
+            let call = encode(self.fence_if_outdated(request).as_ref().unwrap_or(request), self.limit);
             if let StoreRequest::Do(write) = request {
                 writes.push(self.writes.send(self, run, write.priority_and_order_key(), call));
             } else {
@@ -222,35 +223,39 @@ impl RedisBacking {
         }
     }
 
-    /// Gives a policy to a store without a view: the one that it has lost, or that of a new cluster.
-    async fn begin(&self, until: Instant) -> Result<(), CausedFault> {
+    /// Sets the eviction policy of a store that has no view: the last known policy if the store has
+    /// lost its data, or else the default for a new cluster.
+    async fn init_policy(&self, until: Instant) -> Result<(), CausedFault> {
         let is_new = self.link.auto_upgrades() || self.link.format().has(Rule::Eviction);
         let known = self.known.lock().policy;
         let Some(policy) = known.or(is_new.then_some(Policy::Evict)) else { return Ok(()) };
-        self.suggest(policy, until).await.map(drop)
+        self.set_policy_if_unset(policy, until).await.map(drop)
     }
 
-    /// Whether the store evicted only because it was emptied, and a node that knew no better came first.
+    /// Restores the known policy if the store was emptied and a node that did not know that policy
+    /// has set the default. Returns whether the policy was restored.
     async fn restore_policy(&self, found: Policy, until: Instant) -> Result<bool, CausedFault> {
         let known = self.known.lock().policy;
         match known.filter(|known| found == Policy::Evict && *known != found) {
-            Some(known) => self.suggest(known, until).await,
+            Some(known) => self.set_policy_if_unset(known, until).await,
             None => Ok(false),
         }
     }
 
-    /// Sets the policy unless somebody has chosen one; true if it did.
-    async fn suggest(&self, policy: Policy, until: Instant) -> Result<bool, CausedFault> {
+    /// Sets the policy unless one has been chosen already. Returns whether it was set.
+    async fn set_policy_if_unset(&self, policy: Policy, until: Instant) -> Result<bool, CausedFault> {
         let request = StoreRequest::Do(Command::SetPolicy { policy, if_none: true });
-        let told = self.told(Some(&self.wanted(false)?), &request, until).await;
+        let told = self.send_and_decode(Some(&self.expected_run(false)?), &request, until).await;
         let (reply, _) = told.map_err(|fault| CausedFault { effect: Effect::None, ..fault })?;
         Ok(reply == StoreReply::Done(CommandResult::Is(true)))
     }
 
-    /// Moves a write to an epoch that never serves, if its own belongs to an earlier run. It is
-    /// still sent, because the store may recognise its id. A dirty line has its version already,
-    /// and is written.
-    fn fenced(&self, request: &StoreRequest) -> Option<StoreRequest> {
+    /// If a write's epoch belongs to an earlier run of the server, returns a copy with an epoch
+    /// that is always fenced.
+    ///
+    /// The write is still sent, because the store may recognise its id. The flush of a dirty cache
+    /// line already has its version, and is left unchanged.
+    fn fence_if_outdated(&self, request: &StoreRequest) -> Option<StoreRequest> {
         let StoreRequest::Do(command @ Command::Write { key, by, id, write }) = request else {
             return None;
         };
@@ -268,8 +273,9 @@ impl RedisBacking {
         (epoch < self.known.lock().since).then(|| StoreRequest::Do(same()))
     }
 
-    /// The run of the server that may get requests.
-    fn wanted(&self, by_view: bool) -> Result<String, CausedFault> {
+    /// Returns the run id of the server that requests are bound to. With `by_view`, fails unless
+    /// the view belongs to that run.
+    fn expected_run(&self, by_view: bool) -> Result<String, CausedFault> {
         let known = self.known.lock();
         if known.run.is_empty() {
             let text = format!("this node has not connected to {} yet", self.link.name());
@@ -284,7 +290,7 @@ impl RedisBacking {
         Ok(known.run.clone())
     }
 
-    async fn told(
+    async fn send_and_decode(
         &self,
         wanted: Option<&str>,
         request: &StoreRequest,
@@ -311,7 +317,7 @@ impl RedisBacking {
         Ok((result, run))
     }
 
-    /// The reply of a script, and the run of the server that gave it.
+    /// Sends a request, and returns the script's reply and the run id of the server.
     async fn send(
         &self,
         wanted: Option<&str>,
@@ -336,7 +342,7 @@ impl RedisBacking {
         }
     }
 
-    /// Calls the script of commands.
+    /// Calls the Lua script that executes commands.
     pub(super) async fn call(
         &self,
         wanted: Option<&str>,
@@ -351,7 +357,7 @@ impl RedisBacking {
         self.link.run_at(wanted, &self.commands, &call).await
     }
 
-    fn note(&self, request: &StoreRequest, result: &Result<(StoreReply, String), CausedFault>) {
+    fn record_result(&self, request: &StoreRequest, result: &Result<(StoreReply, String), CausedFault>) {
         let mut known = self.known.lock();
         if let StoreRequest::Do(_) = request {
             known.failed = result.as_ref().err().and_then(|fault| fault.cause.clone());
@@ -362,7 +368,7 @@ impl RedisBacking {
                     (known.run, known.version) = (run.clone(), 0);
                 }
                 known.refused = None;
-                known.sees(&query_result.view);
+                known.record_view(&query_result.view);
             }
             (
                 _,
@@ -374,13 +380,13 @@ impl RedisBacking {
             ) if *run == known.run => {
                 known.version = known.version.max(item.version);
             }
-            // A store that was just emptied has none, which reads as the legacy policy.
+            // A store that was just emptied has no policy, which is reported as the legacy policy.
             (_, Ok((StoreReply::Found(QueryResult::Usage(usage)), _)))
                 if usage.policy != Policy::Legacy || usage.size.keys > 0 =>
             {
                 known.policy = Some(usage.policy);
             }
-            // The script has removed the view, so the next one skips what was lost.
+            // The script has removed the view, so the next view skips the lost versions.
             (_, Err(fault))
                 if fault.redis().is_some_and(|it| it.kind == KnownError::RolledBack) =>
             {
@@ -392,13 +398,13 @@ impl RedisBacking {
                 StoreRequest::Do(Command::Replace { view, .. }),
                 Ok((StoreReply::Done(CommandResult::Is(true)), run)),
             ) if *run == known.run => {
-                known.sees(view);
+                known.record_view(view);
             }
             _ => {}
         }
     }
 
-    /// Its name for error messages.
+    /// Returns the store's name for error messages.
     pub fn name(&self) -> String {
         self.link.name()
     }
@@ -417,7 +423,7 @@ impl RedisBacking {
         self.link.problem().map_or_else(|| self.known.lock().failed.clone(), |fault| fault.cause)
     }
 
-    /// The connection to Redis.
+    /// Returns the connection to Redis.
     pub fn link(&self) -> &RedisLink {
         &self.link
     }

@@ -1,4 +1,4 @@
-//! What a node knows of the [stable index](dsync_core::cache::readers), and who waits for it.
+//! Tracks the [stable index](dsync_core::cache::readers) at one node, and lets callers wait for it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -11,7 +11,7 @@ pub(crate) struct StableIndex {
     advanced: Notify,
     /// The highest index that a caller has waited for.
     awaited: AtomicU64,
-    /// Wakes the task that asks the leader.
+    /// Wakes the task that asks the leader for the stable index.
     pub(crate) demand: Notify,
 }
 

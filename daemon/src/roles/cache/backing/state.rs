@@ -1,4 +1,4 @@
-//! The machine of the backing store, for the Raft engine.
+//! Adapts the state machine of the backing store to the Raft engine.
 
 use std::io;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ impl Default for BackingState {
 }
 
 impl BackingState {
-    /// An empty store.
+    /// Creates an empty store.
     pub fn new() -> Self {
         Self {
             machine: BackingMachine::new(),
@@ -49,7 +49,7 @@ impl BackingState {
         }
     }
 
-    /// The machine.
+    /// Returns the state machine.
     pub fn machine(&self) -> &BackingMachine {
         &self.machine
     }
@@ -142,7 +142,8 @@ impl Machine for BackingState {
 pub struct KeyBudget {
     /// The value of `CACHE_MEMORY_BYTES`.
     pub configured: u64,
-    /// The limit until the cluster has a format in which nodes need no copies.
+    /// The limit that applies until the cluster's format lets nodes serve reads without cached
+    /// copies.
     pub beside_copies: u64,
 }
 
@@ -172,7 +173,7 @@ impl Batched for BackingState {
         command.size()
     }
 
-    fn place(command: &Command) -> (Priority, OrderKey) {
+    fn queue_position(command: &Command) -> (Priority, OrderKey) {
         command.priority_and_order_key()
     }
 
@@ -193,7 +194,7 @@ impl Batched for BackingState {
     }
 }
 
-/// The log entry of a probe, which changes nothing.
+/// Returns a log entry without commands, as used for probes.
 pub fn noop(limit: u64) -> Batch {
     Batch { commands: Vec::new(), limit }
 }

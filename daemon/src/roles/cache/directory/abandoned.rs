@@ -23,7 +23,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::roles::cache::shared::{Cache, PAUSE_MAX};
-use crate::roles::cache::{BUDGET, INVALIDATE, TOGETHER};
+use crate::roles::cache::{BUDGET, INVALIDATION_TIMEOUT, TOGETHER};
 use crate::task::spawn;
 
 /// Maximum number of abandoned changes in progress. Each uses about a kilobyte, plus its value.
@@ -164,7 +164,7 @@ impl Cache {
                 *cache.shared.abandoned.next_bound.lock() = None;
                 // Any key will do, because every reply includes the store's version.
                 let key = cache.shared.me.node.clone().into();
-                let found = cache.retry_during_outage(|until| cache.read_memory(&key, until)).await;
+                let found = cache.retry_during_outage(|until| cache.read_store(&key, until)).await;
                 sender.send_replace(found.map(|(_, _, version)| version));
             });
             bound
@@ -186,7 +186,7 @@ impl Cache {
         &self,
         request: impl Fn(Instant) -> F,
     ) -> Option<T> {
-        let end = Instant::now() + INVALIDATE;
+        let end = Instant::now() + INVALIDATION_TIMEOUT;
         while Instant::now() < end && !self.is_leaving() && !self.shared.stop.is_cancelled() {
             if let Ok(done) = Box::pin(request(Instant::now() + BUDGET)).await {
                 return Some(done);
@@ -226,7 +226,7 @@ impl Cache {
             None => (*bound.wait_for(Option::is_some).await.ok()?)?.max(seen),
         };
         if let Some(mut version) = in_flight
-            && let Ok(Ok(version)) = timeout(INVALIDATE, version.wait_for(Option::is_some)).await
+            && let Ok(Ok(version)) = timeout(INVALIDATION_TIMEOUT, version.wait_for(Option::is_some)).await
         {
             bound = bound.max(version.unwrap_or(0));
         }
@@ -269,13 +269,13 @@ impl Cache {
         until: Instant,
     ) -> Result<bool, CausedFault> {
         for _ in 0..REPLACE_ATTEMPTS {
-            let (stored, ..) = self.read_memory(key, until).await?;
+            let (stored, ..) = self.read_store(key, until).await?;
             let mut value_version = stored.version;
             // If the key changes between the two reads, the conditional write below fails.
             if value_version > known
                 && self.shared.backing.format().has(Rule::ValueVersions)
                 && let QueryResult::ValueVersion(Some(version)) =
-                    self.look(Query::ValueVersion(key.clone()), until).await?
+                    self.query_store(Query::ValueVersion(key.clone()), until).await?
             {
                 value_version = version;
             }

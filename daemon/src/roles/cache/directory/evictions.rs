@@ -1,5 +1,5 @@
-//! Evicts keys as their home. Their copies are revoked first, as for a change: an invalidation finds only keys that
-//! the backing store has, so a copy must not outlive its key there.
+//! Evicts keys at their home node. Copies are revoked first, as for a change: an invalidation finds
+//! only keys in the backing store, so a copy must not outlive the stored key.
 
 use std::time::Duration;
 
@@ -14,10 +14,11 @@ use crate::roles::cache::directory::home::Executed;
 use crate::roles::cache::shared::Cache;
 use crate::task::spawn;
 
-/// How long the node that asks waits for keys whose copies are still being revoked. They go later.
-const PATIENCE: Duration = Duration::from_millis(200);
+/// How long an eviction request waits for revocations. Keys that take longer are evicted after the
+/// reply.
+const REVOCATION_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// A key without copies that waits for the backing store.
+/// A key whose copies have been revoked, and that is waiting to be removed from the backing store.
 #[derive(Debug)]
 pub(crate) struct Revoked {
     pub(crate) epoch: u64,
@@ -26,14 +27,14 @@ pub(crate) struct Revoked {
     pub(crate) version: u64,
 }
 
-/// The keys for the next command; `None`: no command is in progress.
+/// The keys queued for the next `Evict` command, or `None` if no such command is in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Evictions(Mutex<Option<Vec<Revoked>>>);
 
 impl Cache {
     /// Evicts keys that still have these versions.
     pub(crate) async fn evict_here(&self, epoch: u64, keys: Vec<(Key, u64)>) -> CacheAnswer {
-        if self.serves() != Some(epoch) {
+        if self.serving_epoch() != Some(epoch) {
             return CacheAnswer::NotNow(format!(
                 "{} is not serving cache requests at the moment",
                 self.shared.me.node
@@ -46,11 +47,12 @@ impl Cache {
             work.extend(more);
         }
         self.perform_at_home(work);
-        drop(tokio::time::timeout(PATIENCE, join_all(answers)).await);
+        drop(tokio::time::timeout(REVOCATION_TIMEOUT, join_all(answers)).await);
         CacheAnswer::Evicted
     }
 
-    /// Removes keys from the backing store. All that come while one command is in progress share the next one.
+    /// Removes keys from the backing store. Keys that arrive while a command is in progress are
+    /// batched into the next command.
     pub(crate) fn remove_revoked(&self, keys: Vec<Revoked>) {
         let mut next = self.shared.evictions.0.lock();
         if let Some(next) = &mut *next {
@@ -60,12 +62,12 @@ impl Cache {
         let cache = self.clone();
         spawn(async move {
             while let Some(keys) = cache.next_revoked() {
-                cache.remove(keys).await;
+                cache.evict_batch(keys).await;
             }
         });
     }
 
-    /// The first keys that wait, all of one epoch.
+    /// Dequeues the next batch of keys, all from the same epoch.
     fn next_revoked(&self) -> Option<Vec<Revoked>> {
         let mut next = self.shared.evictions.0.lock();
         next.take_if(|keys| keys.is_empty());
@@ -76,22 +78,23 @@ impl Cache {
         Some(keys.drain(..count).collect())
     }
 
-    async fn remove(&self, revoked: Vec<Revoked>) {
+    async fn evict_batch(&self, revoked: Vec<Revoked>) {
         let home = &self.shared.home;
         let Some(epoch) = revoked.first().map(|one| one.epoch) else { return };
         let node = home.executor();
-        let session = home.executing(epoch);
+        let session = home.executor_session(epoch);
         let keys = revoked.iter().map(|one| (one.key.clone(), one.version)).collect();
         let command = Command::Evict { by: Writer::Holder(node.clone(), session), keys };
-        let (_, _, repeated) = self.command(command, || self.is_home_in(epoch)).await;
+        let (_, _, repeated) = self.send_command(command, || self.is_home_in(epoch)).await;
         if repeated {
-            // An earlier copy may still be in transit. It is fenced off before the keys get copies again.
-            home.execute_anew(session);
+            // An earlier copy of the command may still be in transit. Fence it off before the keys
+            // are granted again.
+            home.advance_generation(session);
             self.fence_off(EVICTING, &node, session, 0).await;
         }
         for Revoked { key, request, .. } in revoked {
-            // Nobody needs the outcome: the next look at the store shows it.
-            self.perform_at_home(home.executed(epoch, &key, request, Executed::Unknown));
+            // The outcome is not needed, because the next usage check shows it.
+            self.perform_at_home(home.complete_change(epoch, &key, request, Executed::Unknown));
         }
     }
 }

@@ -36,12 +36,12 @@ mod work;
 type KeyEntry = Entry<Name, Task>;
 type Effects = Vec<HomeEffect<Name, Value, Task>>;
 
-/// Number of parts of the directory. Each has its own lock.
+/// Number of shards of the directory. Each has its own lock.
 const SHARDS: usize = 16;
-/// Maximum number of entries in one part; beyond it, entries are evicted.
+/// Maximum number of entries in a shard before entries are evicted.
 static ENTRIES_MAX: TunableLimit = TunableLimit::new("cache: entries of a home", 1, 65_536);
 
-/// What a request waits for.
+/// The kind of a pending request, and the channel for its answer.
 #[derive(Debug)]
 enum Awaited {
     Line(oneshot::Sender<HomeAnswer>),
@@ -54,35 +54,33 @@ enum Awaited {
 pub(crate) struct Home {
     shards: Arc<[Mutex<Keys>]>,
     sessions: Arc<Mutex<HomeSessions<Name>>>,
-    /// Locked from the end of a session until all keys know of it, so that a late write of that
-    /// session does not meet a later session.
+    /// Held from the end of a session until all entries have been updated, so that a late write of
+    /// that session cannot overlap with a later session.
     ending: Arc<Mutex<()>>,
     lease_ms: u64,
     seed: u64,
     /// The name under which this home node writes. No other node uses it.
     executor: Name,
-    /// Keys that nodes with write-back may have changed when their session or the view ended, until
-    /// they open another session.
+    /// For each write-back node, the keys that it may have changed when its session or the view
+    /// ended. Kept until the node opens another session.
     before: Arc<Mutex<VecMap<Name, Vec<UnwrittenKey>>>>,
-    /// The generation that it writes with. After a repeated write, the old generation is fenced
-    /// off.
+    /// The generation of this home's writes. It is fenced off and advanced after a resend.
     generation: Arc<AtomicU64>,
 }
 
-/// The keys of one part of the directory, in one epoch.
+/// One shard of the directory, in one epoch.
 #[derive(Debug)]
 struct Keys {
     epoch: u64,
     numbers: Sequences,
     entries: HashMap<Key, KeyEntry>,
     recent: RecentItems,
-    /// The keys to remove next when there are too many: all that there were when this list was last
-    /// made, so that a new key stays for a while.
+    /// Candidates for eviction when the shard is full. The list is refilled only once it is empty,
+    /// so that a new key stays for a while.
     surplus: Vec<Key>,
     asked: BTreeMap<u64, Awaited>,
     requests: u64,
-    /// The remaining time of a key and the latest version of all keys, as reported by the backing
-    /// store for the read in progress.
+    /// A key's remaining TTL and the store's latest version, from the read that is being processed.
     told: HashMap<Key, (Option<u64>, u64)>,
     /// Changes of earlier epochs, by epoch and request, that the backing store has not answered
     /// yet.
@@ -104,8 +102,8 @@ impl Keys {
         }
     }
 
-    /// A key that can be evicted for `new`: it has no waiters.
-    fn next_surplus(&mut self, new: &Key) -> Option<Key> {
+    /// Returns a key without waiters that can be evicted to make room for `new`.
+    fn next_key_to_evict(&mut self, new: &Key) -> Option<Key> {
         let idle = |key: &Key, entry: &KeyEntry| key != new && entry.waiting().is_none();
         while let Some(key) = self.surplus.pop() {
             if self.entries.get(&key).is_some_and(|entry| idle(&key, entry)) {
@@ -119,7 +117,7 @@ impl Keys {
 }
 
 impl Home {
-    /// A home node without keys. `seed` prevents others from choosing keys whose hashes collide.
+    /// Creates an empty home. `seed` prevents clients from choosing keys whose hashes collide.
     pub(crate) fn new(me: &Member, seed: u64) -> Self {
         let shard = |_| Mutex::new(Keys::new(0, RecentItems::new(0, seed)));
         let lease_ms = me.lease_ms;
@@ -139,7 +137,7 @@ impl Home {
     /// Starts a new epoch without sessions and entries. Waiting requests get no answer, except
     /// those for changes that were already sent to the backing store.
     /// `recent_bytes` is the capacity for [`RecentItems`].
-    pub(crate) fn begin(&self, epoch: u64, recent_bytes: u64) {
+    pub(crate) fn begin_epoch(&self, epoch: u64, recent_bytes: u64) {
         *self.sessions.lock() = HomeSessions::new(epoch, self.lease_ms);
         for shard in &*self.shards {
             let mut keys = shard.lock();
@@ -168,18 +166,18 @@ impl Home {
         &self.shards[at]
     }
 
-    /// The name under which changes are executed here.
+    /// Returns the name under which this home writes to the backing store.
     pub(crate) fn executor(&self) -> Name {
         self.executor.clone()
     }
 
-    /// The session under which changes are executed here.
-    pub(crate) fn executing(&self, epoch: u64) -> Session {
+    /// Returns the session under which this home writes to the backing store.
+    pub(crate) fn executor_session(&self, epoch: u64) -> Session {
         Session { epoch, generation: self.generation.load(Ordering::Relaxed) }
     }
 
-    /// Uses another generation for changes from now on.
-    pub(crate) fn execute_anew(&self, than: Session) {
+    /// Makes future changes use a later generation than that of the session `than`.
+    pub(crate) fn advance_generation(&self, than: Session) {
         self.generation.fetch_max(than.generation + 1, Ordering::Relaxed);
     }
 
@@ -199,8 +197,8 @@ impl Home {
                 (CacheAnswer::NotNow(why.to_owned()), Vec::new())
             }
             OpenResult::Opened { session, ended } => {
-                self.acts(node);
-                let work = ended.map(|ended| self.over(node, ended)).unwrap_or_default();
+                self.forget_unwritten_keys(node);
+                let work = ended.map(|ended| self.release_grants(node, ended)).unwrap_or_default();
                 (CacheAnswer::Opened(session), work)
             }
         }
@@ -211,8 +209,8 @@ impl Home {
         self.sessions.lock().renew(node, session, now)
     }
 
-    /// A node has evicted cache lines.
-    pub(crate) fn evicted(&self, node: &Name, lines: &[(Key, GrantId)]) {
+    /// Records that a node has evicted these cache lines.
+    pub(crate) fn record_evictions(&self, node: &Name, lines: &[(Key, GrantId)]) {
         for (key, gid) in lines {
             let mut keys = self.shard(key).lock();
             if let MapEntry::Occupied(mut entry) = keys.entries.entry(key.clone()) {
@@ -224,36 +222,36 @@ impl Home {
         }
     }
 
-    /// Ends expired sessions. For nodes with write-`back`, remembers which keys they may have
-    /// changed: the next view shows whether the node had stopped after writing them.
-    pub(crate) fn run_out(&self, now: u64, back: impl Fn(&Name) -> bool) -> Vec<HomeWork> {
+    /// Ends expired sessions. For write-back nodes, as selected by `back`, remembers which keys
+    /// they may have changed: the next view shows whether the node had stopped after writing them.
+    pub(crate) fn expire_sessions(&self, now: u64, back: impl Fn(&Name) -> bool) -> Vec<HomeWork> {
         let _ending = self.ending.lock();
         let gone = self.sessions.lock().run_out(now);
         for (node, session) in gone.iter().filter(|(node, _)| back(node)) {
-            self.remember(node, Some(*session));
+            self.remember_unwritten_keys(node, Some(*session));
         }
-        gone.iter().flat_map(|(node, session)| self.over(node, *session)).collect()
+        gone.iter().flat_map(|(node, session)| self.release_grants(node, *session)).collect()
     }
 
-    /// When the next session expires.
+    /// Returns when the next session expires.
     pub(crate) fn next_end(&self) -> Option<u64> {
         self.sessions.lock().next_end()
     }
 
-    /// A node reports that a session has ended.
+    /// Ends a session that its node has reported as ended.
     pub(crate) fn end(&self, node: &Name, session: Session) -> Vec<HomeWork> {
         let _ending = self.ending.lock();
         let ended = self.sessions.lock().end(node, session);
-        if ended { self.over(node, session) } else { Vec::new() }
+        if ended { self.release_grants(node, session) } else { Vec::new() }
     }
 
-    /// Whether this session of the node is valid here.
+    /// Returns whether this session of the node is valid at this home.
     pub(crate) fn is_live(&self, node: &Name, session: Session) -> bool {
         self.sessions.lock().live(node) == Some(session)
     }
 
     /// Takes back everything that was granted to this session, without notifying the node.
-    fn over(&self, node: &Name, session: Session) -> Vec<HomeWork> {
+    fn release_grants(&self, node: &Name, session: Session) -> Vec<HomeWork> {
         let mut work = Vec::new();
         for shard in &*self.shards {
             let mut keys = shard.lock();
@@ -268,8 +266,8 @@ impl Home {
         work
     }
 
-    /// A node requests a cache line.
-    pub(crate) fn line(
+    /// Handles a node's request for a cache line.
+    pub(crate) fn request_line(
         &self,
         node: &Name,
         session: Session,
@@ -330,7 +328,7 @@ impl Home {
 
     /// Revokes a key at all nodes, so that its entry can be evicted for `new`.
     fn clear_one(&self, keys: &mut Keys, new: &Key) -> Vec<HomeWork> {
-        let Some(key) = keys.next_surplus(new) else { return Vec::new() };
+        let Some(key) = keys.next_key_to_evict(new) else { return Vec::new() };
         keys.requests += 1;
         let id = keys.requests;
         keys.asked.insert(id, Awaited::Clear);
@@ -338,8 +336,8 @@ impl Home {
         self.step(keys, &key, |entry, numbers, live| entry.request(numbers, &live, request))
     }
 
-    /// A node acknowledged a revocation.
-    pub(crate) fn acknowledged(
+    /// Handles a node's acknowledgement of a revocation.
+    pub(crate) fn record_ack(
         &self,
         epoch: u64,
         key: &Key,
@@ -347,24 +345,24 @@ impl Home {
         id: u64,
         kept: bool,
     ) -> Vec<HomeWork> {
-        self.at(epoch, key, |entry, _, _| entry.acknowledged(node, id, kept))
+        self.step_if_present(epoch, key, |entry, _, _| entry.acknowledged(node, id, kept))
     }
 
-    /// The backing store now refuses the writes of this session.
-    pub(crate) fn fenced(&self, key: &Key, node: &Name, session: Session) -> Vec<HomeWork> {
-        self.at(session.epoch, key, |entry, _, _| entry.fenced(node, session))
+    /// Records that the backing store now refuses the writes of this session.
+    pub(crate) fn record_fence(&self, key: &Key, node: &Name, session: Session) -> Vec<HomeWork> {
+        self.step_if_present(session.epoch, key, |entry, _, _| entry.fenced(node, session))
     }
 
-    /// The backing store returned the value of a key, its remaining time, and the latest version of
-    /// all keys; or it failed.
-    pub(crate) fn read(
+    /// Completes a read from the backing store. `found` holds the item, its remaining TTL and the
+    /// store's latest version, or is `None` if the read failed.
+    pub(crate) fn complete_read(
         &self,
         epoch: u64,
         key: &Key,
         found: Option<(Item<Value>, Option<u64>, u64)>,
     ) -> Vec<HomeWork> {
         let Some((item, ttl_ms, versions)) = found else {
-            return self.at(epoch, key, |entry, numbers, live| entry.unread(numbers, &live));
+            return self.step_if_present(epoch, key, |entry, numbers, live| entry.unread(numbers, &live));
         };
         let mut keys = self.shard(key).lock();
         if keys.epoch != epoch {
@@ -377,8 +375,8 @@ impl Home {
         work
     }
 
-    /// The backing store answered a change.
-    pub(crate) fn executed(
+    /// Completes a change with the backing store's answer.
+    pub(crate) fn complete_change(
         &self,
         epoch: u64,
         key: &Key,
@@ -404,7 +402,7 @@ impl Home {
         self.step(&mut keys, key, |entry, numbers, live| entry.executed(numbers, &live))
     }
 
-    fn at(
+    fn step_if_present(
         &self,
         epoch: u64,
         key: &Key,
@@ -467,8 +465,8 @@ impl Home {
         work
     }
 
-    /// The state of a key: as text, the nodes with a copy, and the number of waiting requests.
-    pub(crate) fn look(&self, key: &Key) -> (String, Vec<Name>, u32) {
+    /// Returns a key's state as text, the nodes with a copy, and the number of waiting requests.
+    pub(crate) fn inspect(&self, key: &Key) -> (String, Vec<Name>, u32) {
         let keys = self.shard(key).lock();
         let Some(entry) = keys.entries.get(key) else {
             return ("unused".to_owned(), Vec::new(), 0);
@@ -486,7 +484,7 @@ impl Home {
         (words, holders.into_iter().map(|(node, _)| node).collect(), waiting)
     }
 
-    /// Number of entries in the directory.
+    /// Returns the number of entries in the directory.
     pub(crate) fn entries(&self) -> usize {
         self.shards.iter().map(|shard| shard.lock().entries.len()).sum()
     }

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::outbox::{BATCH_MAX, split_into_batches};
-use crate::roles::cache::shared::{ANSWER, Cache};
+use crate::roles::cache::shared::{STORE_TIMEOUT, Cache};
 use crate::task::spawn;
 
 /// How long to wait after a view change for the previous home to report the result of a change.
@@ -130,10 +130,10 @@ impl Cache {
             return;
         }
         // The home may have to wait for one lease to expire, and for earlier requests.
-        let patience = Duration::from_millis(3 * home.lease_ms) + ANSWER;
+        let patience = Duration::from_millis(3 * home.lease_ms) + STORE_TIMEOUT;
         let until = deadline.unwrap_or_else(|| Instant::now() + patience);
         let view_ends = async {
-            self.epoch_over(epoch).await;
+            self.wait_for_later_epoch(epoch).await;
             // A former home still reports the results of changes unless it is down, so wait for it.
             if deadline.is_some() {
                 tokio::time::sleep(OLD_HOME_TIMEOUT).await;
@@ -236,7 +236,7 @@ impl Cache {
                 None
             }
         };
-        self.with(false, |ctx| {
+        self.with_context(false, |ctx| {
             let step = self.shared.table.step(&key, ctx, |line, env| match granted {
                 Some(grant) => line.granted(env, grant),
                 None => line.refused(env, request),

@@ -3,7 +3,8 @@
 //! - If this node has no write access to a key, the key's home node executes the change, with one
 //!   message and one write. So a key that many nodes write does not move between them. With
 //!   write-back, the node gets write access first, and changes the key by itself.
-//! - If that access is revoked before it arrives, the home node executes the change: it serves all in turn.
+//! - If that access is revoked before it arrives, the home node executes the change: it serves all
+//!   nodes in turn.
 //! - If a read gets no cache line, because the home node is down or does not serve yet, and all
 //!   members use write-through, the read is answered from the backing store. It never returns "does
 //!   not exist" then, because a value that has expired there may still be readable at a node with
@@ -27,7 +28,7 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::roles::cache::api::loads::check_ticket;
-use crate::roles::cache::api::ordered::result_of;
+use crate::roles::cache::api::ordered::to_get_result;
 use crate::roles::cache::directory::home_batches::VIEW_CHANGED;
 use crate::roles::cache::directory::invalidation::removals::is_removed;
 use crate::roles::cache::directory::local::table::{KeyLine, ReadResult, WaiterReply, Waiting};
@@ -35,13 +36,13 @@ use crate::roles::cache::eviction::pinned_limit_error;
 use crate::roles::cache::shared::{Cache, count};
 use crate::roles::leader::stopping;
 
-/// Pauses between attempts: the first and the longest one.
+/// The initial and the maximum pause between attempts.
 const PAUSE: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// How long to wait for a cache line before reading the backing store.
 const LINE_TIMEOUT: Duration = Duration::from_millis(300);
 /// Timeout of a read from the backing store.
-const PAST: Duration = Duration::from_millis(500);
+const DIRECT_READ_TIMEOUT: Duration = Duration::from_millis(500);
 const CONTENDED: &str = "the key is contended by other nodes";
 
 /// The result of an attempt.
@@ -52,20 +53,20 @@ pub(crate) enum Attempt<T> {
     Again(String),
     /// Nothing was done, because other nodes take the key away as soon as this one gets it.
     Contended,
-    /// It may have been done.
+    /// The operation may have taken effect.
     Unknown(String),
 }
 
 impl Cache {
-    /// Reads a key, if this node can do so alone.
+    /// Reads a key from this node's cache line, if that needs no remote call.
     pub(crate) fn hit(&self, key: &str) -> Option<GetResult> {
         let (item, state, until) = self.hit_with(key, |item, line| {
             (item.clone(), line.state(), line.kept().and_then(|(_, _, _, until)| until))
         })?;
-        Some(self.got(item, from(state), until))
+        Some(self.build_result(item, read_source(state), until))
     }
 
-    /// The same, for a caller that needs less.
+    /// Like `hit`, but returns only what `take` extracts, which avoids cloning the item.
     pub(crate) fn hit_with<T>(
         &self,
         key: &str,
@@ -117,22 +118,22 @@ impl Cache {
             if let Some(got) = self.read_if_ordered(key, max_stale_ms, until).await? {
                 return Ok(got);
             }
-            let found = self.with(false, |ctx| self.shared.table.read(key, ctx));
+            let found = self.with_context(false, |ctx| self.shared.table.read(key, ctx));
             let why = match found {
                 ReadResult::Here { item, state, until } => {
-                    return Ok(self.got(item, from(state), until));
+                    return Ok(self.build_result(item, read_source(state), until));
                 }
-                ReadResult::Waits(waiting) => match self.fetched(key, waiting, until).await {
+                ReadResult::Waits(waiting) => match self.wait_for_line(key, waiting, until).await {
                     Attempt::Done(got) => return Ok(got),
                     Attempt::Again(why) | Attempt::Unknown(why) => why,
                     Attempt::Contended => CONTENDED.to_owned(),
                 },
             };
-            if let Some(got) = self.past_all_lines(key, first, until).await {
+            if let Some(got) = self.read_directly(key, first, until).await {
                 return Ok(got);
             }
             first = false;
-            if let Some(got) = max_stale_ms.and_then(|most| self.stale(key, most)) {
+            if let Some(got) = max_stale_ms.and_then(|most| self.read_stale_copy(key, most)) {
                 return Ok(got);
             }
             if self.is_leaving() {
@@ -161,27 +162,27 @@ impl Cache {
         Ok(read.await?.and_then(|mut all| all.pop()))
     }
 
-    fn got(&self, item: Item<Value>, from: Source, until: Option<u64>) -> GetResult {
+    fn build_result(&self, item: Item<Value>, from: Source, until: Option<u64>) -> GetResult {
         let ttl_ms = until.map(|until| until.saturating_sub(self.now()));
         GetResult { value: item.value, version: item.version, from, ttl_ms }
     }
 
-    async fn fetched(&self, key: &Key, mut waiting: Waiting, until: Instant) -> Attempt<GetResult> {
+    async fn wait_for_line(&self, key: &Key, mut waiting: Waiting, until: Instant) -> Attempt<GetResult> {
         let early = until.min(Instant::now() + LINE_TIMEOUT);
-        let mut reply = tokio::time::timeout_at(early, waiting.told()).await;
+        let mut reply = tokio::time::timeout_at(early, waiting.recv_reply()).await;
         if reply.is_err() {
             // The home node waits for a lease to expire, or does not answer. The backing store has
             // the value.
-            if let Some(got) = self.past_all_lines(key, false, until).await {
+            if let Some(got) = self.read_directly(key, false, until).await {
                 return Attempt::Done(got);
             }
-            reply = tokio::time::timeout_at(until, waiting.told()).await;
+            reply = tokio::time::timeout_at(until, waiting.recv_reply()).await;
         }
         match reply {
             Ok(WaiterReply::Read(item, until)) => {
-                Attempt::Done(self.got(item, Source::Fetched, until))
+                Attempt::Done(self.build_result(item, Source::Fetched, until))
             }
-            Ok(WaiterReply::Failed(why)) => self.failed(key, why).await,
+            Ok(WaiterReply::Failed(why)) => self.handle_wait_error(key, why).await,
             Ok(WaiterReply::Changed(..)) => {
                 Attempt::Again("the cache line sent an unexpected reply".to_owned())
             }
@@ -189,7 +190,7 @@ impl Cache {
         }
     }
 
-    async fn failed<T>(&self, key: &Key, why: WaitError) -> Attempt<T> {
+    async fn handle_wait_error<T>(&self, key: &Key, why: WaitError) -> Attempt<T> {
         match why {
             WaitError::NoLease => {
                 let opened = Box::pin(self.open_session(key)).await;
@@ -208,22 +209,22 @@ impl Cache {
         }
     }
 
-    /// The value in the backing store, if this node knows that every change is written there before
-    /// it is acknowledged.
-    async fn past_all_lines(&self, key: &Key, first: bool, until: Instant) -> Option<GetResult> {
+    /// Reads a key directly from the backing store, bypassing the cache lines. This is only allowed
+    /// if the node knows that every change is written there before it is acknowledged.
+    async fn read_directly(&self, key: &Key, first: bool, until: Instant) -> Option<GetResult> {
         let (may, covered) = {
             let active = self.shared.active.read();
             let now = self.now();
             let may = now < active.until && active.writes_through() && !active.closing;
             (may, active.session(key, now).is_some())
         };
-        // With a session, a cache line can be requested. This is skipped only after an attempt.
+        // With a session, request a cache line first. Read directly only after that has failed.
         if !may || (covered && first) {
             return None;
         }
-        let until = until.min(Instant::now() + PAST);
+        let until = until.min(Instant::now() + DIRECT_READ_TIMEOUT);
         let sent = self.now();
-        let (item, ttl_ms, _) = self.read_memory(key, until).await.ok()?;
+        let (item, ttl_ms, _) = self.read_store(key, until).await.ok()?;
         // The value may have expired in the backing store while a node still has it. Only the home
         // node knows.
         item.value.as_ref()?;
@@ -237,27 +238,27 @@ impl Cache {
         }
         drop(active);
         count(&self.shared.counters.past);
-        Some(self.got(item, Source::Memory, ttl_ms.map(|ttl| sent + ttl)))
+        Some(self.build_result(item, Source::Memory, ttl_ms.map(|ttl| sent + ttl)))
     }
 
-    /// Reads a copy that is recent enough.
-    pub(crate) fn stale(&self, key: &Key, most: u64) -> Option<GetResult> {
-        self.recent(key, most).inspect(|_| count(&self.shared.counters.stale))
+    /// Reads a copy that was current at most `most` milliseconds ago, and counts the stale read.
+    pub(crate) fn read_stale_copy(&self, key: &Key, most: u64) -> Option<GetResult> {
+        self.peek_stale_copy(key, most).inspect(|_| count(&self.shared.counters.stale))
     }
 
-    /// A copy that is recent enough, without counting a read.
-    pub(crate) fn recent(&self, key: &Key, most: u64) -> Option<GetResult> {
+    /// Returns a copy that was current at most `most` milliseconds ago, without counting a read.
+    pub(crate) fn peek_stale_copy(&self, key: &Key, most: u64) -> Option<GetResult> {
         if let Some(replica) = self.ordered() {
             let (held, age) = replica.read_stale(key, most)?;
-            return Some(result_of(held, Source::Stale(age)));
+            return Some(to_get_result(held, Source::Stale(age)));
         }
-        let (item, session, until) = self.shared.table.kept(key)?;
+        let (item, session, until) = self.shared.table.local_copy(key)?;
         let now = self.now();
         if until.is_some_and(|until| now >= until) {
             return None;
         }
         let age = self.shared.active.read().age(session, now).filter(|age| *age <= most)?;
-        Some(self.got(item, Source::Stale(age), until))
+        Some(self.build_result(item, Source::Stale(age), until))
     }
 
     /// Changes a key: here, if this node has write access, or else at its home node.
@@ -287,7 +288,7 @@ impl Cache {
     ) -> Result<Changed, CausedFault> {
         check_ticket(&op)?;
         count(&self.shared.counters.writes);
-        self.will_write(key, op.action.value().map_or(0, |value| value.bytes.as_slice().len()));
+        self.record_write_size(key, op.action.value().map_or(0, |value| value.bytes.as_slice().len()));
         let mut pause = PAUSE;
         let mut is_contended = false;
         loop {
@@ -334,7 +335,7 @@ impl Cache {
                 }
                 Attempt::Contended => CONTENDED.to_owned(),
                 Attempt::Again(why) => why,
-                Attempt::Unknown(why) => return Err(unknown(key, &why)),
+                Attempt::Unknown(why) => return Err(unknown_outcome_fault(key, &why)),
             };
             if self.is_leaving() {
                 return Err(stopping());
@@ -362,7 +363,7 @@ impl Cache {
         change: Merged,
         until: Instant,
     ) -> BoxFuture<'a, Attempt<Changed>> {
-        let has = self.with(false, |ctx| (self.shared.table.right(key, ctx), Vec::new())).is_some();
+        let has = self.with_context(false, |ctx| (self.shared.table.right(key, ctx), Vec::new())).is_some();
         if has || self.shared.config.write == WritePolicy::Back {
             Box::pin(self.change_here(key, change, until))
         } else {
@@ -372,16 +373,16 @@ impl Cache {
 
     async fn change_here(&self, key: &Key, op: Merged, until: Instant) -> Attempt<Changed> {
         let table = &self.shared.table;
-        let mut waiting = self.with(false, |ctx| table.change(key, op, ctx));
-        match tokio::time::timeout_at(until, waiting.told()).await {
+        let mut waiting = self.with_context(false, |ctx| table.change(key, op, ctx));
+        match tokio::time::timeout_at(until, waiting.recv_reply()).await {
             Ok(WaiterReply::Changed(outcome, version)) => {
                 Attempt::Done(Changed { outcome, version })
             }
-            Ok(WaiterReply::Failed(why)) => self.failed(key, why).await,
+            Ok(WaiterReply::Failed(why)) => self.handle_wait_error(key, why).await,
             Ok(WaiterReply::Read(..)) => {
                 Attempt::Unknown("the cache line sent an unexpected reply".to_owned())
             }
-            Err(_) => match (waiting.give_up(), waiting.told_by_now()) {
+            Err(_) => match (waiting.give_up(), waiting.try_recv_reply()) {
                 (_, Some(WaiterReply::Changed(outcome, version))) => {
                     Attempt::Done(Changed { outcome, version })
                 }
@@ -418,7 +419,7 @@ impl Cache {
                         return Attempt::Again(fault.message);
                     }
                 }
-                () = self.epoch_over(epoch) => {
+                () = self.wait_for_later_epoch(epoch) => {
                     return Attempt::Again(VIEW_CHANGED.to_owned());
                 }
             }
@@ -436,7 +437,7 @@ impl Cache {
                 Attempt::Done(Changed { outcome, version })
             }
             Ok(CacheAnswer::View(view)) => {
-                shared.notifier.view(view);
+                shared.notifier.report_view(view);
                 Attempt::Again(VIEW_CHANGED.to_owned())
             }
             Ok(CacheAnswer::NotNow(why)) => Attempt::Again(why),
@@ -455,7 +456,7 @@ impl Cache {
     }
 }
 
-fn unknown(key: &Key, why: &str) -> CausedFault {
+fn unknown_outcome_fault(key: &Key, why: &str) -> CausedFault {
     CausedFault {
         code: Code::Unavailable,
         retryable: false,
@@ -467,7 +468,7 @@ fn unknown(key: &Key, why: &str) -> CausedFault {
     )
 }
 
-fn from(state: LineState) -> Source {
+fn read_source(state: LineState) -> Source {
     match state {
         LineState::E => Source::Exclusive,
         LineState::M | LineState::Mf => Source::Modified,

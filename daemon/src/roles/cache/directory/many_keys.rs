@@ -11,13 +11,13 @@ use futures::stream::FuturesUnordered;
 use tokio::time::Instant;
 
 use crate::roles::cache::CacheRole;
-use crate::roles::cache::api::requests::size;
-use crate::roles::cache::shared::unexpected;
+use crate::roles::cache::api::requests::reply_size;
+use crate::roles::cache::shared::unexpected_reply;
 
 /// Maximum number of keys that are read or changed in parallel.
 pub(crate) const TOGETHER: usize = 64;
-/// The same at the beginning of a request for many keys: their values may be large.
-const TOGETHER_FIRST: usize = 4;
+/// Number of keys that a multi-key read fetches first. It is small because the values may be large.
+const INITIAL_CONCURRENCY: usize = 4;
 
 impl CacheRole {
     pub(crate) async fn read_many(
@@ -31,12 +31,12 @@ impl CacheRole {
         // Values beyond the reply's size limit are fetched for nothing: start with few, and add
         // more while they fit.
         let mut rest = keys;
-        let mut some = TOGETHER_FIRST;
+        let mut some = INITIAL_CONCURRENCY;
         while !rest.is_empty() {
             let (now, later) = rest.split_at(some.min(rest.len()));
             let read = self.read_some(now, room, max_stale_ms, until).await?;
             let is_full = read.len() < now.len();
-            room -= read.iter().map(size).sum::<usize>();
+            room -= read.iter().map(reply_size).sum::<usize>();
             all.extend(read);
             // The reply always has at least one value, and the client requests the remaining keys.
             if is_full {
@@ -65,17 +65,17 @@ impl CacheRole {
             async move { (place, cache.get(&key, max_stale_ms, until).await) }
         });
         let mut fetches: FuturesUnordered<_> = fetches.collect();
-        let mut bytes: usize = read.iter().flatten().map(size).sum();
+        let mut bytes: usize = read.iter().flatten().map(reply_size).sum();
         loop {
             while bytes > max_bytes {
-                bytes -= read.pop().flatten().as_ref().map_or(0, size);
+                bytes -= read.pop().flatten().as_ref().map_or(0, reply_size);
             }
             if read.iter().all(Option::is_some) {
                 return Ok(read.into_iter().flatten().collect());
             }
-            let (place, got) = fetches.next().await.ok_or_else(unexpected)?;
+            let (place, got) = fetches.next().await.ok_or_else(unexpected_reply)?;
             if let Some(place) = read.get_mut(place) {
-                bytes += size(place.insert(got?));
+                bytes += reply_size(place.insert(got?));
             }
         }
     }

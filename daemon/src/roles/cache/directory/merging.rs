@@ -189,8 +189,8 @@ impl Cache {
                     Err(common) => Some(common.clone()),
                 }));
             }
-            // The callers reply on this thread. Let them, so that their clients' next changes can
-            // join the next write instead of waiting for the one after it.
+            // The callers reply on this thread. Yield to them, so that their clients' next changes
+            // can join the next write instead of waiting for the one after it.
             tokio::task::yield_now().await;
         }
     }

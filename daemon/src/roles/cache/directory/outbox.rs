@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_has_one_kind_and_is_full_by_number_or_by_bytes() {
+    fn batches_are_split_by_kind_count_and_size() {
         let requests = [('a', 1), ('b', BATCH_BYTES), ('a', 1), ('b', 1), ('a', 1)];
         let numbered = requests.into_iter().zip(0..).map(|((kind, size), at)| (kind, size, at));
         let wanted = [('b', vec![1]), ('a', vec![0, 2]), ('a', vec![4]), ('b', vec![3])];

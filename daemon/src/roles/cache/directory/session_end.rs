@@ -21,7 +21,7 @@ impl Cache {
         shared.ending.fetch_add(usize::from(is_dirty), Ordering::Relaxed);
         while shared.table.dirty() > shared.ending.load(Ordering::Relaxed) && Instant::now() < until
         {
-            self.with(true, |ctx| ((), shared.table.flush(ctx.now, ctx)));
+            self.with_context(true, |ctx| ((), shared.table.flush(ctx.now, ctx)));
             sleep(Duration::from_millis(2)).await;
         }
         self.apply_hints(key, session, CacheAnswer::Over);

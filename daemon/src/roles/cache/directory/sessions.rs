@@ -1,4 +1,4 @@
-//! Sessions of nodes with home nodes, on both sides.
+//! Opens and renews sessions between a node and a home, on both sides.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -35,16 +35,16 @@ impl Cache {
             Ok(CacheAnswer::Renewed) => {
                 let mut active = shared.active.write();
                 if active.view.epoch == session.epoch {
-                    active.renewed(number, session, sent);
+                    active.record_renewal(number, session, sent);
                 }
             }
             Ok(CacheAnswer::Over) => {
                 let mut active = shared.active.write();
                 if active.view.epoch == session.epoch {
-                    active.over(number, session, self.now());
+                    active.record_session_end(number, session, self.now());
                 }
             }
-            Ok(CacheAnswer::View(view)) => shared.notifier.view(view),
+            Ok(CacheAnswer::View(view)) => shared.notifier.report_view(view),
             Ok(_) | Err(_) => {}
         }
     }
@@ -57,7 +57,7 @@ impl Cache {
         evicted: &[(Key, GrantId)],
     ) -> CacheAnswer {
         let home = &self.shared.home;
-        if self.serves() != Some(session.epoch) {
+        if self.serving_epoch() != Some(session.epoch) {
             let active = self.shared.active.read();
             if active.closing && active.view.epoch == session.epoch {
                 // The node may still write its dirty keys until its lease ends.
@@ -68,14 +68,14 @@ impl Cache {
         if !home.renew(node, session, self.now()) {
             return CacheAnswer::Over;
         }
-        home.evicted(node, evicted);
+        home.record_evictions(node, evicted);
         CacheAnswer::Renewed
     }
 
     /// Makes sure that there is a session with a key's home node.
     ///
     /// # Errors
-    /// Why there is none, as text.
+    /// The reason why no session could be opened, as text.
     pub(crate) async fn open_session(&self, key: &Key) -> Result<(), String> {
         let shared = &*self.shared;
         let Some((home, epoch)) = self.home_of(key) else {
@@ -109,12 +109,12 @@ impl Cache {
                 let mut active = shared.active.write();
                 let number = active.home(key).map(|(number, _)| number);
                 if let Some(number) = number.filter(|_| active.view.epoch == epoch) {
-                    active.opened(number, session, sent, self.now());
+                    active.record_session(number, session, sent, self.now());
                 }
                 Ok(())
             }
             Ok(CacheAnswer::View(view)) => {
-                shared.notifier.view(view);
+                shared.notifier.report_view(view);
                 Err("the cache view has changed".to_owned())
             }
             Ok(CacheAnswer::Wait(ms)) => {
@@ -134,10 +134,10 @@ impl Cache {
     /// Opens a session of another node with this home node.
     pub(crate) fn open_here(&self, node: &Name, asked: (u64, u64), epoch: u64) -> CacheAnswer {
         let shared = &*self.shared;
-        match self.serves() {
+        match self.serving_epoch() {
             Some(serving) if serving == epoch => {
                 // End expired sessions first, so that they do not count as ended by this request.
-                self.run_out();
+                self.expire_sessions();
                 let (answer, work) = shared.home.open(node, asked, self.now());
                 self.perform_at_home(work);
                 answer
@@ -145,7 +145,7 @@ impl Cache {
             _ => {
                 let view = View::clone(&shared.active.read().view);
                 if view.epoch < epoch {
-                    shared.notifier.look();
+                    shared.notifier.request_heartbeat();
                 }
                 if view.epoch == epoch {
                     CacheAnswer::NotNow(format!(

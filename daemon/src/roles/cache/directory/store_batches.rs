@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::outbox::{BATCH_MAX, split_into_batches};
 use crate::roles::cache::directory::home::{Executed, HomeWork, RecentItem};
-use crate::roles::cache::shared::{ANSWER, Cache, count};
+use crate::roles::cache::shared::{STORE_TIMEOUT, Cache, count};
 use crate::roles::cache::transport::store_calls::AttemptHistory;
 use crate::task::spawn;
 
@@ -65,7 +65,7 @@ impl Cache {
         let (by, change) = match store_op {
             StoreOp::Read { .. } => return StoreRequest::Look(Query::Get(key)),
             StoreOp::Execute { epoch, change, .. } => {
-                (Writer::Holder(shared.home.executor(), shared.home.executing(*epoch)), change)
+                (Writer::Holder(shared.home.executor(), shared.home.executor_session(*epoch)), change)
             }
             StoreOp::Overwrite { change, session, .. } => {
                 (Writer::Holder(shared.me.node.clone(), *session), change)
@@ -79,7 +79,7 @@ impl Cache {
     async fn run_store_batch(self, requests: Vec<StoreRequest>, store_ops: Vec<(Key, StoreOp)>) {
         let sent = self.now();
         let begun = Instant::now();
-        let until = begun + ANSWER + self.shared.backing.extra_commit_timeout();
+        let until = begun + STORE_TIMEOUT + self.shared.backing.extra_commit_timeout();
         let replies = self.shared.backing.send_request_batch(&requests, until).await;
         drop(requests);
         let replies = replies.into_iter().chain(std::iter::repeat(Err(Effect::Unknown)));
@@ -115,7 +115,7 @@ impl Cache {
             ) => {
                 let recent = RecentItem { item: item.clone(), ttl_ms, sent, received: self.now() };
                 home.cache_recent_item(*epoch, key, recent);
-                Some(home.read(*epoch, key, Some((item, ttl_ms, versions))))
+                Some(home.complete_read(*epoch, key, Some((item, ttl_ms, versions))))
             }
             (StoreOp::Execute { epoch, request, change }, StoreReply::Done(done)) => {
                 if self.shared.backing.format().has(Rule::DerivedWriteIds)
@@ -124,7 +124,7 @@ impl Cache {
                 {
                     home.cache_recent_item(*epoch, key, recent);
                 }
-                Some(home.executed(*epoch, key, *request, Executed::from_result(&done)?))
+                Some(home.complete_change(*epoch, key, *request, Executed::from_result(&done)?))
             }
             (
                 StoreOp::Overwrite { id, change, .. },

@@ -1,4 +1,4 @@
-//! Carries out what cache lines and homes request from other nodes and from the backing store.
+//! Executes the requests that cache lines and homes make to other nodes and to the backing store.
 
 use std::time::Duration;
 
@@ -22,11 +22,12 @@ use crate::roles::cache::transport::store_calls::{Answered, AttemptHistory};
 use crate::task::spawn;
 
 /// How long a home node tries to read a key before the request fails.
-const READ: Duration = Duration::from_secs(2);
+const HOME_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Cache {
-    /// Runs a state change of a cache line in the current context.
-    pub(crate) fn with<R>(
+    /// Calls `step` with the current time, view and write policy, and starts the work that it
+    /// returns.
+    pub(crate) fn with_context<R>(
         &self,
         gives_up: bool,
         step: impl FnOnce(Ctx<'_>) -> (R, Vec<Work>),
@@ -44,7 +45,7 @@ impl Cache {
         result
     }
 
-    /// Executes what cache lines request.
+    /// Starts the requests and writes that cache lines have produced, and reports lost changes.
     pub(crate) fn perform(&self, work: Vec<Work>) {
         for work in work {
             match work {
@@ -63,21 +64,21 @@ impl Cache {
                     let history = AttemptHistory::first_attempt();
                     spawn(async move { cache.write(key, id, session, change, history).await });
                 }
-                Work::Lost { key, version, certain } => self.lose(&key, version, certain),
+                Work::Lost { key, version, certain } => self.report_lost_change(&key, version, certain),
             }
         }
     }
 
-    /// Returns when the node uses a later epoch.
-    pub(crate) async fn epoch_over(&self, epoch: u64) {
+    /// Waits until the node has adopted an epoch later than `epoch`.
+    pub(crate) async fn wait_for_later_epoch(&self, epoch: u64) {
         let mut adopted = self.shared.adopted.subscribe();
         if adopted.wait_for(|now| *now > epoch).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 
-    /// Returns when the member is not in the view any more.
-    pub(crate) async fn gone(&self, member: &Member) {
+    /// Waits until `member` is no longer in the view.
+    pub(crate) async fn wait_for_departure(&self, member: &Member) {
         let mut adopted = self.shared.adopted.subscribe();
         while self.shared.active.read().view.has(&member.node, member.incarnation) {
             if adopted.changed().await.is_err() {
@@ -86,14 +87,14 @@ impl Cache {
         }
     }
 
-    /// Handles the information in an answer that grants nothing.
+    /// Applies the newer view or the end of the session that a home reports instead of a grant.
     pub(crate) fn apply_hints(&self, key: &Key, session: Session, answer: CacheAnswer) {
         if let CacheAnswer::View(view) = answer {
-            self.shared.notifier.view(view);
+            self.shared.notifier.report_view(view);
         } else if answer == CacheAnswer::Over {
             let mut active = self.shared.active.write();
             if let Some(number) = active.home(key).map(|(number, _)| number) {
-                active.over(number, session, self.now());
+                active.record_session_end(number, session, self.now());
             }
         }
     }
@@ -104,8 +105,8 @@ impl Cache {
         active.home(key).map(|(_, member)| (member.clone(), active.view.epoch))
     }
 
-    /// The epoch in which this node serves as a home node now.
-    pub(crate) fn serves(&self) -> Option<u64> {
+    /// Returns the current epoch if this node is serving as a home.
+    pub(crate) fn serving_epoch(&self) -> Option<u64> {
         let active = self.shared.active.read();
         let may = active.serving
             && !active.view.is_ordered()
@@ -114,7 +115,8 @@ impl Cache {
         may.then_some(active.view.epoch)
     }
 
-    /// Writes the change of a cache line until the backing store has answered.
+    /// Writes a cache line's change to the backing store with retries, and reports the result to
+    /// the cache line.
     pub(crate) async fn write(
         &self,
         key: Key,
@@ -130,8 +132,8 @@ impl Cache {
             Change::Apply(change) => (change.op.request, change.into()),
             Change::Put(Item { version, value }) => {
                 let value = value.unwrap_or_default();
-                // The numbers of other nodes' requests and writes must not match: two nodes may
-                // have started in the same millisecond, and both count from 1.
+                // Write ids must differ between nodes, but two nodes may have started in the same
+                // millisecond, and both count from 1.
                 let run = hash_of(shared.me.incarnation, &shared.me.node);
                 let write_id = (u128::from(run) << 64) | u128::from(id);
                 (write_id, Put::Put { value, version })
@@ -152,7 +154,8 @@ impl Cache {
             }
             Answered::Done(CommandResult::Full { used, limit }) => {
                 if flush {
-                    // It is written again immediately if a request waits for the key.
+                    // Pause, because the flush is retried immediately if a request is waiting for
+                    // the key.
                     tokio::time::sleep(PAUSE_MAX).await;
                 }
                 WriteResult::Not(Outcome::Full { used, limit })
@@ -182,18 +185,18 @@ impl Cache {
         written: WriteResult<Value, Outcome>,
     ) {
         let version = if let WriteResult::Done { item, .. } = &written { item.version } else { 0 };
-        self.with(false, |ctx| {
+        self.with_context(false, |ctx| {
             let step = self.shared.table.step(key, ctx, |line, env| line.written(env, id, written));
             ((), step)
         });
         self.shared.abandoned.notify_write_finished(id, version);
     }
 
-    /// Returns a cache line to its home.
-    pub(crate) async fn give_back(&self, key: &Key, revocation: Revocation) -> CacheAnswer {
+    /// Handles a home's revocation of a cache line, waiting for any write in progress.
+    pub(crate) async fn handle_revocation(&self, key: &Key, revocation: Revocation) -> CacheAnswer {
         let table = &self.shared.table;
         count(&self.shared.counters.revoked);
-        match self.with(true, |ctx| table.revoke(key, revocation, ctx)) {
+        match self.with_context(true, |ctx| table.revoke(key, revocation, ctx)) {
             Revoked::Now(kept) => CacheAnswer::Acknowledged { kept },
             Revoked::Over => CacheAnswer::Over,
             Revoked::Later(answer, attempt) => {
@@ -214,9 +217,9 @@ impl Cache {
         history: AttemptHistory,
     ) -> Vec<HomeWork> {
         // Allow extra time, because reading a key that has just expired requires a commit.
-        let until = history.begun + READ + self.shared.backing.extra_commit_timeout();
-        let found = self.read_memory(&key, until).await.ok();
-        self.shared.home.read(epoch, &key, found)
+        let until = history.begun + HOME_READ_TIMEOUT + self.shared.backing.extra_commit_timeout();
+        let found = self.read_store(&key, until).await.ok();
+        self.shared.home.complete_read(epoch, &key, found)
     }
 
     pub(crate) async fn execute(
@@ -230,7 +233,7 @@ impl Cache {
         let shared = &*self.shared;
         let node = shared.home.executor();
         let executed = loop {
-            let session = shared.home.executing(epoch);
+            let session = shared.home.executor_session(epoch);
             let by = Writer::Holder(node.clone(), session);
             let id = change.op.request;
             let command = Command::Write { key: key.clone(), by, id, write: change.clone().into() };
@@ -239,13 +242,14 @@ impl Cache {
             if repeated {
                 // An earlier copy of the write may still be in transit. Make the store reject
                 // writes of this and earlier sessions before the key is used again.
-                shared.home.execute_anew(session);
+                shared.home.advance_generation(session);
                 self.fence_off(partition_of(&key), &node, session, 0).await;
             }
             break match done {
-                // It was fenced off because of another key in the partition: nothing was done.
+                // The write had no effect: its session was fenced off because of another key in the
+                // partition. Retry with the new session.
                 Answered::Done(CommandResult::Fenced)
-                    if shared.home.executing(epoch) != session =>
+                    if shared.home.executor_session(epoch) != session =>
                 {
                     history = AttemptHistory::first_attempt();
                     continue;
@@ -256,6 +260,6 @@ impl Cache {
                 Answered::Unknown => Executed::Unknown,
             };
         };
-        shared.home.executed(epoch, &key, request, executed)
+        shared.home.complete_change(epoch, &key, request, executed)
     }
 }

@@ -11,7 +11,7 @@ use dsync_core::cache::view::{Homes, Member, News, View, partition_of, partition
 use dsync_core::protocol::name::Name;
 
 /// Maximum number of ended sessions that are remembered for reads that accept stale copies.
-const PAST_MAX: usize = 256;
+const ENDED_SESSIONS_MAX: usize = 256;
 
 /// The state that every request checks first.
 #[derive(Debug, Default)]
@@ -20,11 +20,12 @@ pub(crate) struct ActiveView {
     pub(crate) homes: Arc<Homes>,
     /// When the node's own lease for the epoch of the view ends.
     pub(crate) until: u64,
-    /// Whether it may serve as a home node.
+    /// Whether the node may serve as a home node.
     pub(crate) serving: bool,
-    /// It gives up its cache lines, because the view changes or the node stops.
+    /// Whether the node is releasing its cache lines, because the view is changing or it is
+    /// stopping.
     pub(crate) closing: bool,
-    /// It gives up its cache lines because the node stops.
+    /// Whether the node is stopping.
     pub(crate) leaving: bool,
     /// Number of sessions that are flushing dirty keys before they end. Meanwhile the node uses
     /// write-through, because a busy node would otherwise never run out of dirty keys.
@@ -34,7 +35,7 @@ pub(crate) struct ActiveView {
     available_until: u64,
     /// The store's state as reported in the last heartbeat reply.
     pub(crate) news: Arc<News>,
-    /// The sessions with the members, in the same order.
+    /// The session with each member, in the order of `view.members`.
     leases: Vec<Option<NodeLease>>,
     past: VecDeque<(Session, Name, u64)>,
 }
@@ -82,13 +83,13 @@ impl ActiveView {
         self.view.writes_through() || (self.serving && !self.view.has_write_back())
     }
 
-    /// Number and record of a key's home node.
+    /// Returns the index and member record of a key's home node.
     pub(crate) fn home(&self, key: &Key) -> Option<(usize, &Member)> {
         let number = self.homes.get(partition_of(key))?;
         Some((number, self.view.members.get(number)?))
     }
 
-    /// The session for reading and writing a key now.
+    /// Returns the session under which a key may be read and written now, if any.
     pub(crate) fn session(&self, key: impl AsRef<str>, now: u64) -> Option<Session> {
         if now >= self.until || self.closing {
             return None;
@@ -97,18 +98,19 @@ impl ActiveView {
         self.leases.get(number)?.as_ref()?.session(now)
     }
 
-    /// The session with a key's home node, even if the lease has expired: it may still be renewed.
-    pub(crate) fn session_at_all(&self, key: &Key) -> Option<Session> {
+    /// Returns the session with a key's home node, even if the lease has expired: it may still be
+    /// renewed.
+    pub(crate) fn session_ignoring_lease(&self, key: &Key) -> Option<Session> {
         let number = self.homes.get(partition_of(key))?;
         Some(self.leases.get(number)?.as_ref()?.of())
     }
 
-    /// The session with a member.
-    pub(crate) fn with(&self, number: usize, now: u64) -> Option<Session> {
+    /// Returns the valid session with the member at index `number`, if any.
+    pub(crate) fn session_with_member(&self, number: usize, now: u64) -> Option<Session> {
         self.leases.get(number)?.as_ref()?.session(now)
     }
 
-    /// When the session with a key's home node ends.
+    /// Returns the remaining milliseconds of the session with a key's home node.
     pub(crate) fn lease_left(&self, key: &Key, now: u64) -> Option<u64> {
         let number = self.homes.get(partition_of(key))?;
         let lease = self.leases.get(number)?.as_ref()?;
@@ -117,7 +119,7 @@ impl ActiveView {
     }
 
     /// Records a new session; `sent` is when the request was sent.
-    pub(crate) fn opened(&mut self, number: usize, session: Session, sent: u64, now: u64) {
+    pub(crate) fn record_session(&mut self, number: usize, session: Session, sent: u64, now: u64) {
         if session.epoch != self.view.epoch {
             return;
         }
@@ -129,7 +131,7 @@ impl ActiveView {
     }
 
     /// Records the renewal of a session; `sent` is when the request was sent.
-    pub(crate) fn renewed(&mut self, number: usize, session: Session, sent: u64) {
+    pub(crate) fn record_renewal(&mut self, number: usize, session: Session, sent: u64) {
         let lease_ms = self.view.members.get(number).map_or(0, |member| member.lease_ms);
         if let Some(Some(lease)) = self.leases.get_mut(number)
             && lease.of() == session
@@ -139,7 +141,7 @@ impl ActiveView {
     }
 
     /// Records that a session has ended, as its home node reported.
-    pub(crate) fn over(&mut self, number: usize, session: Session, now: u64) {
+    pub(crate) fn record_session_end(&mut self, number: usize, session: Session, now: u64) {
         let same = self.leases.get(number).and_then(Option::as_ref);
         if same.is_some_and(|lease| lease.of() == session) {
             self.end(number, now);
@@ -148,7 +150,7 @@ impl ActiveView {
 
     /// Gives up the session with a member before a new one is requested. The home node ends the old
     /// session with that request, and a late renewal must not restore it. Returns false and does
-    /// nothing if the node uses another epoch, or is giving up everything.
+    /// nothing if the node uses another epoch, or is releasing all its cache lines.
     pub(crate) fn give_up(&mut self, number: usize, epoch: u64, now: u64) -> bool {
         let may = self.view.epoch == epoch && !self.closing;
         if may {
@@ -163,17 +165,18 @@ impl ActiveView {
         // Copies of this session were current as long as both leases were valid.
         let until = lease.current_until(now).min(self.until.max(1));
         self.past.push_back((lease.of(), home.node.clone(), until));
-        if self.past.len() > PAST_MAX {
+        if self.past.len() > ENDED_SESSIONS_MAX {
             self.past.pop_front();
         }
     }
 
-    /// How long ago a copy of this session was certainly current; `None`: unknown.
+    /// Returns how long ago a copy from this session was last known to be current, or `None` if the
+    /// session is unknown.
     pub(crate) fn age(&self, session: Session, now: u64) -> Option<u64> {
         let of_now = self.leases.iter().flatten().filter(|lease| lease.of() == session);
         let until = of_now.map(|lease| lease.until().min(self.until));
         let past = self.past.iter().filter(|(of, _, _)| *of == session).map(|(_, _, until)| *until);
-        // Sessions with two home nodes may have the same number. The older one counts.
+        // Sessions with two home nodes may have the same number. Use the earlier time.
         until.chain(past).min().map(|until| now.saturating_sub(until))
     }
 }
@@ -183,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_can_serve_from_its_first_takeover_until_it_has_no_lease() {
+    fn node_is_available_from_its_first_takeover_until_its_lease_expires() {
         let mut active = ActiveView::default();
         active.renew(1_000, false, 0);
         assert!(active.unavailable_reason(10).is_some());
@@ -198,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_was_given_up_is_not_renewed() {
+    fn late_renewal_does_not_restore_an_abandoned_session() {
         let node = Name::parse("node", "n").unwrap();
         let address = "n:1".to_owned();
         let member = Member { node, incarnation: 1, address, lease_ms: 1_000, writes_back: false };
@@ -207,16 +210,16 @@ mod tests {
         active.until = 10_000;
         let key = Key::parse("key", "k").unwrap();
         let session = Session { epoch: 3, generation: 1 };
-        active.opened(0, session, 100, 110);
+        active.record_session(0, session, 100, 110);
         assert_eq!(active.session(&key, 1_000), Some(session));
-        active.renewed(0, session, 200);
+        active.record_renewal(0, session, 200);
         assert_eq!(active.session(&key, 1_150), Some(session), "a renewal that came in time");
         assert!(!active.give_up(0, 2, 1_150), "of another epoch");
         assert_eq!(active.session(&key, 1_150), Some(session));
         assert!(active.give_up(0, 3, 1_150));
-        active.renewed(0, session, 600);
+        active.record_renewal(0, session, 600);
         assert_eq!(active.session(&key, 1_150), None, "and one that came late");
-        assert_eq!(active.session_at_all(&key), None);
+        assert_eq!(active.session_ignoring_lease(&key), None);
         assert_eq!(active.age(session, 1_300), Some(1_100), "current until its home last said so");
         active.closing = true;
         assert!(!active.give_up(0, 3, 1_150));

@@ -30,13 +30,13 @@ use crate::telemetry::wall_ms;
 
 mod leave;
 
-/// The part of a node's lease that is left when it stops writing dirty keys. The others wait until
-/// the lease ends.
-const LAST_OF_LEASE: u64 = 50;
+/// How many milliseconds before the end of its lease a node stops flushing dirty keys. The other
+/// nodes wait until the lease ends.
+const FLUSH_MARGIN_MS: u64 = 50;
 /// Minimum time between two heartbeats that an event triggers.
-const SOON: Duration = Duration::from_millis(20);
-/// Maximum number of waiting events.
-const EVENTS: usize = 1_024;
+const HEARTBEAT_GAP_MIN: Duration = Duration::from_millis(20);
+/// Capacity of the membership task's event channel.
+const EVENTS_MAX: usize = 1_024;
 /// Maximum number of evicted cache lines that one renewal reports.
 static EVICTED_MAX: TunableLimit = TunableLimit::new("cache: evicted lines told", 1, 1_000);
 
@@ -59,7 +59,7 @@ pub(crate) struct ViewNotifier {
     events: mpsc::Sender<Event>,
 }
 
-/// Receives the events.
+/// The receiving end of a `ViewNotifier`, owned by the membership task.
 #[derive(Debug)]
 pub(crate) struct ViewEvents {
     events: mpsc::Receiver<Event>,
@@ -68,21 +68,21 @@ pub(crate) struct ViewEvents {
 impl ViewNotifier {
     /// Creates a sender and its receiver.
     pub(crate) fn new() -> (Self, ViewEvents) {
-        let (sender, events) = mpsc::channel(EVENTS);
+        let (sender, events) = mpsc::channel(EVENTS_MAX);
         (Self { events: sender }, ViewEvents { events })
     }
 
-    /// Another node uses this view.
-    pub(crate) fn view(&self, view: View) {
-        self.ring(Event::View(view));
+    /// Tells the membership task that another node uses this view.
+    pub(crate) fn report_view(&self, view: View) {
+        self.send_event(Event::View(view));
     }
 
-    /// Check the backing store now.
-    pub(crate) fn look(&self) {
-        self.ring(Event::Beat);
+    /// Asks the membership task to send a heartbeat now, which also reads the current view.
+    pub(crate) fn request_heartbeat(&self) {
+        self.send_event(Event::Beat);
     }
 
-    fn ring(&self, event: Event) {
+    fn send_event(&self, event: Event) {
         // This fails if the node has stopped. If the queue is full, the next heartbeat gets the
         // same information.
         drop(self.events.try_send(event));
@@ -100,21 +100,22 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    /// Joins the cache.
-    pub(crate) fn start(&self, rung: ViewEvents) {
+    /// Starts the tasks that send heartbeats and renew sessions, so that the node joins the cache.
+    pub(crate) fn start(&self, receiver: ViewEvents) {
         let (members, renewing) = (self.clone(), self.clone());
         let stop = self.cache.shared.stop.clone();
-        spawn(async move { stop.run_until_cancelled(members.run(rung)).await });
+        spawn(async move { stop.run_until_cancelled(members.run(receiver)).await });
         let stop = self.cache.shared.stop.clone();
         let renewals = async move { stop.run_until_cancelled(renewing.keep_renewing()).await };
         spawn(renewals);
     }
 
-    fn third(&self) -> Duration {
+    /// Returns the interval between heartbeats, which is a third of the lease.
+    fn heartbeat_interval(&self) -> Duration {
         Duration::from_millis(self.cache.shared.config.lease_ms / 3)
     }
 
-    async fn run(self, mut rung: ViewEvents) {
+    async fn run(self, mut receiver: ViewEvents) {
         let mut count = 0;
         let mut next = Instant::now();
         let mut last = Instant::now();
@@ -128,14 +129,14 @@ impl Members {
                 () = tokio::time::sleep_until(next) => {
                     count += 1;
                     last = Instant::now();
-                    let actions = self.beat(count).await;
-                    next = last + self.third();
+                    let actions = self.send_heartbeat(count).await;
+                    next = last + self.heartbeat_interval();
                     actions
                 }
-                event = rung.events.recv() => match event {
+                event = receiver.events.recv() => match event {
                     None => return,
                     Some(Event::Beat) => {
-                        next = next.min((last + SOON).max(Instant::now()));
+                        next = next.min((last + HEARTBEAT_GAP_MIN).max(Instant::now()));
                         Vec::new()
                     }
                     Some(Event::View(view)) => {
@@ -148,7 +149,7 @@ impl Members {
                     Some(Event::Ready(node, epoch)) => {
                         let mut standing = self.standing.lock();
                         if standing.view().epoch == epoch {
-                            self.cache.shared.home.acts(&node);
+                            self.cache.shared.home.forget_unwritten_keys(&node);
                         }
                         standing.ready(self.cache.now(), &node, epoch)
                     }
@@ -157,18 +158,18 @@ impl Members {
                         Vec::new()
                     }
                 },
-                () = until(tick), if tick.is_some() => {
+                () = sleep_until_if_set(tick), if tick.is_some() => {
                     self.standing.lock().tick(self.cache.now())
                 }
             };
             self.perform(actions).await;
-            self.install();
+            self.publish_lease();
             self.cache.resume_removals();
         }
     }
 
     /// Sends a heartbeat, and reads the view.
-    async fn beat(&self, count: u64) -> Vec<MembershipAction> {
+    async fn send_heartbeat(&self, count: u64) -> Vec<MembershipAction> {
         let shared = &*self.cache.shared;
         if shared.active.read().leaving {
             // This node has already removed its heartbeat.
@@ -180,7 +181,7 @@ impl Members {
                 "most other cache nodes use {OTHER_STORE} than {store}: this node serves no keys"
             ));
             let fix = Fix::restart("set the same REDIS_HOST and REDIS_PORT on all of them");
-            self.note(Some(Problem::other_store(what.advise(fix))));
+            self.set_problem(Some(Problem::other_store(what.advise(fix))));
             return Vec::new();
         }
         let heartbeat = HeartbeatRequest { member: shared.me.clone(), count, leaves: false };
@@ -188,7 +189,7 @@ impl Members {
         let begun = Instant::now();
         let patience = Duration::from_millis(shared.config.lease_ms / 2);
         let request = StoreRequest::Live(heartbeat);
-        let reply = self.cache.ask_memory(&request, Instant::now() + patience).await;
+        let reply = self.cache.send_store_request(&request, Instant::now() + patience).await;
         shared.is_store_silent.store(reply.is_err(), Ordering::Relaxed);
         *shared.heartbeat_failure.lock() =
             reply.as_ref().err().and_then(|fault| fault.cause.clone());
@@ -201,20 +202,20 @@ impl Members {
                 let other = standing
                     .duplicate_node(now)
                     .map(|address| Problem::name_taken(shared.me.node.as_str(), address));
-                self.note(other);
+                self.set_problem(other);
                 actions
             }
             Ok(_) => Vec::new(),
             Err(fault) => {
                 let mut problem = Problem::from_store_fault(&fault);
                 problem.what.message = format!("cannot write a heartbeat: {fault}");
-                self.note(Some(problem));
+                self.set_problem(Some(problem));
                 Vec::new()
             }
         }
     }
 
-    fn note(&self, problem: Option<Problem>) {
+    fn set_problem(&self, problem: Option<Problem>) {
         let before = std::mem::replace(&mut *self.cache.shared.problem.lock(), problem.clone());
         match problem {
             Some(why) if before.as_ref() != Some(&why) => tracing::warn!("{}", why.what),
@@ -223,8 +224,8 @@ impl Members {
         }
     }
 
-    /// Makes requests use the current state.
-    fn install(&self) {
+    /// Copies the lease and serving state into the `ActiveView`, which requests check.
+    fn publish_lease(&self) {
         let standing = self.standing.lock();
         let until = standing.until();
         let now = self.cache.now();
@@ -246,7 +247,7 @@ impl Members {
         }
     }
 
-    /// Switches to another view, and gives up what earlier ones granted.
+    /// Switches to another view, and releases all grants from earlier views.
     async fn adopt(&self, view: View) {
         let cache = &self.cache;
         let names: Vec<&str> = view.members.iter().map(|member| member.node.as_str()).collect();
@@ -258,14 +259,14 @@ impl Members {
             silent = silent.join(", "),
             "the cache view changed"
         );
-        self.give_up().await;
+        self.close_and_flush().await;
         cache.report_departed(&view);
         // Write-back nodes need the store's latest version with each grant. Only a read of the
         // store returns that, so recent items are disabled if there is such a node.
         let writes_back = view.members.iter().any(|member| member.writes_back);
         let recent_bytes =
             if writes_back { 0 } else { recent_items_capacity(&cache.shared.config) };
-        cache.shared.home.begin(view.epoch, recent_bytes);
+        cache.shared.home.begin_epoch(view.epoch, recent_bytes);
         let epoch = view.epoch;
         if let Some(replica) = &cache.shared.replica {
             replica.set_active(view.is_ordered());
@@ -273,22 +274,22 @@ impl Members {
         cache.shared.active.write().adopt(view, cache.now());
         cache.shared.adopted.send_replace(epoch);
         // Changes that could not be written in time are lost, and reported.
-        cache.with(false, |ctx| ((), cache.shared.table.lapse(ctx)));
+        cache.with_context(false, |ctx| ((), cache.shared.table.notify_sessions_ended(ctx)));
     }
 
-    /// Writes dirty keys as long as the node's lease allows, and starts nothing new.
-    async fn give_up(&self) {
+    /// Stops using all sessions, and flushes dirty keys for as long as the node's lease allows.
+    async fn close_and_flush(&self) {
         let cache = &self.cache;
         let until = {
             let mut active = cache.shared.active.write();
             active.closing = true;
-            active.until.saturating_sub(LAST_OF_LEASE)
+            active.until.saturating_sub(FLUSH_MARGIN_MS)
         };
         if cache.shared.config.write == WritePolicy::Through {
             return;
         }
         while cache.shared.table.dirty() > 0 && cache.now() < until {
-            cache.with(true, |ctx| ((), cache.shared.table.flush(ctx.now, ctx)));
+            cache.with_context(true, |ctx| ((), cache.shared.table.flush(ctx.now, ctx)));
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
@@ -308,10 +309,10 @@ impl Members {
                     let to = member.incarnation;
                     match shared.peers.call(&member.address, to, call, until).await {
                         Ok(CacheAnswer::View(theirs)) if theirs == view => {
-                            return shared.notifier.ring(Event::Ready(member.node, view.epoch));
+                            return shared.notifier.send_event(Event::Ready(member.node, view.epoch));
                         }
                         Ok(CacheAnswer::View(theirs)) if theirs.epoch > view.epoch => {
-                            return shared.notifier.view(theirs);
+                            return shared.notifier.report_view(theirs);
                         }
                         Ok(_) | Err(_) => {}
                     }
@@ -330,23 +331,25 @@ impl Members {
         let taking = async move {
             // If the backing store does not report its latest version, nothing is taken over; this
             // is retried.
-            let Some(skip) = members.skip().await else { return };
-            if members.done(Command::TakeOver { epoch, skip }).await == Some(true) {
-                members.cache.shared.notifier.ring(Event::TookOver(epoch));
+            let Some(skip) = members.versions_to_skip().await else { return };
+            if members.send_once(Command::TakeOver { epoch, skip }).await == Some(true) {
+                members.cache.shared.notifier.send_event(Event::TookOver(epoch));
                 tracing::info!(epoch, "this node now serves its share of the cache keys");
             }
         };
         spawn(taking);
     }
 
-    /// Number of versions that the current view skips: none if there was no earlier view. A Redis may
-    /// have lost versions, and a backup that is restored twice loses the same ones twice; so there
-    /// they increase with time, from the beginning.
-    async fn skip(&self) -> Option<u64> {
+    /// Returns how many versions the current view must skip: normally 0 if there was no earlier
+    /// view.
+    ///
+    /// Redis may have lost versions, and restoring a backup twice loses the same versions twice. So
+    /// with Redis, versions are derived from the clock from the start.
+    async fn versions_to_skip(&self) -> Option<u64> {
         let view = self.standing.lock().view().clone();
-        let until = Instant::now() + self.third();
+        let until = Instant::now() + self.heartbeat_interval();
         let key = self.cache.shared.me.node.clone().into();
-        let (_, _, found) = self.cache.read_memory(&key, until).await.ok()?;
+        let (_, _, found) = self.cache.read_store(&key, until).await.ok()?;
         let first = view.is_first() && found == 0;
         if view.is_anew()
             && let BackingStore::Redis(redis) = &self.cache.shared.backing
@@ -357,7 +360,8 @@ impl Members {
         if first {
             return Some(0);
         }
-        // In Raft, the origin and restores have set them by the clock, and they must not outrun it.
+        // With Raft, founding and restores have already set the versions from the clock, and
+        // versions must not get ahead of it.
         let is_set = self.cache.shared.backing.format().has(Rule::Origin);
         Some(if is_set { view.skip_unwritten() } else { view.skip() })
     }
@@ -365,19 +369,19 @@ impl Members {
     fn replace(&self, epoch: u64, view: View) {
         let members = self.clone();
         let replacing = async move {
-            members.done(Command::Replace { epoch, view }).await;
-            members.cache.shared.notifier.look();
+            members.send_once(Command::Replace { epoch, view }).await;
+            members.cache.shared.notifier.request_heartbeat();
         };
         spawn(replacing);
     }
 
-    /// The answer to a command that can be repeated safely.
-    async fn done(&self, command: Command) -> Option<bool> {
+    /// Sends a command that is safe to repeat, and returns its result, or `None` on an error.
+    async fn send_once(&self, command: Command) -> Option<bool> {
         let shared = &*self.cache.shared;
         let until = Instant::now()
             + Duration::from_millis(shared.config.lease_ms / 2)
             + shared.backing.extra_commit_timeout();
-        match self.cache.ask_memory(&StoreRequest::Do(command), until).await {
+        match self.cache.send_store_request(&StoreRequest::Do(command), until).await {
             Ok(StoreReply::Done(CommandResult::Is(done))) => Some(done),
             Ok(_) | Err(_) => None,
         }
@@ -391,17 +395,17 @@ impl Members {
         let (mut renew_at, mut flush_at) = (Instant::now(), Instant::now());
         loop {
             let now = self.cache.now();
-            self.cache.run_out();
+            self.cache.expire_sessions();
             if back && Instant::now() >= flush_at {
                 flush_at = Instant::now() + flush;
                 let before = now.saturating_sub(shared.config.max_dirty_ms / 4);
-                self.cache.with(true, |ctx| ((), shared.table.flush(before, ctx)));
+                self.cache.with_context(true, |ctx| ((), shared.table.flush(before, ctx)));
             }
             if Instant::now() >= renew_at {
-                renew_at = Instant::now() + self.third();
+                renew_at = Instant::now() + self.heartbeat_interval();
                 self.renew_all();
             }
-            // No session expires before that.
+            // Wake up no later than the next expiry of a session.
             let end = shared.home.next_end().map(|at| at.saturating_sub(now).max(1));
             let end =
                 Duration::from_millis(end.unwrap_or(u64::MAX).min(shared.config.lease_ms / 3));
@@ -432,7 +436,7 @@ impl Members {
             }
         }
         for (number, (member, evicted)) in members.into_iter().zip(of_home).enumerate() {
-            if let Some(session) = active.with(number, now) {
+            if let Some(session) = active.session_with_member(number, now) {
                 let cache = self.cache.clone();
                 let renewing = async move {
                     let mut rest = evicted;
@@ -451,7 +455,7 @@ impl Members {
     }
 }
 
-async fn until(at: Option<Instant>) {
+async fn sleep_until_if_set(at: Option<Instant>) {
     if let Some(at) = at {
         tokio::time::sleep_until(at).await;
     }

@@ -1,4 +1,4 @@
-//! Keeps this node's lease, and asks the leader for the stable index.
+//! Renews this node's read lease, and asks the leader for the stable index.
 //! [`dsync_core::cache::readers`] specifies the protocol, and its [`Reader`] decides.
 
 use std::time::Duration;
@@ -20,17 +20,18 @@ use crate::roles::leader::LeaderCall;
 
 /// How long the leader has to answer.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a stopping node tries to tell the leader. Waiting longer than a lease would gain nothing.
+/// How long a stopping node tries to release its lease. Waiting longer than a lease would gain
+/// nothing.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The node's lease.
+/// The node's lease for reading from its replica.
 #[derive(Debug)]
 pub(super) struct Lease {
     /// Read the clock while holding this lock, so that no read uses a lease that was released.
     pub(super) reader: Mutex<Reader>,
     holder: SenderId,
     length_ms: u64,
-    /// Wakes the renewals when the node switches to the ordered mode.
+    /// Wakes the renewal task when the node switches to the ordered mode.
     pub(super) activated: Notify,
     /// Cancelled when the node gives up its lease for good.
     pub(super) renewals: CancellationToken,
@@ -191,8 +192,8 @@ trait Build: Fn(&mut Reader, u64) -> Option<(Report, Option<SentRequest>)> + Syn
 
 impl<F: Fn(&mut Reader, u64) -> Option<(Report, Option<SentRequest>)> + Sync> Build for F {}
 
-/// Sends a report. Each attempt builds its own, because one from before an election would make the
-/// node look as if it lagged.
+/// Sends a report. Each attempt builds a new report, because one from before an election would make
+/// the node look as if it lagged.
 struct ReportCall<'a, B> {
     replica: &'a Replica,
     build: B,
@@ -224,15 +225,15 @@ impl<B: Build> LeaderCall for ReportCall<'_, B> {
         false
     }
 
-    fn was_handed_on(&self) -> bool {
+    fn was_forwarded(&self) -> bool {
         false
     }
 
-    async fn here(&self, until: Instant) -> Result<Self::Reply, CausedFault> {
+    async fn serve_locally(&self, until: Instant) -> Result<Self::Reply, CausedFault> {
         self.send(|request| self.replica.0.backing.serve(request, until)).await
     }
 
-    async fn there(
+    async fn forward_to(
         &self,
         address: &str,
         until: Instant,

@@ -78,7 +78,8 @@ impl Replica {
         replica
     }
 
-    /// Returns whether the node sends its requests this way, and not through the directory.
+    /// Returns whether the node sends its requests through the replica, and not through the
+    /// directory.
     pub(crate) fn is_active(&self) -> bool {
         self.0.is_active.load(Ordering::Relaxed)
     }
@@ -106,7 +107,7 @@ impl Replica {
         failure.as_ref().map_or(late, |fault| &fault.message).to_owned()
     }
 
-    /// Waits for the result of a read or a write. None can arrive once the node has stopped.
+    /// Waits for the result of a read or a write. No result can arrive once the node has stopped.
     async fn wait_for<T>(&self, result: &mut oneshot::Receiver<T>, until: Instant) -> Option<T> {
         self.0.stop.run_until_cancelled(timeout_at(until, result)).await?.ok()?.ok()
     }
@@ -125,7 +126,7 @@ impl Replica {
     }
 
     /// Records that the store has refused a request because it has not switched its mode yet.
-    fn note_switch(&self) {
+    fn record_mode_mismatch(&self) {
         let fault = CausedFault::unavailable("the cache view is changing");
         *self.0.last_failure.lock() = Some(fault);
     }

@@ -63,7 +63,7 @@ impl Replica {
             while self.0.reads.waiting.lock().is_empty() {
                 self.0.reads.submitted.notified().await;
             }
-            // Other connections may have commands that are not read yet.
+            // Other connections may have unread commands, so yield to let them join this call.
             tokio::task::yield_now().await;
             let replica = self.clone();
             let reads = self.take_reads();
@@ -106,7 +106,7 @@ impl Replica {
                 *self.0.last_failure.lock() = None;
                 return distribute(reads, items);
             }
-            Ok(_) => self.note_switch(),
+            Ok(_) => self.record_mode_mismatch(),
             Err(fault) => *self.0.last_failure.lock() = Some(fault),
         }
         if !self.is_active() {

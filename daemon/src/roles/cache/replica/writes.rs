@@ -77,7 +77,7 @@ pub(crate) enum Unfinished {
 /// A request in the outbox. If this is dropped before the results arrive, the request becomes late.
 struct Submitted<'a> {
     writes: &'a Writes,
-    /// `None` once nothing is left to do.
+    /// `None` once the request has finished or was given up.
     ticket: Option<Ticket>,
     /// Whether the request is finished without its caller even if it was not sent yet.
     outlives_caller: bool,
@@ -143,7 +143,8 @@ impl Replica {
             let unfinished = request.give_up(!must_finish || self.0.stop.is_cancelled());
             results.try_recv().map_err(|_| unfinished)?
         };
-        // The node sends its next batch meanwhile, so writes keep their order behind a dead node.
+        // The node sends its next batch meanwhile, so writes keep their order while they wait for a
+        // dead node's lease to expire.
         self.wait_until_stable(index, until).await.then_some(results).ok_or(Unfinished::Continues)
     }
 
@@ -170,7 +171,7 @@ impl Replica {
             while self.0.writes.state.lock().outbox.is_empty() {
                 self.0.writes.submitted.notified().await;
             }
-            // Other connections may have commands that are not read yet.
+            // Other connections may have unread commands, so yield to let them join this batch.
             tokio::task::yield_now().await;
             self.wait_for_eviction().await;
             let begun = Instant::now();
@@ -206,9 +207,11 @@ impl Replica {
         }
     }
 
-    /// Waits until this many callers have a write in the queue again. Busy clients write again right
-    /// after their reply, and would otherwise just miss the next batch, which halves its size. A log
-    /// entry costs as much as dozens of writes, so the wait may be as long as the last batch took.
+    /// Waits until the number of callers with a queued write has reached `callers` again.
+    ///
+    /// Busy clients write again right after their reply, and would otherwise just miss the next
+    /// batch, which halves its size. A log entry costs as much as dozens of writes, so the wait may
+    /// be as long as the last batch took.
     async fn gather(&self, callers: usize, within: Duration) {
         let writes = &self.0.writes;
         let until = Instant::now() + within;
@@ -242,7 +245,7 @@ impl Replica {
             }
             BatchResult::Closed => {
                 state.outbox.answered(&[]);
-                self.note_switch();
+                self.record_mode_mismatch();
             }
             BatchResult::Outdated => {
                 let text = "the cache has seen later writes from this node's data folder: \
@@ -265,7 +268,7 @@ impl Replica {
     }
 }
 
-/// Sends the outbox's current batch. Each copy is built just before it is sent, so that it tells
+/// Sends the outbox's current batch. Each copy is built just before it is sent, so that it records
 /// which callers have gone while there was no leader.
 struct CurrentBatch<'a>(&'a Replica);
 
@@ -301,15 +304,15 @@ impl LeaderCall for CurrentBatch<'_> {
         false
     }
 
-    fn was_handed_on(&self) -> bool {
+    fn was_forwarded(&self) -> bool {
         false
     }
 
-    async fn here(&self, until: Instant) -> Result<Self::Reply, CausedFault> {
+    async fn serve_locally(&self, until: Instant) -> Result<Self::Reply, CausedFault> {
         self.send(|request| self.0.0.backing.serve(request, until)).await
     }
 
-    async fn there(
+    async fn forward_to(
         &self,
         address: &str,
         until: Instant,

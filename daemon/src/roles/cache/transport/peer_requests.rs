@@ -12,15 +12,15 @@ use crate::roles::cache::backing::{BackingStore, RaftBacking};
 use crate::roles::cache::shared::Cache;
 
 /// Maximum time for switching to another view.
-const ADOPT: Duration = Duration::from_secs(1);
+const ADOPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Cache {
-    /// Answers another node.
+    /// Handles a request from another cache node.
     ///
     /// # Errors
-    /// `WrongCluster`: it uses another store. `Unavailable`: the request was meant for another run
-    /// of this node.
-    pub(crate) async fn asked(
+    /// `WrongCluster`: the sender uses another store. `Unavailable`: the request was meant for
+    /// another run of this node.
+    pub(crate) async fn handle_peer_request(
         &self,
         from: CacheSender,
         call: CacheCall,
@@ -41,10 +41,10 @@ impl Cache {
         }
         let node = &from.node;
         Ok(match call {
-            CacheCall::Memory(ask) => self.own_memory()?.serve(ask, until).await?.into(),
-            CacheCall::PassOn(ask) => self.own_memory()?.pass_on(&ask, until).await?.into(),
+            CacheCall::Memory(ask) => self.raft_backing()?.serve(ask, until).await?.into(),
+            CacheCall::PassOn(ask) => self.raft_backing()?.pass_on(&ask, until).await?.into(),
             CacheCall::MemoryBatch(requests) => {
-                CacheAnswer::MemoryBatch(self.own_memory()?.serve_batch(&requests, until).await?)
+                CacheAnswer::MemoryBatch(self.raft_backing()?.serve_batch(&requests, until).await?)
             }
             CacheCall::Refresh => {
                 let refreshed = tokio::time::timeout_at(until, self.refresh()).await;
@@ -53,7 +53,7 @@ impl Cache {
                 })?;
                 CacheAnswer::Renewed
             }
-            CacheCall::Prepare(view) => CacheAnswer::View(self.prepared(view).await),
+            CacheCall::Prepare(view) => CacheAnswer::View(self.switch_to_view(view).await),
             CacheCall::Open { epoch, number } => {
                 self.open_here(node, (from.incarnation, number), epoch)
             }
@@ -72,20 +72,20 @@ impl Cache {
             CacheCall::Rest(number) => {
                 shared.partial_batches.reply(shared.partial_batches.take(number)?).await
             }
-            CacheCall::Revoke { key, revocation } => self.give_back(&key, revocation).await,
+            CacheCall::Revoke { key, revocation } => self.handle_revocation(&key, revocation).await,
             CacheCall::RevokeBatch(all) => {
                 CacheAnswer::RevokeBatch(self.handle_revocation_batch(all))
             }
-            CacheCall::Reads(keys) => CacheAnswer::Reads(shared.table.reads(&keys)),
+            CacheCall::Reads(keys) => CacheAnswer::Reads(shared.table.use_counts(&keys)),
             CacheCall::Evict { epoch, keys } => self.evict_here(epoch, keys).await,
             CacheCall::Directory { key } => {
-                let (words, holders, waiting) = shared.home.look(&key);
+                let (words, holders, waiting) = shared.home.inspect(&key);
                 CacheAnswer::Directory(words, holders, waiting)
             }
         })
     }
 
-    fn own_memory(&self) -> Result<&RaftBacking, CausedFault> {
+    fn raft_backing(&self) -> Result<&RaftBacking, CausedFault> {
         match &self.shared.backing {
             BackingStore::Raft(backing) => Ok(backing),
             BackingStore::Redis(_) => {
@@ -94,16 +94,16 @@ impl Cache {
         }
     }
 
-    /// Switches to a view or a newer one, and returns the current one.
-    async fn prepared(&self, view: View) -> View {
+    /// Waits briefly for the node to adopt `view` or a newer view, and returns the current view.
+    async fn switch_to_view(&self, view: View) -> View {
         let shared = &*self.shared;
         let mut adopted = shared.adopted.subscribe();
         let epoch = view.epoch;
         if *adopted.borrow_and_update() < epoch {
-            shared.notifier.view(view);
+            shared.notifier.report_view(view);
             let adopting = adopted.wait_for(|now| *now >= epoch);
             // If it takes too long, the other node asks again.
-            drop(tokio::time::timeout(ADOPT, adopting).await);
+            drop(tokio::time::timeout(ADOPT_TIMEOUT, adopting).await);
         }
         View::clone(&shared.active.read().view)
     }

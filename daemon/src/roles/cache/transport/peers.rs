@@ -20,10 +20,10 @@ use crate::cluster::directory::OwnHello;
 use crate::cluster::shared_connection::SharedConnection;
 
 /// Maximum time for one connection attempt.
-const DIAL: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// If a node had less time than this to answer, a missing answer says nothing about the connection.
-const SILENCE: Duration = Duration::from_millis(100);
+const SILENCE_MIN: Duration = Duration::from_millis(100);
 
 /// The connection to one address.
 #[derive(Debug, Default)]
@@ -51,7 +51,7 @@ struct Shared {
 }
 
 impl Peers {
-    /// Connections of this run of this node, in this cluster or store.
+    /// Creates the connection pool for this node and incarnation. `cluster` identifies its store.
     pub fn new(
         net: Net,
         own_hello: OwnHello,
@@ -65,22 +65,22 @@ impl Peers {
         Self { shared: Arc::new(shared) }
     }
 
-    /// The network, and its clock.
+    /// Returns the network interface, which also provides the clock.
     pub fn net(&self) -> &Net {
         &self.shared.net
     }
 
-    /// Number of calls so far.
+    /// Returns the number of calls so far.
     pub fn calls(&self) -> u64 {
         self.shared.calls.load(Ordering::Relaxed)
     }
 
-    /// The store, if known.
+    /// Returns the id of the backing store, if it is known.
     pub fn store(&self) -> Option<ClusterId> {
         *self.shared.cluster.borrow()
     }
 
-    /// Calls the node at this address; `to` is the run that is meant, 0 for any.
+    /// Calls the node at `address`. `to` is the intended incarnation of that node, or 0 for any.
     ///
     /// # Errors
     /// `Unavailable`, with effect `None` if it was not sent, and `Unknown` if the answer was lost;
@@ -120,14 +120,14 @@ impl Peers {
             CallError::NotSent | CallError::Lost(_) => true,
             // If other calls were answered meanwhile, only this one was slow.
             CallError::TimedOut(limit) => {
-                limit >= SILENCE && route.answers.load(Ordering::Relaxed) == answers
+                limit >= SILENCE_MIN && route.answers.load(Ordering::Relaxed) == answers
             }
             CallError::TooLarge(_) | CallError::Unreadable(_) => false,
         };
         if is_broken {
             route.connection.discard(&connection);
         }
-        Err(self.failed(address, &error))
+        Err(self.call_fault(address, &error))
     }
 
     /// Makes sure that there is a connection, so that the next call can be sent immediately.
@@ -162,13 +162,13 @@ impl Peers {
             let opened = PeerConnection::open(&shared.net, address, &hail, within).await;
             opened.map_err(|error| error.detail)
         };
-        let dialed = Box::pin(route.connection.dial(DIAL, until, open)).await;
+        let dialed = Box::pin(route.connection.dial(CONNECT_TIMEOUT, until, open)).await;
         dialed.map_err(|why| {
             CausedFault::unavailable(format!("{} cannot reach {address}: {why}", shared.node))
         })
     }
 
-    fn failed(&self, address: &str, error: &CallError) -> CausedFault {
+    fn call_fault(&self, address: &str, error: &CallError) -> CausedFault {
         let why = format!("the request from {} to {address} failed: {error}", self.shared.node);
         let code = dsync_core::Code::Unavailable;
         if error.not_executed() {

@@ -15,17 +15,17 @@ use dsync_core::{Code, Effect};
 use dsync_ops::human::millis;
 use tokio::time::Instant;
 
-use crate::roles::cache::shared::{Cache, PAUSE, PAUSE_MAX, unexpected};
+use crate::roles::cache::shared::{Cache, PAUSE, PAUSE_MAX, unexpected_reply};
 
 /// How long a request waits for a new store to raise its format.
-const FORMING: Duration = Duration::from_secs(5);
+const FORMAT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of a command in the backing store.
 pub(crate) enum Answered {
     Done(CommandResult),
-    /// It was never sent, or it was refused: nothing was done.
+    /// The command was never sent, or it was refused: nothing was done.
     NotDone(CausedFault),
-    /// It may have been executed, or may still be.
+    /// The command may have been executed, or may still be.
     Unknown,
 }
 
@@ -45,20 +45,20 @@ impl AttemptHistory {
 }
 
 impl Cache {
-    /// Asks the backing store once.
-    pub(crate) async fn look(
+    /// Sends a query to the backing store once.
+    pub(crate) async fn query_store(
         &self,
         query: Query,
         until: Instant,
     ) -> Result<QueryResult, CausedFault> {
-        let reply = self.ask_memory(&StoreRequest::Look(query), until).await?;
-        if let StoreReply::Found(found) = reply { Ok(found) } else { Err(unexpected()) }
+        let reply = self.send_store_request(&StoreRequest::Look(query), until).await?;
+        if let StoreReply::Found(found) = reply { Ok(found) } else { Err(unexpected_reply()) }
     }
 
     /// Sends a command to the backing store until it answers, for as long as the command is
     /// `wanted` and [safe to resend](may_resend). Also returns when it was last sent, and whether
     /// earlier copies may still arrive there.
-    pub(crate) async fn command(
+    pub(crate) async fn send_command(
         &self,
         command: Command,
         wanted: impl Fn() -> bool,
@@ -66,7 +66,7 @@ impl Cache {
         self.retry_command(AttemptHistory::first_attempt(), command, wanted).await
     }
 
-    /// Like [`Self::command`], for a command that may already have been attempted in a batch.
+    /// Like [`Self::send_command`], for a command that may already have been attempted in a batch.
     pub(crate) async fn retry_command(
         &self,
         AttemptHistory { begun, is_uncertain }: AttemptHistory,
@@ -92,14 +92,14 @@ impl Cache {
             let until = Instant::now()
                 + Duration::from_millis(attempts.patience_ms)
                 + self.shared.backing.extra_commit_timeout();
-            let fault = match self.ask_memory(&req, until).await {
+            let fault = match self.send_store_request(&req, until).await {
                 Ok(StoreReply::Done(done)) if attempts.is_uncertain && leaves_doubt(&done) => {
                     return (sent, Answered::Unknown, true);
                 }
                 Ok(StoreReply::Done(done)) => {
                     return (sent, Answered::Done(done), attempts.is_uncertain);
                 }
-                Ok(_) => unexpected(),
+                Ok(_) => unexpected_reply(),
                 Err(fault) => fault,
             };
             let next = attempts.failed(&fault, millis(begun.elapsed()));
@@ -124,12 +124,13 @@ impl Cache {
         }
     }
 
-    /// A node sends none while it saves its dirty keys to leave a view.
+    /// Returns whether heartbeats are failing. Always false while the node flushes its dirty keys
+    /// to leave a view, because it sends no heartbeats then.
     fn misses_heartbeats(&self) -> bool {
         self.shared.is_store_silent.load(Ordering::Relaxed) && !self.shared.active.read().closing
     }
 
-    /// Executes a command whose repetition does no harm.
+    /// Executes a command that is safe to repeat, retrying until `until`.
     ///
     /// # Errors
     /// `Unavailable`, perhaps with an unknown effect.
@@ -138,7 +139,7 @@ impl Cache {
         command: Command,
         until: Instant,
     ) -> Result<CommandResult, CausedFault> {
-        let sending = Box::pin(self.command(command, || Instant::now() < until));
+        let sending = Box::pin(self.send_command(command, || Instant::now() < until));
         let answered = tokio::time::timeout_at(until, sending).await;
         self.answer_to_result(answered.map_or(Answered::Unknown, |(_, answered, _)| answered))
     }
@@ -163,16 +164,16 @@ impl Cache {
     /// Checks that the backing store uses at least `format`.
     ///
     /// # Errors
-    /// `Incompatible`: the upgrade is not finished. `Unavailable`: that is unknown.
+    /// `Incompatible`: the upgrade is not finished. `Unavailable`: the format is not known yet.
     pub(crate) async fn require_format(
         &self,
         format: Format,
         until: Instant,
     ) -> Result<(), CausedFault> {
         let backing = &self.shared.backing;
-        let until = until.min(Instant::now() + FORMING);
+        let until = until.min(Instant::now() + FORMAT_TIMEOUT);
         while backing.format() < format {
-            let is_settled = Box::pin(backing.is_format_settled(until)).await && self.has_view();
+            let is_settled = Box::pin(backing.is_format_settled(until)).await && self.has_lease();
             if backing.format() >= format {
                 break;
             }
@@ -191,8 +192,9 @@ impl Cache {
         Ok(())
     }
 
-    /// Whether the store has answered a heartbeat lately.
-    fn has_view(&self) -> bool {
+    /// Returns whether the node has a lease, which means that the store answered a recent
+    /// heartbeat.
+    fn has_lease(&self) -> bool {
         self.now() < self.shared.active.read().until
     }
 }

@@ -9,7 +9,7 @@ use dsync_core::queue::{Budget, Command, Query, QueryResult};
 use tokio::time::Instant;
 
 use super::RaftQueues;
-use crate::roles::proposer::TIDY_EVERY;
+use crate::roles::proposer::CLEANUP_INTERVAL;
 use crate::roles::queue::BUDGET;
 
 /// How often the leader checks whether history must be trimmed.
@@ -25,7 +25,7 @@ pub(super) struct MemoryState {
     needs_deletions: AtomicBool,
 }
 
-/// Counts a push as pending until it is dropped.
+/// A guard that counts a push as pending until the guard is dropped.
 pub(super) struct PendingPush<'a> {
     total: &'a AtomicU64,
     bytes: u64,
@@ -75,7 +75,8 @@ impl RaftQueues {
         Ok(())
     }
 
-    /// Returns the command to execute instead, if there is no memory for the error in this one.
+    /// Returns a copy of `command` without its error text, if there is no memory to store that
+    /// text.
     pub(super) fn without_error_text(
         &self,
         queue: &Name,
@@ -120,7 +121,7 @@ impl RaftQueues {
         loop {
             // Back off after slow rounds: a round writes a log entry per queue, and does not help
             // if the memory is used by a backlog.
-            tokio::time::sleep(TIDY_EVERY.max(took * 20).min(Duration::from_secs(120))).await;
+            tokio::time::sleep(CLEANUP_INTERVAL.max(took * 20).min(Duration::from_secs(120))).await;
             let begun = Instant::now();
             if self.is_memory_low()
                 && self.engine().leader_time().is_some()

@@ -44,7 +44,7 @@ pub struct RaftQueues {
     to_leader: LeaderClient<QueueState>,
     service: QueueService<Proposer<QueueState>>,
     time_of_day: Arc<TimeOfDay>,
-    /// This process has applied the log once, so it knows the active format.
+    /// Whether this process has caught up with the log once, so that it knows the active format.
     has_caught_up: Arc<AtomicBool>,
     memory: Arc<memory::MemoryState>,
 }
@@ -62,7 +62,7 @@ impl RaftQueues {
         let queues = Self { to_leader, service, time_of_day, has_caught_up, memory };
         let stop = queues.stopping();
         spawn(stop.clone().run_until_cancelled_owned(schedules::run(queues.clone())));
-        spawn(stop.clone().run_until_cancelled_owned(queues.clone().keep_clock()));
+        spawn(stop.clone().run_until_cancelled_owned(queues.clone().run_clock_sync_loop()));
         spawn(stop.clone().run_until_cancelled_owned(queues.clone().run_sweep_loop()));
         spawn(stop.clone().run_until_cancelled_owned(queues.clone().run_trim_loop()));
         spawn(
@@ -81,7 +81,7 @@ impl RaftQueues {
         }
     }
 
-    /// The Raft engine.
+    /// Returns the Raft engine.
     pub fn engine(&self) -> &Engine<QueueState> {
         self.to_leader.engine()
     }
@@ -103,14 +103,14 @@ impl RaftQueues {
         if matches!(request, QueueRequest::Clock) {
             return self.to_leader.forwarder().answer(Ok(self.clock()));
         }
-        let until = match super::admit(&request, within) {
+        let until = match super::validate_request(&request, within) {
             Ok(until) => until,
             Err(fault) => return self.to_leader.forwarder().answer(Err(fault)),
         };
         self.to_leader.call(&QueueCall { queues: self, head, request }, until).await
     }
 
-    async fn here(
+    async fn serve_locally(
         &self,
         request: &QueueRequest,
         id: u128,
@@ -136,7 +136,7 @@ impl RaftQueues {
                 let wait = Duration::from_millis(*wait_ms);
                 let smaller = self.without_error_text(queue, command);
                 let command = smaller.as_deref().unwrap_or(command);
-                let id = self.knows_once().then_some(id);
+                let id = self.supports_once().then_some(id);
                 let done = self.service.execute_command(queue, command, id, wait, until);
                 let outcome = self.while_leading(pin!(done)).await?;
                 Ok(QueueReply::Outcome { outcome, durability: Durability::Quorum })
@@ -156,7 +156,8 @@ impl RaftQueues {
         QueueReply::Clock { wall_ms: self.to_leader.forwarder().wall_ms() }
     }
 
-    /// The form of a request that the active format permits; `None`: the request as it is.
+    /// Converts a request to a form that the active format permits. Returns `None` if it needs no
+    /// conversion.
     async fn in_active_format(
         &self,
         request: &QueueRequest,
@@ -177,8 +178,8 @@ impl RaftQueues {
             .ok_or_else(|| super::needs_upgrade(request.spec()))
     }
 
-    /// Whether every node can read commands that are executed once.
-    pub(super) fn knows_once(&self) -> bool {
+    /// Returns whether all nodes support `Once` commands, which the store deduplicates.
+    pub(super) fn supports_once(&self) -> bool {
         self.engine().format().has(Rule::Once)
     }
 
@@ -222,7 +223,7 @@ impl RaftQueues {
         Err(CausedFault::unavailable("the queue audit timed out before all jobs were checked"))
     }
 
-    /// The ring: the leader is in charge of all queues.
+    /// Returns the ring, in which the leader owns all queues.
     fn ring(&self, queue: Option<&Name>) -> Ring {
         let forwarder = self.to_leader.forwarder();
         let me = forwarder.node();
@@ -251,7 +252,7 @@ impl Explains for RaftQueues {
     }
 }
 
-/// A request in progress.
+/// A queue request that is being routed to the leader.
 struct QueueCall<'a> {
     queues: &'a RaftQueues,
     head: &'a RequestHeader,
@@ -261,18 +262,19 @@ struct QueueCall<'a> {
 impl LeaderCall for QueueCall<'_> {
     type Reply = QueueReply;
 
-    /// A waiting pop may have taken jobs: [`QueueRole`](super::QueueRole) ends it.
+    /// Returns false even for a waiting pop: it may have taken jobs, so
+    /// [`QueueRole`](super::QueueRole) ends it at shutdown.
     fn is_long_poll(&self) -> bool {
         false
     }
 
-    fn was_handed_on(&self) -> bool {
+    fn was_forwarded(&self) -> bool {
         self.head.hops > 0
     }
 
     fn known_for(&self) -> Duration {
         match &self.request {
-            QueueRequest::Do { command, .. } => super::known_for(command, self.queues.knows_once()),
+            QueueRequest::Do { command, .. } => super::known_for(command, self.queues.supports_once()),
             QueueRequest::Read(_)
             | QueueRequest::Ring { .. }
             | QueueRequest::Schedule { .. }
@@ -282,11 +284,11 @@ impl LeaderCall for QueueCall<'_> {
         }
     }
 
-    async fn here(&self, until: Instant) -> Result<QueueReply, CausedFault> {
-        self.queues.here(&self.request, self.head.request_id, until).await
+    async fn serve_locally(&self, until: Instant) -> Result<QueueReply, CausedFault> {
+        self.queues.serve_locally(&self.request, self.head.request_id, until).await
     }
 
-    async fn there(
+    async fn forward_to(
         &self,
         address: &str,
         until: Instant,

@@ -1,4 +1,4 @@
-//! The queue machine for the Raft engine.
+//! Adapts the queue state machine to the Raft engine.
 
 use std::io;
 
@@ -19,9 +19,10 @@ use crate::telemetry::Metrics;
 
 /// The extra weight in a batch of each job that a command takes or moves: applying an entry blocks
 /// other requests, and a thousand pops of a thousand jobs each are few bytes but much work.
-const MOVED: usize = 32;
-/// More jobs and answers than these are dropped by a thread of their own: that takes longer than a command may.
-const DROPPED_HERE: usize = 10_000;
+const MOVED_JOB_WEIGHT: usize = 32;
+/// Maximum number of discarded jobs and answers that are freed inline. More are freed on a separate
+/// thread, because that would block commands for too long.
+const INLINE_DROP_MAX: usize = 10_000;
 /// How many queues one log entry trims to make room for a restore.
 const TRIMS_PER_ENTRY: usize = 8;
 
@@ -41,7 +42,7 @@ impl Default for QueueState {
 }
 
 impl QueueState {
-    /// A state without queues.
+    /// Creates a state without queues.
     pub fn new() -> Self {
         Self {
             machine: QueueMachine::new(),
@@ -50,7 +51,7 @@ impl QueueState {
         }
     }
 
-    fn tell_deadline(&self) {
+    fn publish_deadline(&self) {
         let deadline = self.machine.next_deadline();
         self.deadline.send_if_modified(|known| {
             let changed = *known != deadline;
@@ -72,13 +73,13 @@ impl Machine for QueueState {
     fn apply(&mut self, at: LogPosition, batch: Batch) -> Applied {
         let mut applied = self.machine.apply(at, &batch);
         let dropped = std::mem::take(&mut applied.dropped);
-        if dropped.iter().map(Dropped::records).sum::<usize>() > DROPPED_HERE {
+        if dropped.iter().map(Dropped::records).sum::<usize>() > INLINE_DROP_MAX {
             std::thread::spawn(move || drop(dropped));
         }
         for queue in &applied.woken {
             self.waiting.wake(queue, self.machine.ready(queue));
         }
-        self.tell_deadline();
+        self.publish_deadline();
         applied
     }
 
@@ -134,7 +135,7 @@ impl Machine for QueueState {
 
     fn replace(&mut self, _: u64, machine: QueueMachine) -> QueueMachine {
         let former = std::mem::replace(&mut self.machine, machine);
-        self.tell_deadline();
+        self.publish_deadline();
         self.waiting.wake_all();
         former
     }
@@ -160,10 +161,10 @@ impl Batched for QueueState {
     fn size(request: &Request) -> usize {
         let command = &request.command;
         let moved = command.touches().saturating_sub(command.items());
-        command.size() + request.queue.as_str().len() + moved * MOVED
+        command.size() + request.queue.as_str().len() + moved * MOVED_JOB_WEIGHT
     }
 
-    fn place(request: &Request) -> (Priority, OrderKey) {
+    fn queue_position(request: &Request) -> (Priority, OrderKey) {
         (request.command.spec().priority, request.command.order_key())
     }
 
@@ -194,11 +195,11 @@ mod tests {
 
     use super::*;
 
-    /// After so many bytes an entry takes no further command.
+    /// The size in bytes at which a log entry is full.
     const ENTRY: usize = 256 * 1024;
 
     #[test]
-    fn an_entry_moves_few_jobs_however_short_its_commands_are() {
+    fn jobs_per_log_entry_are_bounded_even_if_commands_are_small() {
         let size = |max| {
             let queue = Name::parse("queue", "q").unwrap();
             let consumer = Name::parse("consumer", "w").unwrap();

@@ -1,5 +1,7 @@
-//! The time of day with Raft: the leader attends to all schedules, and keeps the difference between
-//! the time of day and cluster time in the log, by which jobs are due that were pushed for an instant.
+//! Wall-clock time with Raft.
+//!
+//! The leader runs all schedules, and records the offset between wall-clock time and cluster time
+//! in the log. Jobs that were pushed for an absolute time become due according to that offset.
 
 use std::time::Duration;
 
@@ -18,14 +20,15 @@ use crate::roles::queue::schedules::ScheduleHost;
 use crate::roles::queue::serve::QueueService;
 use crate::roles::queue::time_of_day::{OtherClocks, Reading, TimeOfDay, clock_of_node};
 
-/// The offset in the log is renewed if it is off by more.
+/// The clock offset in the log is updated when its error exceeds this value.
 const OFFSET_ERROR_MAX_MS: u64 = 200;
-/// Time between two checks of the offset.
+/// Interval between checks of the clock offset.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl RaftQueues {
-    /// Keeps the offset right while jobs depend on it. Cluster time stands still without a leader.
-    pub(super) async fn keep_clock(self) {
+    /// Keeps the clock offset accurate while jobs depend on it. The offset drifts because cluster
+    /// time stops while there is no leader.
+    pub(super) async fn run_clock_sync_loop(self) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let leads = self.engine().leader_time().is_some();
@@ -41,7 +44,7 @@ impl RaftQueues {
         }
     }
 
-    /// Renews the offset in the log, if it is off.
+    /// Writes the current clock offset to the log, if the logged offset is too inaccurate.
     pub(super) async fn set_clock(&self, until: Instant) -> Result<(), CausedFault> {
         let now_ms = self.time_of_day.now_ms(self).await?;
         let deposed = || read_fault(ProposeError::NotLeader);
@@ -104,6 +107,6 @@ impl ScheduleHost for RaftQueues {
         self.engine().peek(|state| state.machine.alarms().take(max).map(own).collect())
     }
 
-    /// The machine always has the current alarms.
-    fn attended(&self, _: &Name) {}
+    /// Does nothing, because the state machine always has the current alarms.
+    fn refresh_alarm(&self, _: &Name) {}
 }

@@ -1,10 +1,12 @@
-//! When the schedules of queues need attention, as far as this node has heard.
+//! Tracks the *alarm* of each queue: the time at which its next schedule is due, as last reported
+//! to this node.
 
 use std::collections::{BTreeSet, HashMap};
 
 use dsync_core::protocol::name::Name;
 
-/// An alarm may be too early, which costs a look, but never too late.
+/// The next due time of each queue's schedules. An alarm may be early, which only costs a check,
+/// but is never late.
 #[derive(Debug, Default)]
 pub(super) struct Alarms {
     by_queue: HashMap<Name, u64>,
@@ -12,8 +14,9 @@ pub(super) struct Alarms {
 }
 
 impl Alarms {
-    /// Notes the alarm in the result of a call. Results come in any order, so the earliest counts.
-    pub(super) fn hear(&mut self, queue: &Name, at_ms: u64) {
+    /// Records the alarm from a script result. Results arrive in any order, so the earliest alarm
+    /// is kept.
+    pub(super) fn record(&mut self, queue: &Name, at_ms: u64) {
         if self.by_queue.get(queue).is_none_or(|known| at_ms < *known) {
             self.forget(queue);
             self.by_queue.insert(queue.clone(), at_ms);
@@ -27,7 +30,7 @@ impl Alarms {
         }
     }
 
-    /// The earliest ones.
+    /// Returns the `max` earliest alarms.
     pub(super) fn first(&self, max: usize) -> Vec<(u64, Name)> {
         self.by_time.iter().take(max).cloned().collect()
     }

@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_is_not_sent_when_redis_may_have_forgotten_its_repetition() {
+    fn once_command_is_rejected_if_redis_may_no_longer_deduplicate_it() {
         let queue = Name::parse("queue", "q").unwrap();
         let submitted = Instant::now();
         let refusal = |command: Command, waited: Duration| {

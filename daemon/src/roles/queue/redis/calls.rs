@@ -1,4 +1,4 @@
-//! The calls of the script that carry out one batch of commands.
+//! Makes the script calls that execute one batch of commands.
 
 use dsync::api::Durability;
 use dsync_core::protocol::error::CausedFault;
@@ -11,8 +11,8 @@ use tokio::time::Instant;
 use super::dispatch::Inner;
 use crate::store::redis::Written;
 
-/// The first and the last call of a batch that waits for a durability. Both are confirmed, for the
-/// connection may have been replaced in between.
+/// The first and last script calls of a batch that requires durability. Both must be confirmed,
+/// because the connection may have been replaced in between.
 #[derive(Debug, Default)]
 pub(super) struct Confirmation {
     first: Option<Written>,
@@ -20,7 +20,8 @@ pub(super) struct Confirmation {
 }
 
 impl Confirmation {
-    /// The durability that all calls have reached; `None`: none was waited for.
+    /// Waits for the durability that the calls have reached. Returns `None` if none was requested,
+    /// or if the first and last calls differ.
     pub(super) async fn reached(self) -> Option<Durability> {
         let first = self.first?.reached();
         let Some(last) = self.last else { return Some(first.await) };
@@ -29,7 +30,7 @@ impl Confirmation {
     }
 }
 
-/// Calls the script with these commands, again as long as it leaves some for the next call.
+/// Executes `commands`, calling the script repeatedly until it has finished all of them.
 pub(super) async fn execute_command(
     inner: &Inner,
     queue: &Name,
@@ -53,7 +54,7 @@ pub(super) async fn execute_command(
         } else {
             confirmation.last = written;
         }
-        let done = calls.read(reply).map_err(|why| nonsense(&why))?;
+        let done = calls.read(reply).map_err(|why| unexpected_reply_fault(&why))?;
         inner.clocks.record_time(queue, done.now_ms);
         if !done.again {
             return Ok((done, confirmation));
@@ -76,15 +77,15 @@ async fn send(
     Ok((inner.link.run(&inner.script, call).await?, None))
 }
 
-/// Whether the answers that a call has stored may take much memory: they have jobs in them, or the
-/// queue is busy. Others are not worth a call to free them.
+/// Returns whether the answers that a call has stored may use much memory, because they contain
+/// jobs or the queue is busy. Smaller answers are not worth an extra call to free them.
 pub(super) fn stores_large_replies(commands: &[Command], gave_jobs: bool) -> bool {
     let once = |command: &Command| matches!(command, Command::Once { .. });
     (gave_jobs || commands.len() > 1) && commands.iter().any(once)
 }
 
-/// Average size of the popped jobs, if any.
-pub(super) fn average(outcomes: &[Outcome]) -> Option<usize> {
+/// Returns the average payload size of the popped jobs, if there are any.
+pub(super) fn average_job_size(outcomes: &[Outcome]) -> Option<usize> {
     let popped = outcomes.iter().filter_map(|outcome| {
         if let Outcome::Popped(popped) = outcome { Some(&popped.jobs) } else { None }
     });
@@ -93,7 +94,7 @@ pub(super) fn average(outcomes: &[Outcome]) -> Option<usize> {
     bytes.checked_div(count)
 }
 
-fn nonsense(why: &str) -> CausedFault {
+fn unexpected_reply_fault(why: &str) -> CausedFault {
     tracing::error!("{why}");
     let text = format!("Redis sent an unexpected reply: {why}");
     CausedFault { effect: Effect::Unknown, ..CausedFault::new(Code::Internal, text) }

@@ -49,10 +49,10 @@ async fn give_back(
     }
 }
 
-/// Settles deliveries; `None`: the command does not settle any. A call that has moved enough leaves
-/// the remaining receipts unanswered and unchanged.
+/// Settles deliveries in chunks. Returns `None` if the command settles none. A call that has moved
+/// enough leaves the remaining receipts unanswered and unchanged.
 ///
-/// Jobs return to the head of the queue, so the last ones go first: then all are in their order.
+/// Jobs return to the head of the queue, so the last chunk is sent first to preserve their order.
 async fn settle(
     dispatch: &Dispatch,
     queue: &Name,

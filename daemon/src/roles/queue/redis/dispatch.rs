@@ -1,5 +1,5 @@
-//! One dispatcher for each queue in use: while one call of the script is in progress, the next one
-//! fills. It also wakes waiting consumers, and checks the queue when a job or lease is due.
+//! Runs a dispatcher for each queue in use. It batches commands while a script call is in flight,
+//! wakes waiting consumers, and checks the queue when a job or lease is due.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::alarms::Alarms;
 use super::backlog::{BACKLOG, Backlog, CommandResult, Job, Window, backlog_full_fault};
-use super::calls::{Confirmation, average, execute_command, stores_large_replies};
+use super::calls::{Confirmation, average_job_size, execute_command, stores_large_replies};
 use super::clocks::Clocks;
 use crate::roles::queue::waiting::Waiting;
 use crate::store::redis::{RedisLink, Script};
@@ -29,15 +29,15 @@ use crate::telemetry::Metrics;
 
 /// Maximum number of calls in progress for one queue.
 const IN_FLIGHT: usize = 2;
-/// Waiting consumers check again after this time, even without a notification.
-const SAFETY: Duration = Duration::from_secs(1);
+/// Interval at which a queue with waiting consumers is checked even without a notification.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A dispatcher ends after this time without use.
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause after a failed check, if consumers are waiting.
-const AGAIN: Duration = Duration::from_millis(200);
-/// Maximum pause if none are waiting: a node may be in charge of thousands of queues while Redis is
-/// down.
-const AGAIN_MAX: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Maximum pause after a failed check if no consumers are waiting. A node may own thousands of
+/// queues while Redis is down.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// A batch of commands that is ready to be sent, with its [`Window`] permit.
 type Admitted = (Vec<Job>, Option<OwnedSemaphorePermit>);
@@ -123,7 +123,7 @@ impl Dispatch {
         let size = command.size();
         let submitted = Instant::now();
         let job = Job { command, size, durability, submitted, deadline, reply };
-        self.ask(queue, DispatchRequest::Do(job))?;
+        self.send_request(queue, DispatchRequest::Do(job))?;
         answer.await.unwrap_or_else(|_| {
             Err(CausedFault::unknown(
                 "the task that sends commands to Redis stopped without a reply",
@@ -134,11 +134,11 @@ impl Dispatch {
     /// Checks a queue, and continues as long as it has pending leases, delays or expiring jobs.
     pub(super) fn check_deadlines(&self, queue: &Name) {
         // If the channel is full, the dispatcher checks all the time anyway.
-        drop(self.ask(queue, DispatchRequest::Look));
+        drop(self.send_request(queue, DispatchRequest::Look));
     }
 
-    /// Another node changed the queue: checks it if consumers wait here.
-    pub(super) fn look(&self, queue: &Name) {
+    /// Checks a queue that another node has changed, if this node has a dispatcher for it.
+    pub(super) fn check_if_active(&self, queue: &Name) {
         let used = self.inner.queues.lock().get(queue).cloned();
         if let Some(used) = used {
             // If the channel is full, the dispatcher checks all the time anyway.
@@ -146,7 +146,7 @@ impl Dispatch {
         }
     }
 
-    /// The alarms that the calls have told.
+    /// Returns the schedule alarms that script calls have reported.
     pub(super) fn alarms(&self) -> &Mutex<Alarms> {
         &self.inner.alarms
     }
@@ -155,13 +155,13 @@ impl Dispatch {
         &self.inner.link
     }
 
-    fn ask(&self, queue: &Name, request: DispatchRequest) -> Result<(), CausedFault> {
+    fn send_request(&self, queue: &Name, request: DispatchRequest) -> Result<(), CausedFault> {
         let mut queues = self.inner.queues.lock();
         let request = match queues.get(queue) {
             None => request,
             Some(used) => match used.try_send(request) {
                 Ok(()) => return Ok(()),
-                // It ended because it was idle.
+                // The dispatcher has exited because it was idle.
                 Err(mpsc::error::TrySendError::Closed(request)) => request,
                 Err(mpsc::error::TrySendError::Full(_)) => {
                     return Err(backlog_full_fault(queue));
@@ -180,13 +180,13 @@ impl Dispatch {
 
 /// The result of a call.
 enum CallResult {
-    /// It succeeded; `looked`: it was a check without commands.
+    /// The call succeeded. `looked` is true if it was a check without commands.
     Done {
         done: ScriptResult,
         looked: bool,
         /// Average size of a delivered job.
         each: Option<usize>,
-        /// It has stored answers that are worth freeing in time.
+        /// Whether the call stored answers that are large enough to free as soon as they expire.
         kept: bool,
     },
     Failed,
@@ -242,7 +242,7 @@ impl Task {
         // it.
         let mut held = FuturesUnordered::new();
         loop {
-            if in_flight.len() < IN_FLIGHT && !self.closed && self.look_is_due() {
+            if in_flight.len() < IN_FLIGHT && !self.closed && self.is_check_due() {
                 self.look = false;
                 self.due = None;
                 self.looked = Instant::now();
@@ -268,17 +268,18 @@ impl Task {
             let wake = self.wake_at();
             tokio::select! {
                 biased;
-                Some(result) = in_flight.next(), if !in_flight.is_empty() => self.hear(result),
+                Some(result) = in_flight.next(), if !in_flight.is_empty() => self.handle_result(result),
                 Some(admitted) = held.next(), if !held.is_empty() => in_flight.push(self.call(admitted)),
                 Some((result, unconfirmed)) = writing.next(), if !writing.is_empty() => {
-                    self.hear(result);
+                    self.handle_result(result);
                     confirming.extend(unconfirmed.map(Unconfirmed::confirm));
                 }
                 Some(()) = confirming.next(), if !confirming.is_empty() => {}
                 request = self.asks.recv(), if !self.closed => match request {
                     Some(request) => {
                         self.accept_request(request);
-                        // A pop that came with an ack has a task of its own, and is a step behind.
+                        // Yield, so that a pop sent with an ack can catch up: it runs in its own
+                        // task.
                         tokio::task::yield_now().await;
                         self.drain_requests();
                     }
@@ -331,22 +332,22 @@ impl Task {
         self.inner.waiting.is_awaited(&self.queue)
     }
 
-    fn look_is_due(&self) -> bool {
+    fn is_check_due(&self) -> bool {
         let now = Instant::now();
-        let safety = self.is_awaited() && now >= self.looked + SAFETY;
+        let safety = self.is_awaited() && now >= self.looked + RECHECK_INTERVAL;
         self.look || safety || self.due.is_some_and(|due| due <= now)
     }
 
     fn wake_at(&self) -> Instant {
-        let awaited = self.is_awaited().then(|| self.looked + SAFETY);
-        let next = self.due.into_iter().chain(awaited).min().unwrap_or(self.used + IDLE);
+        let awaited = self.is_awaited().then(|| self.looked + RECHECK_INTERVAL);
+        let next = self.due.into_iter().chain(awaited).min().unwrap_or(self.used + IDLE_TIMEOUT);
         // Leave a pause, so that requests that are due are handled first.
         next.max(Instant::now() + Duration::from_millis(1))
     }
 
-    /// Whether the queue is unused and nothing is pending.
+    /// Returns whether the queue is unused and nothing is pending.
     fn is_idle(&self) -> bool {
-        self.used.elapsed() >= IDLE && self.due.is_none() && !self.look && !self.is_awaited()
+        self.used.elapsed() >= IDLE_TIMEOUT && self.due.is_none() && !self.look && !self.is_awaited()
     }
 
     fn accept_request(&mut self, request: DispatchRequest) {
@@ -365,16 +366,16 @@ impl Task {
         }
     }
 
-    fn hear(&mut self, result: CallResult) {
+    fn handle_result(&mut self, result: CallResult) {
         let CallResult::Done { done, looked, each, kept } = result else {
-            let longer = AGAIN.saturating_mul(1 << self.failed.min(8)).min(AGAIN_MAX);
+            let longer = RETRY_PAUSE.saturating_mul(1 << self.failed.min(8)).min(RETRY_PAUSE_MAX);
             self.failed = self.failed.saturating_add(1);
-            self.due = Some(Instant::now() + if self.is_awaited() { AGAIN } else { longer });
+            self.due = Some(Instant::now() + if self.is_awaited() { RETRY_PAUSE } else { longer });
             return;
         };
         self.failed = 0;
         if let Some(at_ms) = done.alarm_ms {
-            self.inner.alarms.lock().hear(&self.queue, at_ms);
+            self.inner.alarms.lock().record(&self.queue, at_ms);
         }
         self.each = each.unwrap_or(self.each);
         self.inner.metrics.happened(&done.happened);
@@ -400,8 +401,8 @@ async fn call(inner: Arc<Inner>, queue: Name, jobs: Vec<Job>) -> CallResult {
     match execute_command(&inner, &queue, &commands, deadline, None).await {
         Ok((mut done, _)) => {
             let outcomes: Vec<Outcome> = done.outcomes.drain(..).collect();
-            let each = average(&outcomes);
-            tell(replies, answers(&inner, &commands, outcomes, done.full), inner.link.plain());
+            let each = average_job_size(&outcomes);
+            send_replies(replies, build_answers(&inner, &commands, outcomes, done.full), inner.link.plain());
             CallResult::Done {
                 done,
                 looked,
@@ -409,7 +410,7 @@ async fn call(inner: Arc<Inner>, queue: Name, jobs: Vec<Job>) -> CallResult {
                 kept: stores_large_replies(&commands, each.is_some()),
             }
         }
-        Err(fault) => refuse(replies, &fault),
+        Err(fault) => send_error(replies, &fault),
     }
 }
 
@@ -424,7 +425,7 @@ struct Unconfirmed {
 impl Unconfirmed {
     async fn confirm(self) {
         let reached = self.written.reached().await.unwrap_or_else(|| self.inner.link.plain());
-        tell(self.replies, self.outcomes, reached);
+        send_replies(self.replies, self.outcomes, reached);
     }
 }
 
@@ -440,7 +441,7 @@ async fn write(
     match execute_command(&inner, &queue, &commands, None, wanted).await {
         Ok((mut done, written)) => {
             let outcomes = std::mem::take(&mut done.outcomes);
-            let outcomes = answers(&inner, &commands, outcomes, done.full);
+            let outcomes = build_answers(&inner, &commands, outcomes, done.full);
             let unconfirmed = Unconfirmed { inner, written, outcomes, replies };
             (
                 CallResult::Done {
@@ -452,7 +453,7 @@ async fn write(
                 Some(unconfirmed),
             )
         }
-        Err(fault) => (refuse(replies, &fault), None),
+        Err(fault) => (send_error(replies, &fault), None),
     }
 }
 
@@ -465,8 +466,8 @@ fn split(jobs: Vec<Job>) -> (Vec<Command>, Replies) {
     timely.map(|job| (job.command, job.reply)).unzip()
 }
 
-/// The answer for each command. If Redis is full, pushes are refused.
-fn answers(
+/// Returns the answer to each command. If Redis is full, refused pushes get an out-of-memory error.
+fn build_answers(
     inner: &Inner,
     commands: &[Command],
     outcomes: Vec<Outcome>,
@@ -483,14 +484,14 @@ fn answers(
     commands.iter().zip(outcomes).map(answer).collect()
 }
 
-/// If the caller is gone, it repeats the command or its lease ends, so nothing is lost.
-fn tell(replies: Replies, outcomes: Vec<Result<Outcome, CausedFault>>, reached: Durability) {
+/// Sends each outcome to its caller. A caller that has gone will retry, or its lease will expire.
+fn send_replies(replies: Replies, outcomes: Vec<Result<Outcome, CausedFault>>, reached: Durability) {
     for (reply, outcome) in replies.into_iter().zip(outcomes) {
         drop(reply.send(outcome.map(|outcome| (outcome, reached))));
     }
 }
 
-fn refuse(replies: Replies, fault: &CausedFault) -> CallResult {
+fn send_error(replies: Replies, fault: &CausedFault) -> CallResult {
     for reply in replies {
         drop(reply.send(Err(fault.clone())));
     }

@@ -20,10 +20,10 @@ use crate::store::redis::{RedisLink, Script};
 use crate::task::spawn;
 
 /// Time between two heartbeats.
-const BEAT: Duration = Duration::from_secs(1);
-/// How long after a change consumers may still wait at the wrong node.
-const UNSETTLED: Duration = Duration::from_secs(5);
-/// How long a name that is in use is tried again: its last user may have just died.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// How long after a change of the ring consumers may still be waiting at the previous owner.
+const SETTLE_TIME: Duration = Duration::from_secs(5);
+/// How long to retry joining under a name that is in use, because its last user may have just died.
 const NAME_RETRY_TIMEOUT: Duration = Duration::from_millis(3_500);
 
 /// The live nodes, as this one sees them.
@@ -35,7 +35,7 @@ pub(super) struct View {
     since: Instant,
 }
 
-/// This node as a member.
+/// The identity that this node reports in its heartbeats.
 #[derive(Debug, Clone)]
 pub(super) struct LocalMember {
     pub(super) node: Name,
@@ -78,13 +78,13 @@ impl Members {
             left: Arc::default(),
         };
         let until = Instant::now() + NAME_RETRY_TIMEOUT;
-        while members.beat().await.is_ok() {
+        while members.send_heartbeat().await.is_ok() {
             let Some(other) = members.name_conflict.lock().clone() else { break };
             if Instant::now() >= until {
                 let fix = other.what.fix.clone().map(|fix| Fix::start(fix.action));
                 return Err(Explanation { fix, ..other.what });
             }
-            tokio::time::sleep(BEAT / 4).await;
+            tokio::time::sleep(HEARTBEAT_INTERVAL / 4).await;
         }
         spawn(members.clone().send_heartbeats());
         Ok(members)
@@ -95,14 +95,14 @@ impl Members {
         stop.run_until_cancelled(async {
             loop {
                 tokio::select! {
-                    () = tokio::time::sleep(BEAT) => {}
+                    () = tokio::time::sleep(HEARTBEAT_INTERVAL) => {}
                     // A store that is available again may not know this node any more.
                     () = self.link.changed() => {}
                 }
-                let beaten = self.beat().await;
+                let beaten = self.send_heartbeat().await;
                 // The link itself reports if Redis cannot be reached.
                 if self.link.problem().is_none() {
-                    self.note(beaten.err());
+                    self.record_write_refusal(beaten.err());
                 }
             }
         })
@@ -110,7 +110,7 @@ impl Members {
     }
 
     /// Logs once that Redis accepts no writes, or accepts them again.
-    fn note(&self, refused: Option<CausedFault>) {
+    fn record_write_refusal(&self, refused: Option<CausedFault>) {
         let before = std::mem::replace(&mut *self.refused.lock(), refused.clone());
         match refused {
             Some(why) if before.as_ref() != Some(&why) => {
@@ -121,24 +121,24 @@ impl Members {
         }
     }
 
-    /// Why Redis, which is reachable, accepts no writes.
+    /// Returns why Redis refuses writes although it is reachable.
     pub(super) fn write_refusal(&self) -> Option<CausedFault> {
         self.refused.lock().clone()
     }
 
-    async fn beat(&self) -> Result<(), CausedFault> {
+    async fn send_heartbeat(&self) -> Result<(), CausedFault> {
         let me = &*self.me;
         let left = self.left.load(Ordering::Relaxed);
         let call = encode_beat(&me.node, me.incarnation, &me.address, left);
         let reply = self.link.run(&self.script, &call).await?;
         match decode_beats(reply) {
-            Ok(beats) => self.hear(beats),
+            Ok(beats) => self.update_view(beats),
             Err(why) => tracing::error!("{why}"),
         }
         Ok(())
     }
 
-    fn hear(&self, beats: Vec<Heartbeat>) {
+    fn update_view(&self, beats: Vec<Heartbeat>) {
         let me = &*self.me;
         let other = beats.iter().find(|b| b.forbids(&me.node, me.incarnation, &me.address));
         *self.name_conflict.lock() =
@@ -172,20 +172,20 @@ impl Members {
     pub(super) async fn leave(&self) {
         self.left.store(true, Ordering::Relaxed);
         // If this fails, they take over when the last heartbeat is too old.
-        drop(self.beat().await);
+        drop(self.send_heartbeat().await);
     }
 
-    /// The text of the problem if another process uses this node's name.
+    /// Returns a problem if another process uses this node's name.
     pub(super) fn name_conflict(&self) -> Option<Problem> {
         self.name_conflict.lock().clone()
     }
 
-    /// The current view, with notifications when a node joins, leaves or has restarted.
-    pub(super) fn follow(&self) -> watch::Receiver<View> {
+    /// Returns a receiver for the view, which is notified when a node joins, leaves or restarts.
+    pub(super) fn watch_view(&self) -> watch::Receiver<View> {
         self.view.subscribe()
     }
 
-    /// Name and address of the node in charge of a partition, if it is another one.
+    /// Returns the name and address of a partition's owner, unless that is this node.
     pub(super) fn owner_elsewhere(&self, partition: u8) -> Option<(Name, String)> {
         let view = self.view.borrow();
         let owner = view.assignment.owner(partition)?;
@@ -196,15 +196,15 @@ impl Members {
         Some((owner.clone(), beat.address.clone()))
     }
 
-    /// The node in charge of a partition.
+    /// Returns the node in charge of a partition.
     pub(super) fn owner(&self, partition: u8) -> Option<Name> {
         self.view.borrow().assignment.owner(partition).cloned()
     }
 
-    /// Whether consumers may wait for queues of this partition at another node.
+    /// Returns whether consumers may wait for queues of this partition at another node.
     pub(super) fn is_shared(&self, partition: u8) -> bool {
         let view = self.view.borrow();
         let mine = view.assignment.owner(partition) == Some(&self.me.node);
-        view.live.len() > 1 && (!mine || view.since.elapsed() < UNSETTLED)
+        view.live.len() > 1 && (!mine || view.since.elapsed() < SETTLE_TIME)
     }
 }

@@ -34,7 +34,7 @@ pub(super) struct LastTrim {
     /// Whether Redis had refused a push. Dead letters are deleted only then, so a
     /// periodic round does not show that there is nothing to free.
     was_for_push: bool,
-    /// What uses the most memory in the queues, or `None` if their jobs use only a small part of
+    /// The largest use of memory in the queues, or `None` if their jobs use only a small part of
     /// Redis's memory.
     largest: Option<LargestUse>,
     /// The result of [`Budget::only_full_queue`].
@@ -110,7 +110,8 @@ impl RedisQueues {
         spawn(async move { this.last_trim.lock().await.idle_until = None });
     }
 
-    /// Returns the command to execute instead, if there is no memory for the error in this one.
+    /// Returns a copy of `pending` without its error text, if there is no memory to store that
+    /// text.
     pub(super) fn without_error_text(&self, pending: &PendingCommand) -> Option<PendingCommand> {
         self.redis_memory().filter(|(used, budget)| !budget.redis_keeps_errors(*used))?;
         let command = pending.command.with_error_class_only()?;

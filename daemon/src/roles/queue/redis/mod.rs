@@ -54,10 +54,10 @@ const ATTEMPT: Duration = Duration::from_millis(300);
 /// node serves it.
 const OWNER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before the queues are listed again if Redis could not be reached.
-const AGAIN: Duration = Duration::from_secs(1);
-/// How long after its start a node holds pushes and pops back until a new store has raised its format.
-/// That does not happen while a node is missing, and until then no queue has defaults.
-const FIRST_RAISE: Duration = Duration::from_secs(4);
+const RELIST_PAUSE: Duration = Duration::from_secs(1);
+/// How long after startup a node delays pushes and pops until a new store has raised its format.
+/// The store does not do so while a node is missing, and until then no queue has defaults.
+const INITIAL_UPGRADE_WAIT: Duration = Duration::from_secs(4);
 /// Number of queues that are checked together, with a pause after them, so that others can use
 /// Redis too.
 const MAINTAIN_BATCH: usize = 100;
@@ -83,16 +83,16 @@ pub struct RedisQueues {
 /// The identity of the node.
 #[derive(Debug)]
 pub struct NodeIdentity {
-    /// NODE_ID.
+    /// The node's name, from `NODE_ID`.
     pub node: Name,
-    /// Number of its start.
+    /// A number that identifies this run of the node.
     pub incarnation: u64,
-    /// Its address for other nodes.
+    /// The address at which other nodes reach this node.
     pub address: String,
 }
 
 impl RedisQueues {
-    /// Starts the role on a link. Pops stop waiting with `stopping`.
+    /// Starts the role on a Redis connection. Pops stop waiting when `stopping` is cancelled.
     ///
     /// # Errors
     /// Another process uses this node's name; the text names it.
@@ -111,7 +111,7 @@ impl RedisQueues {
         let shared = move |queue: &Name| ring.is_shared(partition_of(queue));
         let dispatch =
             Dispatch::new(link.clone(), waiting.clone(), Arc::clone(&metrics), Box::new(shared));
-        spawn(hear_wakes(link.clone(), dispatch.clone()));
+        spawn(forward_wakeups(link.clone(), dispatch.clone()));
         let queues = Self {
             service: QueueService::new(dispatch, waiting, metrics),
             members,
@@ -136,7 +136,7 @@ impl RedisQueues {
     /// delays and lifetimes end in time and their schedules fire, even if nobody uses them. After a
     /// new connection Redis may have other data, and a node that has restarted has lost its alarms.
     async fn maintain(self) {
-        let mut view = self.members.follow();
+        let mut view = self.members.watch_view();
         let stop = self.link.stopped().clone();
         stop.run_until_cancelled(async {
             loop {
@@ -145,7 +145,7 @@ impl RedisQueues {
                     let checked = self.check_deadlines().await;
                     tokio::select! {
                         changed = view.changed() => changed.is_ok(),
-                        () = tokio::time::sleep(AGAIN), if checked.is_err() => true,
+                        () = tokio::time::sleep(RELIST_PAUSE), if checked.is_err() => true,
                     }
                 };
                 tokio::select! {
@@ -184,7 +184,7 @@ impl RedisQueues {
         }
     }
 
-    /// Why Redis, which is reachable, accepts no writes.
+    /// Returns why Redis refuses writes although it is reachable.
     pub(super) fn write_refusal(&self) -> Option<CausedFault> {
         self.members.write_refusal().filter(|_| self.link.problem().is_none())
     }
@@ -204,14 +204,14 @@ impl RedisQueues {
             .collect()
     }
 
-    /// The id of the store, once it is known.
+    /// Returns the id of the store, once it is known.
     pub fn cluster(&self) -> watch::Receiver<Option<ClusterId>> {
         self.link.cluster()
     }
 
-    /// Addresses of the queue nodes with recent heartbeats.
+    /// Returns the addresses of the queue nodes with recent heartbeats.
     pub fn addresses(&self) -> BTreeSet<String> {
-        let view = self.members.follow();
+        let view = self.members.watch_view();
         view.borrow().beats.iter().map(|beat| beat.address.clone()).collect()
     }
 
@@ -226,7 +226,7 @@ impl RedisQueues {
         request: QueueRequest,
         within: Duration,
     ) -> NodeAnswer<QueueReply> {
-        let until = match super::admit(&request, within) {
+        let until = match super::validate_request(&request, within) {
             Ok(until) => answer_by(until),
             Err(fault) => return self.forwarder.answer(Err(fault)),
         };
@@ -292,7 +292,7 @@ impl RedisQueues {
         let begun = Instant::now();
         let mut memory_refusal = None;
         let mut unknown =
-            UnknownOutcome::new(super::known_for(&pending.command, self.knows_once()));
+            UnknownOutcome::new(super::known_for(&pending.command, self.supports_once()));
         let mut replacement = self.without_error_text(pending).map(Box::new);
         loop {
             let sent = begun.elapsed();
@@ -304,11 +304,11 @@ impl RedisQueues {
                     let sent = Box::pin(handing_on).await;
                     let silent =
                         || CausedFault::unknown(format!("node {owner} no longer owns the queue"));
-                    // If the node in charge cannot serve it, this one may; unless the ring has changed.
+                    // If the owner failed, retry locally. If the ring changed, try the new owner.
                     elsewhere = sent.is_none();
                     sent.unwrap_or_else(|| self.forwarder.answer(Err(silent())))
                 }
-                None => match self.here(pending, until).await {
+                None => match self.serve_locally(pending, until).await {
                     Some(result) => {
                         elsewhere = false;
                         self.forwarder.answer(result)
@@ -342,7 +342,7 @@ impl RedisQueues {
         }
     }
 
-    /// `None`: the node is no longer in charge, and may not answer.
+    /// Forwards a command to `owner`. Returns `None` if the queue's owner changes first.
     async fn forward_request(
         &self,
         owner: &Name,
@@ -361,7 +361,7 @@ impl RedisQueues {
         let confirm = pending.durability.map_or(Duration::ZERO, |_| CONFIRM);
         let patient = until.min(Instant::now() + wait + confirm + OWNER_TIMEOUT);
         let sent = self.forwarder.forward_request(address, head, request, patient);
-        let moved = self.moved(&pending.queue, |now| now != Some(owner));
+        let moved = self.wait_for_owner(&pending.queue, |now| now != Some(owner));
         tokio::select! {
             biased;
             sent = sent => Some(sent.unwrap_or_else(|fault| self.forwarder.answer(Err(fault)))),
@@ -369,8 +369,8 @@ impl RedisQueues {
         }
     }
 
-    /// `None`: consumers of this queue wait at another node by now.
-    async fn here(
+    /// Executes a command here. Returns `None` if the queue's owner changes while a pop waits.
+    async fn serve_locally(
         &self,
         pending: &PendingCommand,
         until: Instant,
@@ -382,7 +382,7 @@ impl RedisQueues {
         let command = earlier.as_ref().unwrap_or(&pending.command);
         let wait = pending.wait_until.saturating_duration_since(Instant::now());
         if let (Some(durability), Command::Enqueue(_)) = (pending.durability, command) {
-            let named = super::serve::named(&pending.queue, command, self.once(pending));
+            let named = super::serve::with_request_id(&pending.queue, command, self.dedup_id(pending));
             let push = self.service.store.submit_durably(&pending.queue, named, Some(durability));
             let done = tokio::time::timeout_at(until, push).await;
             let done = done.unwrap_or_else(|_| Err(self.service.timeout_fault()));
@@ -394,8 +394,8 @@ impl RedisQueues {
             return Some(checked);
         }
         let me = self.members.owner(partition_of(&pending.queue));
-        let moved = self.moved(&pending.queue, |now| now != me.as_ref());
-        let request = self.once(pending);
+        let moved = self.wait_for_owner(&pending.queue, |now| now != me.as_ref());
+        let request = self.dedup_id(pending);
         let done = self.service.execute_command(&pending.queue, command, request, wait, until);
         tokio::select! {
             biased;
@@ -406,9 +406,9 @@ impl RedisQueues {
         }
     }
 
-    /// The form of a command that the format of the store permits; `None`: the command as it is.
+    /// Converts a command to the store's format. Returns `None` if it needs no conversion.
     fn in_active_format(&self, command: &Command) -> Result<Option<Command>, CausedFault> {
-        let stays_new = || self.link.auto_upgrades() && self.started.elapsed() > FIRST_RAISE;
+        let stays_new = || self.link.auto_upgrades() && self.started.elapsed() > INITIAL_UPGRADE_WAIT;
         match self.check_format(command.spec()) {
             Err(fault) if fault.code == Code::Incompatible || stays_new() => {
                 command.for_format(self.link.format()).map(Some).ok_or(fault)
@@ -436,20 +436,20 @@ impl RedisQueues {
         Err(super::needs_upgrade(spec))
     }
 
-    /// Whether all nodes that use this Redis support commands that are executed once.
-    pub(super) fn knows_once(&self) -> bool {
+    /// Returns whether all nodes that use this Redis support deduplicated `Once` commands.
+    pub(super) fn supports_once(&self) -> bool {
         self.link.format().has(Rule::Once)
     }
 
-    /// The key under which the command is executed once.
-    fn once(&self, pending: &PendingCommand) -> Option<u128> {
-        self.knows_once().then_some(pending.request)
+    /// Returns the id by which Redis deduplicates the command, if the format supports that.
+    fn dedup_id(&self, pending: &PendingCommand) -> Option<u128> {
+        self.supports_once().then_some(pending.request)
     }
 
-    /// Returns when `gone` is true for the owner of a queue.
-    async fn moved(&self, queue: &Name, gone: impl Fn(Option<&Name>) -> bool) {
+    /// Waits until `gone` returns true for the owner of `queue`.
+    async fn wait_for_owner(&self, queue: &Name, gone: impl Fn(Option<&Name>) -> bool) {
         let partition = partition_of(queue);
-        let mut view = self.members.follow();
+        let mut view = self.members.watch_view();
         let gone = |view: &View| gone(view.assignment.owner(partition));
         let stopped = view.wait_for(gone).await.is_err();
         if stopped {
@@ -458,7 +458,7 @@ impl RedisQueues {
     }
 
     fn ring(&self, queue: Option<&Name>) -> Ring {
-        let view = self.members.follow();
+        let view = self.members.watch_view();
         let view = view.borrow();
         let member = |beat: &dsync_core::queue::Heartbeat| RingMember {
             node: beat.node.to_string(),
@@ -482,17 +482,17 @@ impl RedisQueues {
 struct PendingCommand {
     queue: Name,
     command: Command,
-    /// Its request id, which stays the same when it is forwarded or repeated.
+    /// The request id, which stays the same when the command is forwarded or retried.
     request: u128,
     durability: Option<dsync::api::Durability>,
     wait_until: Instant,
 }
 
-async fn hear_wakes(link: RedisLink, dispatch: Dispatch) {
+async fn forward_wakeups(link: RedisLink, dispatch: Dispatch) {
     let mut wakes = link.notifications();
     while let Some(queue) = wakes.recv().await {
         if let Ok(queue) = Name::parse("queue", &queue) {
-            dispatch.look(&queue);
+            dispatch.check_if_active(&queue);
         }
     }
 }

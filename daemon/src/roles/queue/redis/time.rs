@@ -1,5 +1,7 @@
-//! Schedules with Redis. Every call of the script tells the alarm of its queue, and any node that has
-//! heard one attends to it. The node in charge hears all of its own, when it checks its queues.
+//! Runs schedules with Redis.
+//!
+//! Every script call returns its queue's alarm (the next due time), and any node that has seen an
+//! alarm acts on it. A queue's owner learns all its alarms when it checks its queues.
 
 use std::time::Duration;
 
@@ -60,7 +62,7 @@ impl RedisQueues {
             sleep(RENEW).await;
             for some in self.alarms(usize::MAX).chunks(MAINTAIN_BATCH) {
                 for (_, queue) in some {
-                    self.attended(queue);
+                    self.refresh_alarm(queue);
                 }
                 sleep(MAINTAIN_PAUSE).await;
             }
@@ -70,9 +72,9 @@ impl RedisQueues {
 
 impl OtherClocks for RedisQueues {
     fn other_clocks(&self) -> Vec<Reading<'_>> {
-        // A call for any queue tells the time, and creates none.
+        // A script call for any queue returns Redis's time, and does not create the queue.
         let redis = async { self.sweep(&Name::parse("queue", "clock").ok()?).await.ok().flatten() };
-        let view = self.members.follow();
+        let view = self.members.watch_view();
         let view = view.borrow();
         let others = view
             .beats
@@ -105,7 +107,7 @@ impl ScheduleHost for RedisQueues {
         self.link.format()
     }
 
-    /// The script refuses jobs while Redis is full.
+    /// Always succeeds, because the script itself refuses jobs while Redis is full.
     fn check_capacity(&self, _: &Name) -> Result<(), CausedFault> {
         Ok(())
     }
@@ -114,8 +116,9 @@ impl ScheduleHost for RedisQueues {
         self.service.store.alarms().lock().first(max)
     }
 
-    /// The dispatcher repeats its check until Redis has answered, and with that told the alarm.
-    fn attended(&self, queue: &Name) {
+    /// Forgets the alarm and triggers a check, which the dispatcher retries until Redis has
+    /// returned the new alarm.
+    fn refresh_alarm(&self, queue: &Name) {
         self.service.store.alarms().lock().forget(queue);
         self.service.store.check_deadlines(queue);
     }

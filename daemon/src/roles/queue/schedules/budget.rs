@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn long_pieces_do_not_follow_each_other_and_another_queue_need_not_wait_for_all() {
+    async fn long_evaluations_pause_and_do_not_starve_other_queues() {
         let budget = Budget::default();
         let (behind, on_time) = (budget.new_queue_share(), budget.new_queue_share());
         let long = |steps: &Cell<usize>| {

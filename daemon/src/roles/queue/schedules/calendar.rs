@@ -1,4 +1,4 @@
-//! Reads expressions and time zones, as cron does.
+//! Parses cron expressions and time zones, and computes the times of a schedule.
 
 use std::sync::LazyLock;
 
@@ -12,7 +12,8 @@ use jiff::Timestamp;
 use jiff::civil::{Date, date};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
-/// Not those of the machine: nodes with other rules for a zone would run one time twice.
+/// The bundled time zone database. The host's database is not used, because nodes with different
+/// rules for a zone could run the same scheduled time twice.
 static ZONES: LazyLock<TimeZoneDatabase> = LazyLock::new(TimeZoneDatabase::bundled);
 
 /// The times of a schedule.
@@ -50,7 +51,7 @@ impl Times {
         }
     }
 
-    /// The first time after this one.
+    /// Returns the first scheduled time after `ms`.
     pub fn after(&self, ms: u64) -> Option<u64> {
         match self {
             Self::Never => None,
@@ -204,8 +205,8 @@ fn whole_seconds(ms: u64) -> Option<Timestamp> {
     Timestamp::from_second(i64::try_from(ms / 1_000).ok()?).ok()
 }
 
-/// A time as in ids and headers: `2026-11-25T18:30:00Z`.
-pub(super) fn text(ms: u64) -> String {
+/// Formats a time for job ids and headers, as in `2026-11-25T18:30:00Z`.
+pub(super) fn format_time(ms: u64) -> String {
     whole_seconds(ms).unwrap_or(Timestamp::MAX).to_string()
 }
 
@@ -217,37 +218,37 @@ mod tests {
         Times::of(&Timing::Cron { expression: expression.to_owned(), zone: zone.to_owned() })
     }
 
-    /// The next three times in Berlin after a time in 2027, in UTC.
+    /// Returns, in UTC, the next three times of a schedule in Berlin after a time in 2027.
     fn next(expression: &str, after: &str) -> String {
         let times = times(expression, "Europe/Berlin").unwrap();
         let after: Timestamp = format!("2027-{after}:00.5Z").parse().unwrap();
         let first = times.after(u64::try_from(after.as_millisecond()).unwrap());
         let all = std::iter::successors(first, |time| times.after(*time)).take(3);
-        all.map(|time| text(time)[5..16].to_owned()).collect::<Vec<_>>().join(" ")
+        all.map(|time| format_time(time)[5..16].to_owned()).collect::<Vec<_>>().join(" ")
     }
 
     #[test]
-    fn a_fixed_time_in_the_gap_runs_once_right_after_it() {
+    fn fixed_time_skipped_by_daylight_saving_runs_once_after_the_gap() {
         assert_eq!(next("30 2 * * *", "03-27T00:00"), "03-27T01:30 03-28T01:00 03-29T00:30");
         assert_eq!(next("0,30 2,3 * * *", "03-28T00:00"), "03-28T01:00 03-28T01:30 03-29T00:00");
     }
 
     #[test]
-    fn a_fixed_time_in_the_repeated_hour_runs_once() {
+    fn fixed_time_repeated_by_daylight_saving_runs_once() {
         assert_eq!(next("30 2 * * *", "10-30T00:00"), "10-30T00:30 10-31T00:30 11-01T01:30");
         assert_eq!(next("30 0-4/2 * * *", "10-31T00:00"), "10-31T00:30 10-31T03:30 10-31T23:30");
         assert_eq!(next("30 2 * * *", "10-31T01:10"), "11-01T01:30 11-02T01:30 11-03T01:30");
     }
 
     #[test]
-    fn wildcard_hours_follow_real_time() {
+    fn wildcard_hours_run_every_hour_across_daylight_saving_changes() {
         assert_eq!(next("30 * * * *", "03-28T00:00"), "03-28T00:30 03-28T01:30 03-28T02:30");
         assert_eq!(next("30 * * * *", "10-31T00:00"), "10-31T00:30 10-31T01:30 10-31T02:30");
         assert_eq!(next("@hourly", "10-30T23:30"), "10-31T00:00 10-31T01:00 10-31T02:00");
     }
 
     #[test]
-    fn days_are_read_as_in_a_crontab() {
+    fn day_fields_follow_crontab_semantics() {
         for sunday in ["0 12 * * 7", "0 12 * * 0", "0 12 * jan sun"] {
             assert_eq!(next(sunday, "01-01T00:00"), "01-03T11:00 01-10T11:00 01-17T11:00");
         }
@@ -260,14 +261,14 @@ mod tests {
     }
 
     #[test]
-    fn a_date_that_does_not_exist_is_not_searched_for() {
+    fn expression_with_an_impossible_date_is_parsed_as_never() {
         let is_never = |expression| matches!(times(expression, "UTC").unwrap(), Times::Never);
         assert!(["0 0 30 feb */5", "0 0 31 4,6 *"].into_iter().all(is_never));
         assert!(!["0 0 29 2 */7", "0 0 30 2 1", "0 0 L 2 *", "@yearly"].into_iter().any(is_never));
     }
 
     #[test]
-    fn a_step_may_begin_at_a_number_once_all_nodes_can_read_that() {
+    fn cron_step_without_a_range_requires_format_4() {
         assert_eq!(next("50/5 * * * *", "01-01T00:00"), "01-01T00:50 01-01T00:55 01-01T01:50");
         for (open, days) in [("1/2", "1,3,5"), ("mon/2", "1,3,5"), ("sun/3", "0,3,6")] {
             let times = |days| next(&format!("0 0 * * {days}"), "01-01T00:00");
@@ -284,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_the_flag_or_the_field() {
+    fn cron_errors_name_the_invalid_field_or_the_flag_to_use() {
         for (bad, message, hint) in [
             ("CRON_TZ=Asia/Tokyo 0 6 * * *", "time zone", "--tz"),
             ("@every 5m", "interval", "--every"),
@@ -298,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_expression_or_no_zone_is_refused() {
+    fn invalid_cron_expressions_and_time_zones_are_rejected() {
         for bad in [
             "",
             "* * * *",

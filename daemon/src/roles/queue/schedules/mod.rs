@@ -1,5 +1,5 @@
-//! Schedules, for every store: reads a record, lets the core decide, and swaps the record. Nodes that
-//! do so at the same time cannot harm each other, for only one swap succeeds.
+//! Runs schedules on any store: reads a record, lets the core decide, and compares and swaps the
+//! record. Nodes can safely do this concurrently, because only one swap succeeds.
 
 mod budget;
 pub(super) mod calendar;
@@ -26,16 +26,16 @@ use super::time_of_day::{OtherClocks, TimeOfDay};
 /// The first byte of a stored record, which says how the rest is encoded.
 const RECORD_VERSION: u8 = 1;
 
-/// What schedules need of a store and its nodes.
+/// The operations that schedules need from a store and its nodes.
 pub(super) trait ScheduleHost: OtherClocks + Clone + Send + 'static {
-    /// Executes commands.
+    /// The store that executes queue commands.
     type Store: Store;
 
     fn service(&self) -> &QueueService<Self::Store>;
 
     fn time_of_day(&self) -> &TimeOfDay;
 
-    /// Answers a query with all that was acknowledged before.
+    /// Answers a query. The result reflects every command that was acknowledged before.
     fn query(
         &self,
         query: &Query,
@@ -48,15 +48,16 @@ pub(super) trait ScheduleHost: OtherClocks + Clone + Send + 'static {
     /// Checks that the store has room for more data, unless it refuses that by itself.
     fn check_capacity(&self, queue: &Name) -> Result<(), CausedFault>;
 
-    /// The first queues whose schedules this node attends to, with the time at which it has to.
+    /// Returns up to `max` queues whose schedules this node runs, with their due times, earliest
+    /// first.
     fn alarms(&self, max: usize) -> Vec<(u64, Name)>;
 
-    /// This node has attended to the schedules of a queue, so its alarm may be another one.
-    fn attended(&self, queue: &Name);
+    /// Refreshes a queue's alarm, which may have changed after this node processed its schedules.
+    fn refresh_alarm(&self, queue: &Name);
 }
 
-/// One page of records, and whether more follow.
-async fn records(
+/// Returns one page of schedule records, and whether more follow.
+async fn read_records(
     host: &impl ScheduleHost,
     queue: &Name,
     filter: ScheduleFilter,
@@ -75,7 +76,8 @@ pub(super) async fn diagnose_schedules(
     queue: &Name,
     until: Instant,
 ) -> Result<Vec<Finding>, CausedFault> {
-    /// A long cron expression takes up to a millisecond.
+    /// Number of schedules checked between yields. A long cron expression takes up to a
+    /// millisecond.
     const DIAGNOSED_PER_STEP: usize = 16;
     /// The doctor waits two seconds for all queues, so later schedules stay unchecked.
     const TIME_LIMIT: std::time::Duration = std::time::Duration::from_millis(500);
@@ -84,7 +86,7 @@ pub(super) async fn diagnose_schedules(
     let mut found = Vec::new();
     let mut after = None;
     loop {
-        let (mut page, more) = records(host, queue, ScheduleFilter::After(after), until).await?;
+        let (mut page, more) = read_records(host, queue, ScheduleFilter::After(after), until).await?;
         for some in page.chunks(DIAGNOSED_PER_STEP) {
             let _turn = host.service().calendar_turn.lock().await;
             if begun.elapsed() > TIME_LIMIT {
@@ -124,7 +126,7 @@ async fn swap(
     Ok(outcome == Outcome::Swapped(true))
 }
 
-/// A new version of a record, which needs attention at its next time.
+/// Encodes a record for the store, with a new stamp and the record's next due time.
 fn encode(record: &Record) -> Result<StoredSchedule, CausedFault> {
     let definition = postcard::to_extend(record, vec![RECORD_VERSION]).map_err(|error| {
         CausedFault::new(Code::Internal, format!("cannot encode a schedule: {error}"))

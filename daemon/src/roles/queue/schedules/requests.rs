@@ -10,8 +10,8 @@ use dsync_core::schedule::{
 };
 use tokio::time::Instant;
 
-use super::calendar::{Times, text, validate_new_schedule_timing};
-use super::{ScheduleHost, decode, encode, records, swap};
+use super::calendar::{Times, format_time, validate_new_schedule_timing};
+use super::{ScheduleHost, decode, encode, read_records, swap};
 
 /// Executes a request at this node.
 ///
@@ -33,7 +33,7 @@ pub(in crate::roles::queue) async fn answer(
     let reply = match request {
         ScheduleRequest::List { after } => {
             let (page, more) =
-                records(host, queue, ScheduleFilter::After(after.clone()), until).await?;
+                read_records(host, queue, ScheduleFilter::After(after.clone()), until).await?;
             let item =
                 |(name, stored): &(JobId, StoredSchedule)| Ok(view(name, decode(name, stored)?));
             ScheduleReply::Page {
@@ -50,7 +50,7 @@ pub(in crate::roles::queue) async fn answer(
     Ok(QueueReply::Schedule(reply))
 }
 
-/// `None`: the record was changed by someone else meanwhile.
+/// Makes one attempt to change a schedule. Returns `None` if its record was changed concurrently.
 async fn try_change(
     host: &impl ScheduleHost,
     queue: &Name,
@@ -60,7 +60,7 @@ async fn try_change(
     until: Instant,
 ) -> Result<Option<ScheduleReply>, CausedFault> {
     let now_ms = host.time_of_day().now_ms(host).await?;
-    let (mut found, _) = records(host, queue, ScheduleFilter::Named(name.clone()), until).await?;
+    let (mut found, _) = read_records(host, queue, ScheduleFilter::Named(name.clone()), until).await?;
     let stored = found.pop().map(|(_, stored)| stored);
     let mut wanted = ScheduleSwap {
         name: name.clone(),
@@ -82,7 +82,7 @@ async fn try_change(
     if is_new {
         wanted.new = record.as_ref().map(encode).transpose()?;
         if let (ScheduleStatus::Pushed(id), Some(record)) = (&status, &record) {
-            wanted.job = Some(record.schedule.job(name, id.clone(), &text(now_ms)));
+            wanted.job = Some(record.schedule.job(name, id.clone(), &format_time(now_ms)));
         }
         if !swap(host, queue, wanted, 0, until).await? {
             return Ok(None);

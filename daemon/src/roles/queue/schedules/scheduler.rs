@@ -18,38 +18,38 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
 use super::budget::{Budget, Share};
-use super::calendar::{Times, text};
-use super::{ScheduleHost, decode, encode, records, swap};
+use super::calendar::{Times, format_time};
+use super::{ScheduleHost, decode, encode, read_records, swap};
 use crate::task::spawn;
 use crate::telemetry::ScheduleEvent;
 
-/// Time between two looks at the alarms, which are in memory.
+/// Interval between checks of the in-memory alarms.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum number of queues that are attended to at the same time.
-const QUEUES_TOGETHER: usize = 32;
+/// Maximum number of queues whose schedules are processed concurrently.
+const QUEUE_CONCURRENCY: usize = 32;
 /// Maximum number of jobs that one schedule pushes per round, so that others are not starved.
 const JOBS_PER_ROUND: usize = 50;
 /// Timeout for one request to the store.
 const ATTEMPT: Duration = Duration::from_secs(5);
-/// Pause of a queue after the store has failed.
-const AGAIN: Duration = Duration::from_millis(500);
+/// Pause before a queue's schedules are processed again after a store error.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// Attends to the schedules until the future is dropped.
+/// Runs due schedules until the future is dropped.
 pub(in crate::roles::queue) async fn run(host: impl ScheduleHost) {
     let mut busy = BTreeSet::new();
     let mut tasks = FuturesUnordered::new();
     let budget = Budget::default();
     loop {
         let mut pause = POLL_INTERVAL;
-        let alarms = host.alarms(QUEUES_TOGETHER);
+        let alarms = host.alarms(QUEUE_CONCURRENCY);
         if !alarms.is_empty()
             && let Ok(now_ms) = host.time_of_day().refresh(&host).await
         {
             for (at_ms, queue) in alarms {
                 if at_ms > now_ms {
                     pause = pause.min(Duration::from_millis(at_ms - now_ms));
-                } else if busy.len() < QUEUES_TOGETHER && busy.insert(queue.clone()) {
-                    let task = spawn(attend(
+                } else if busy.len() < QUEUE_CONCURRENCY && busy.insert(queue.clone()) {
+                    let task = spawn(process_due_schedules(
                         host.clone(),
                         queue.clone(),
                         now_ms,
@@ -63,9 +63,9 @@ pub(in crate::roles::queue) async fn run(host: impl ScheduleHost) {
             biased;
             Some((ended, queue)) = tasks.next() => {
                 if ended.is_err() {
-                    sleep(AGAIN).await;
+                    sleep(RETRY_PAUSE).await;
                 }
-                host.attended(&queue);
+                host.refresh_alarm(&queue);
                 busy.remove(&queue);
             }
             () = sleep(pause) => {}
@@ -73,23 +73,23 @@ pub(in crate::roles::queue) async fn run(host: impl ScheduleHost) {
     }
 }
 
-/// Takes one step with each of the first schedules of a queue that are due.
-async fn attend(host: impl ScheduleHost, queue: Name, now_ms: u64, share: Share) {
+/// Processes the first page of a queue's due schedules.
+async fn process_due_schedules(host: impl ScheduleHost, queue: Name, now_ms: u64, share: Share) {
     let begun = Instant::now();
     let round = Round { host: &host, queue: &queue, now_ms, begun, share };
     let done = async {
         let (due, _) =
-            records(&host, &queue, ScheduleFilter::DueBy(now_ms), begun + ATTEMPT).await?;
+            read_records(&host, &queue, ScheduleFilter::DueBy(now_ms), begun + ATTEMPT).await?;
         let steps = due.into_iter().map(|(name, stored)| round.step(name, stored));
         join_all(steps).await.into_iter().collect::<Result<(), CausedFault>>()
     };
     if let Err(fault) = done.await {
         tracing::debug!(%queue, "cannot process due schedules: {}", fault.message);
-        sleep(AGAIN).await;
+        sleep(RETRY_PAUSE).await;
     }
 }
 
-/// One look at the schedules of a queue.
+/// One pass over the due schedules of a queue.
 struct Round<'a, H> {
     host: &'a H,
     queue: &'a Name,
@@ -112,7 +112,7 @@ fn next_time_fn_with_counter<'a>(
 
 /// Returns the id of the job that a schedule pushes for a time.
 fn job_id(schedule: &JobId, time_ms: u64) -> Result<JobId, CausedFault> {
-    Ok(JobId::parse(&format!("{schedule}@{}", text(time_ms)))?)
+    Ok(JobId::parse(&format!("{schedule}@{}", format_time(time_ms)))?)
 }
 
 impl<H: ScheduleHost> Round<'_, H> {
@@ -120,7 +120,7 @@ impl<H: ScheduleHost> Round<'_, H> {
         let record = match decode(&name, &stored) {
             Ok(record) => record,
             Err(fault) => {
-                // Or it would stay the first one that is due.
+                // Postpone the unreadable record, or it would always be the first one that is due.
                 let stamp = rand::random();
                 let next_ms = Some(self.now_ms + GRACE_MS);
                 let expected = stored.stamp;
@@ -134,7 +134,7 @@ impl<H: ScheduleHost> Round<'_, H> {
         let mut current = (stored.stamp, record);
         match self.fire(&name, &mut current).await {
             Err(fault) if matches!(fault.code, Code::LimitReached | Code::InvalidArgument) => {
-                self.put_off(&name, current.0, current.1, &fault.message).await
+                self.postpone(&name, current.0, current.1, &fault.message).await
             }
             fired => fired,
         }
@@ -194,7 +194,7 @@ impl<H: ScheduleHost> Round<'_, H> {
         let mut job = None;
         if let Some(time_ms) = firing.time_ms {
             self.host.check_capacity(self.queue)?;
-            let job = job.insert(schedule.job(name, job_id(name, time_ms)?, &text(time_ms)));
+            let job = job.insert(schedule.job(name, job_id(name, time_ms)?, &format_time(time_ms)));
             deduct_lateness_from_ttl(job, self.now_ms + millis(self.begun.elapsed()) - time_ms);
         }
         let whole_ttl_ms = job.as_ref().map_or(0, |_| schedule.job.job.ttl_ms);
@@ -210,21 +210,21 @@ impl<H: ScheduleHost> Round<'_, H> {
         let queue = self.queue;
         let metrics = &self.host.service().metrics;
         if missed > 0 {
-            let since = since_ms.map(text);
+            let since = since_ms.map(format_time);
             tracing::warn!(%queue, schedule = %name, missed, since, "a schedule missed some of its runs");
             metrics.schedule_times(ScheduleEvent::Missed, missed);
         }
         if let Some(time_ms) = firing.skipped_ms {
             self.report_skipped_run(name, time_ms);
         }
-        if let Some(time) = firing.time_ms.map(text) {
+        if let Some(time) = firing.time_ms.map(format_time) {
             tracing::info!(%queue, schedule = %name, time, "a schedule has pushed its job");
             metrics.schedule_times(ScheduleEvent::Fired, 1);
         }
     }
 
-    /// Notes why a time cannot get its job, and tries again later.
-    async fn put_off(
+    /// Records why a schedule cannot push its job, and postpones the next attempt.
+    async fn postpone(
         &self,
         name: &JobId,
         stamp: u64,
@@ -253,7 +253,7 @@ impl<H: ScheduleHost> Round<'_, H> {
 
     fn report_skipped_run(&self, name: &JobId, time_ms: u64) {
         let queue = self.queue;
-        let time = text(time_ms);
+        let time = format_time(time_ms);
         tracing::info!(%queue, schedule = %name, time, "skipped a scheduled run: the previous job is unfinished");
         self.host.service().metrics.schedule_times(ScheduleEvent::Skipped, 1);
     }

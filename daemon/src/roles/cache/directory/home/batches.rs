@@ -124,13 +124,13 @@ impl Cache {
         calls: Vec<HomeCall>,
     ) -> Result<Pending, Box<CacheAnswer>> {
         let shared = &*self.shared;
-        if self.serves() != Some(epoch) {
+        if self.serving_epoch() != Some(epoch) {
             let view = View::clone(&shared.active.read().view);
             if view.epoch > epoch {
                 return Err(CacheAnswer::View(view).into());
             }
             if view.epoch < epoch {
-                shared.notifier.look();
+                shared.notifier.request_heartbeat();
             }
             let why = format!("{} is not serving cache requests at the moment", shared.me.node);
             return Err(CacheAnswer::NotNow(why).into());
@@ -139,7 +139,7 @@ impl Cache {
         let asked = calls.into_iter().zip(0..).map(|(call, index)| {
             let (is_change, (answer, more)) = match call {
                 HomeCall::Line(key, session, right) => {
-                    (false, shared.home.line(node, session, &key, right))
+                    (false, shared.home.request_line(node, session, &key, right))
                 }
                 HomeCall::Execute(key, change) => {
                     count(&shared.counters.executed);
@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_request_that_waits_holds_up_no_other_and_an_abandoned_rest_is_forgotten() {
+    async fn ready_answers_are_sent_early_and_abandoned_batches_expire() {
         let batch = || -> (Vec<_>, Pending) {
             let asked = (0..3).map(|index| {
                 let (told, answer) = oneshot::channel();

@@ -1,4 +1,4 @@
-//! Fencing off sessions that have ended, and skipping the versions that may be lost with them.
+//! Fences off sessions that have ended, and skips the versions that may have been lost with them.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,21 +17,22 @@ use crate::roles::cache::transport::store_calls::Answered;
 use crate::roles::proposer::BATCH_REQUESTS;
 
 /// Maximum number of fences for one session that are sent at the same time.
-const AT_ONCE: usize = 128;
-/// They fill at most so many log entries. A write that waits behind them until it is repeated ends its session, which
-/// needs as many fences again.
-const ENTRIES_AT_ONCE: usize = 8;
+const FENCE_CONCURRENCY: usize = 128;
+/// Maximum number of log entries that concurrent fences may fill. A write that is delayed behind
+/// them until it is resent ends its session, which would require as many fences again.
+const FENCE_ENTRIES_MAX: usize = 8;
 
-/// The last session of a node that is fenced off in all partitions of this home. Locked while one
-/// is being fenced off.
+/// The last session of a node that is fenced off in all partitions of this home. Locked while a
+/// session is being fenced off.
 type LastFenced = Arc<tokio::sync::Mutex<Option<Session>>>;
 
-/// What is fenced off for each node with write-back. It only saves repetitions.
+/// The last fenced session of each write-back node. This only avoids sending fences again.
 #[derive(Debug, Default)]
 pub(crate) struct Fenced(Mutex<HashMap<Name, LastFenced>>);
 
 impl Cache {
-    /// Fences off a session that had the right to write this key, and continues with the key.
+    /// Fences off a session that had the right to write this key, and then resumes the key's
+    /// requests.
     pub(crate) async fn fence(&self, key: Key, node: Name, session: Session) -> Vec<HomeWork> {
         let skip = self.shared.active.read().view.skip_of(&node);
         let is_fenced = if skip == 0 {
@@ -39,17 +40,17 @@ impl Cache {
         } else {
             self.fence_off_everywhere(&key, &node, session, skip).await
         };
-        if is_fenced { self.shared.home.fenced(&key, &node, session) } else { Vec::new() }
+        if is_fenced { self.shared.home.record_fence(&key, &node, session) } else { Vec::new() }
     }
 
     /// Fences off a session in all partitions of the home of `key`, and skips versions once: a skip
     /// for each partition would put them minutes ahead of the [clock](dsync_core::protocol::unique_numbers).
     ///
     /// A cache line assigns at most `skip` versions above its base, which is a version that the
-    /// backing store had reached: at a grant, or at a write of the session. An ended session gets no
-    /// more grants. But where it is not fenced off it can still write, and a node whose clock stood
-    /// still would count on from there. So the skip comes with the last fence, when no base can
-    /// rise any more, and no key of the session is used before.
+    /// backing store had reached: at a grant, or at a write of the session. An ended session gets
+    /// no more grants. But where it is not fenced off it can still write, and a node whose clock
+    /// stood still would keep assigning versions from the new base. So the skip comes with the last
+    /// fence, when no base can rise any more, and no key of the session is used until then.
     ///
     /// That fence is always for the same partition, so the backing store skips once however often
     /// this is repeated. It does not skip after a later session of the node, but a fence also
@@ -68,10 +69,10 @@ impl Cache {
         if last.is_some_and(covers) {
             return true;
         }
-        // If these are of a later epoch, no fence is sent.
+        // If these partitions belong to a later epoch, `fence_off` sends nothing.
         let mut partitions = self.shared.active.read().homes.beside(partition_of(key));
         let Some(skipping) = partitions.pop() else { return false };
-        for some in partitions.chunks(AT_ONCE.min(ENTRIES_AT_ONCE * BATCH_REQUESTS.get())) {
+        for some in partitions.chunks(FENCE_CONCURRENCY.min(FENCE_ENTRIES_MAX * BATCH_REQUESTS.get())) {
             let fences: Vec<_> =
                 some.iter().map(|partition| self.fence_off(*partition, node, session, 0)).collect();
             if join_all(fences).await.contains(&false) {
@@ -85,8 +86,8 @@ impl Cache {
         is_fenced
     }
 
-    /// Makes the backing store refuse the writes of this session to a partition; false: the epoch
-    /// has ended.
+    /// Makes the backing store refuse the writes of this session to a partition. Returns false if
+    /// the epoch has ended.
     pub(crate) async fn fence_off(
         &self,
         partition: u16,
@@ -98,7 +99,7 @@ impl Cache {
         let is_home = || self.is_home_in(session.epoch);
         let mut pause = PAUSE;
         while is_home() {
-            let (_, done, _) = self.command(command.clone(), is_home).await;
+            let (_, done, _) = self.send_command(command.clone(), is_home).await;
             match done {
                 Answered::Done(CommandResult::Is(true)) => return true,
                 // The epoch has ended.

@@ -111,6 +111,6 @@ impl Home {
     ) -> Option<Vec<HomeWork>> {
         let (item, ttl_ms) = self.shard(key).lock().recent.get(key, now)?;
         let version = item.version;
-        Some(self.read(epoch, key, Some((item, ttl_ms, version))))
+        Some(self.complete_read(epoch, key, Some((item, ttl_ms, version))))
     }
 }

@@ -1,4 +1,4 @@
-//! Executes what the directory of a home node requests, such as revocations.
+//! Executes the work that a home's directory produces, such as revocations.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::roles::cache::shared::{Cache, PAUSE, PAUSE_MAX};
 use crate::task::spawn;
 
 impl Cache {
-    /// Executes what the directory requests.
+    /// Starts the reads, changes, revocations and fences that the directory has requested.
     pub(crate) fn perform_at_home(&self, work: Vec<HomeWork>) {
         let mut work = VecDeque::from(work);
         let mut revoked = Vec::new();
@@ -57,7 +57,7 @@ impl Cache {
         self.shared.home.read_from_recent_items(epoch, key, self.now())
     }
 
-    /// Whether this node still uses this epoch.
+    /// Returns whether this node is running and its view still has this epoch.
     pub(crate) fn is_home_in(&self, epoch: u64) -> bool {
         let active = self.shared.active.read();
         active.view.epoch == epoch && !self.shared.stop.is_cancelled()
@@ -79,7 +79,7 @@ impl Cache {
             let member = shared.active.read().view.member(&from).cloned();
             let Some(member) = member else { break };
             let answer = if member == shared.me {
-                Ok(self.give_back(&key, revocation).await)
+                Ok(self.handle_revocation(&key, revocation).await)
             } else {
                 let patience = Duration::from_millis(member.lease_ms);
                 let call = CacheCall::Revoke { key: key.clone(), revocation };
@@ -88,7 +88,7 @@ impl Cache {
             };
             match answer {
                 Ok(CacheAnswer::Acknowledged { kept }) => {
-                    return shared.home.acknowledged(epoch, &key, &from, id, kept);
+                    return shared.home.record_ack(epoch, &key, &from, id, kept);
                 }
                 Ok(CacheAnswer::Over) => return shared.home.end(&from, session),
                 Ok(_) | Err(_) => {}

@@ -71,7 +71,7 @@ impl Cache {
         let mut work = Vec::new();
         for pending in batch {
             let PendingRevocation { epoch, ref key, ref from, revocation } = pending;
-            let acknowledged = |kept| home.acknowledged(epoch, key, from, revocation.id, kept);
+            let acknowledged = |kept| home.record_ack(epoch, key, from, revocation.id, kept);
             work.extend(match replies.next() {
                 Some(RevokeReply::Dropped) => acknowledged(false),
                 Some(RevokeReply::Kept(None)) => acknowledged(true),
@@ -94,12 +94,12 @@ impl Cache {
         let table = &self.shared.table;
         let mut bytes_left = u64::try_from(BATCH_BYTES).unwrap_or(0);
         let mut item_of = |key: &Key| {
-            let found = self.with(false, |ctx| (table.peek(key, ctx), Vec::new()))?;
+            let found = self.with_context(false, |ctx| (table.peek(key, ctx), Vec::new()))?;
             bytes_left = bytes_left.checked_sub(cost::of_value(found.0.value.as_ref()?))?;
             Some(found)
         };
         let give_back = |(key, revocation): (Key, Revocation)| {
-            let reply = match self.with(true, |ctx| table.revoke(&key, revocation, ctx)) {
+            let reply = match self.with_context(true, |ctx| table.revoke(&key, revocation, ctx)) {
                 Revoked::Now(false) => RevokeReply::Dropped,
                 Revoked::Now(true) => RevokeReply::Kept(item_of(&key)),
                 Revoked::Over => RevokeReply::Over,

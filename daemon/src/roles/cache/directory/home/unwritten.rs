@@ -1,4 +1,4 @@
-//! Remembers what nodes with write-back may have changed, so that a loss can be reported.
+//! Tracks the keys that write-back nodes may have changed, so that lost changes can be reported.
 
 use dsync_core::cache::item::Session;
 use dsync_core::cache::op::Key;
@@ -8,8 +8,8 @@ use super::{Home, KeyEntry};
 use crate::roles::cache::directory::local::lost_writes::UnwrittenKey;
 
 impl Home {
-    /// The keys that a node may change by itself in this session, or in any.
-    pub(crate) fn unwritten(&self, node: &Name, session: Option<Session>) -> Vec<UnwrittenKey> {
+    /// Returns the keys that a node may change locally in `session`, or in any session if `None`.
+    pub(crate) fn unwritten_keys(&self, node: &Name, session: Option<Session>) -> Vec<UnwrittenKey> {
         let mut all = Vec::new();
         for shard in &*self.shards {
             let keys = shard.lock();
@@ -23,9 +23,9 @@ impl Home {
         all
     }
 
-    /// Remembers these keys for the members when the view ends, and returns those of nodes that are
-    /// gone.
-    pub(crate) fn view_ends<'a>(
+    /// Handles the end of a view. Returns the possibly unwritten keys of the nodes in `gone`, and
+    /// remembers those of the nodes in `there`.
+    pub(crate) fn end_view<'a>(
         &self,
         gone: impl Iterator<Item = &'a Name>,
         there: impl Iterator<Item = &'a Name>,
@@ -34,27 +34,28 @@ impl Home {
         let mut lost = Vec::new();
         for node in gone {
             lost.extend(before.remove(node).unwrap_or_default());
-            lost.extend(self.unwritten(node, None));
+            lost.extend(self.unwritten_keys(node, None));
         }
         let there: Vec<&Name> = there.collect();
         before.retain(|node, _| there.contains(&node));
         drop(before);
         for node in there {
-            self.remember(node, None);
+            self.remember_unwritten_keys(node, None);
         }
         lost
     }
 
     /// Remembers the keys that a node may have changed, in this session or in any.
-    pub(super) fn remember(&self, node: &Name, session: Option<Session>) {
-        let now = self.unwritten(node, session);
+    pub(super) fn remember_unwritten_keys(&self, node: &Name, session: Option<Session>) {
+        let now = self.unwritten_keys(node, session);
         if !now.is_empty() {
             self.before.lock().get_or_default(node.clone()).extend(now);
         }
     }
 
-    /// A node uses the current view: its earlier changes are written, or known to be lost.
-    pub(crate) fn acts(&self, node: &Name) {
+    /// Forgets a node's possibly unwritten keys. Call this once the node uses the current view,
+    /// because its earlier changes are then written or known to be lost.
+    pub(crate) fn forget_unwritten_keys(&self, node: &Name) {
         self.before.lock().remove(node);
     }
 }

@@ -1,4 +1,4 @@
-//! What the directory of a home asks its node to do.
+//! The work items that a home's directory produces for its node to execute.
 
 use dsync_core::cache::command::CommandResult;
 use dsync_core::cache::item::Session;
@@ -7,10 +7,10 @@ use dsync_core::cache::merge::Merged;
 use dsync_core::cache::op::{Key, Outcome};
 use dsync_core::protocol::name::Name;
 
-/// What a home does in the backing store once no node has a copy of the key.
+/// An operation that a home executes in the backing store once no node has a copy of the key.
 #[derive(Debug, Clone)]
 pub(crate) enum Task {
-    /// A change.
+    /// Applies a change to the key.
     Change(Merged),
     /// Evicts the key if it has this version.
     Evict(u64),
@@ -24,7 +24,7 @@ pub(crate) struct HomeWork {
     pub(crate) what: WorkKind,
 }
 
-/// The kind of work.
+/// The action that a `HomeWork` item requests.
 #[derive(Debug)]
 pub(crate) enum WorkKind {
     /// Revoke the cache line of a node.
@@ -40,11 +40,11 @@ pub(crate) enum WorkKind {
 /// The answer of the backing store to a change.
 #[derive(Debug)]
 pub(crate) enum Executed {
-    /// It was executed, now or earlier.
+    /// The change was executed, now or earlier.
     Done(Outcome, u64),
-    /// It was not executed.
+    /// The change was not executed, for the given reason.
     Not(String),
-    /// It may have been executed, or may still be.
+    /// The change may have been executed, or may still be.
     Unknown,
 }
 

@@ -94,7 +94,7 @@ impl Cache {
             let is_mine =
                 removal.responsible_node(&shared.active.read().view) == Some(&shared.me.node);
             if is_mine
-                && self.serves().is_some()
+                && self.serving_epoch().is_some()
                 && shared.removals.running.lock().insert(removal.id)
             {
                 let running = self.track_removal(removal.clone());
@@ -135,7 +135,7 @@ impl Cache {
         shared.removals.running.lock().insert(id);
         let mut running = self.track_removal(Removal { id, by, scope: scope.clone(), up_to: 0 });
         let until = Instant::now() + BUDGET;
-        let (_, answered, was_repeated) = self.command(command, || Instant::now() < until).await;
+        let (_, answered, was_repeated) = self.send_command(command, || Instant::now() < until).await;
         let CommandResult::Claimed(up_to) = self.answer_to_result(answered)? else {
             return Ok(None);
         };
@@ -163,7 +163,7 @@ impl Cache {
     /// Triggers a new heartbeat and returns the view in its reply.
     pub(crate) async fn refresh(&self) -> Option<View> {
         let now = Instant::now();
-        self.shared.notifier.look();
+        self.shared.notifier.request_heartbeat();
         self.wait_for_heartbeat_after(now).await
     }
 
@@ -194,7 +194,7 @@ impl Cache {
         // Wait for leases to expire if a member did not confirm, or if the view is not serving yet,
         // because nodes outside it may then still have leases.
         if join_few(others.into_iter().map(tell)).await.contains(&false)
-            || self.serves() != Some(view.epoch)
+            || self.serving_epoch() != Some(view.epoch)
         {
             sleep_until(until).await;
         }

@@ -21,17 +21,19 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use crate::roles::cache::shared::Cache;
-use crate::roles::cache::{BUDGET, CacheRole, INVALIDATE, may_ask_another};
+use crate::roles::cache::{BUDGET, CacheRole, INVALIDATION_TIMEOUT, may_ask_another};
 use crate::task::spawn;
 
-/// Maximum number of keys that are deleted in parallel, because others need the backing store too.
-const TOGETHER: usize = 64;
-/// How often a key is checked if it changes while its tag is invalidated.
+/// Maximum number of keys that are deleted in parallel, because other requests need the backing
+/// store too.
+const DELETE_CONCURRENCY: usize = 64;
+/// Maximum number of attempts to conditionally delete a key that keeps changing while its tag is
+/// invalidated.
 const TAG_CHECKS_MAX: usize = 8;
-/// Maximum number of stored answers.
-const KNOWN: usize = 256;
+/// Maximum number of invalidation results that are kept to answer retries.
+const RESULTS_MAX: usize = 256;
 
-/// The result of a request and its time, once it is known.
+/// The completion time and result of an invalidation, or `None` while it is running.
 type InvalidationResult = Option<(Instant, Result<u64, CausedFault>)>;
 
 /// A request to delete many keys.
@@ -44,17 +46,17 @@ pub(crate) struct Invalidation {
     deleted: Arc<AtomicU64>,
 }
 
-/// The error of an invalidation that may have deleted some keys.
-fn unfinished(deleted: &AtomicU64, fault: CausedFault) -> CausedFault {
+/// Returns the error of an invalidation that may have deleted some keys.
+fn partial_failure(deleted: &AtomicU64, fault: CausedFault) -> CausedFault {
     let cause = Cause::PartlyInvalidated { deleted: deleted.load(Ordering::Relaxed) };
     CausedFault { message: format!("{cause}: {fault}"), effect: Effect::Unknown, ..fault }
         .because(cause)
 }
 
 impl CacheRole {
-    /// Forwards an invalidation to the node that recognises repetitions; `None`: that is this node,
-    /// or the other one cannot be reached.
-    pub(crate) async fn where_it_is_known(
+    /// Forwards an invalidation to the node that deduplicates its retries. Returns `None` if that
+    /// is this node, or if that node cannot be reached.
+    pub(crate) async fn forward_invalidation(
         &self,
         head: &RequestHeader,
         request: &CacheRequest,
@@ -77,7 +79,7 @@ impl CacheRole {
         let answer = tokio::select! {
             answer = sent => answer,
             // The node may be frozen. Keys that it has already deleted stay deleted.
-            () = self.cache.gone(&member) => return None,
+            () = self.cache.wait_for_departure(&member) => return None,
         };
         match answer {
             Ok(answer) if may_ask_another(answer.result.as_ref().err()) => None,
@@ -87,7 +89,7 @@ impl CacheRole {
         }
     }
 
-    /// Deletes the keys, or waits for the result of the same earlier request.
+    /// Deletes the keys, or waits for the first attempt's result if this request is a retry.
     pub(crate) async fn invalidate_once(
         &self,
         request: u128,
@@ -95,14 +97,14 @@ impl CacheRole {
         until: Instant,
     ) -> Result<u64, CausedFault> {
         let (mut told, deleted) = self.begin_or_join(request, of);
-        let late = || unfinished(&deleted, CausedFault::unknown("the request timed out"));
+        let late = || partial_failure(&deleted, CausedFault::unknown("the request timed out"));
         let done = tokio::time::timeout_at(until, told.wait_for(Option::is_some)).await;
         let done = done.map_err(|_| late())?.map_err(|_| late())?;
         done.clone().map_or_else(|| Err(late()), |(_, result)| result)
     }
 
-    /// The result of the same earlier request, or a new attempt, which continues where an earlier
-    /// one stopped.
+    /// Joins an earlier attempt with the same request id, or starts a new attempt if there was none
+    /// or it failed. Returns the result channel and the count of deleted keys.
     fn begin_or_join(
         &self,
         request: u128,
@@ -124,7 +126,7 @@ impl CacheRole {
                 let role = self.clone();
                 let of = of.clone();
                 let deleted_now = Arc::clone(&deleted);
-                // It continues even if nobody waits any more.
+                // The deletion continues even if all callers have gone.
                 let deleting = async move {
                     let scope = Scope::new(vec![of], None);
                     let result = role.cache.invalidate(request, &scope, &deleted_now, None).await;
@@ -134,7 +136,7 @@ impl CacheRole {
                 (told, deleted)
             }
         };
-        if known.len() >= KNOWN {
+        if known.len() >= RESULTS_MAX {
             known.pop_front();
         }
         let both = (told.clone(), Arc::clone(&deleted));
@@ -193,7 +195,8 @@ impl Cache {
         }
         let listings = scope.covering_selectors();
         if self.store_may_track_key_loads() {
-            // First, so that a value is either refused or listed, whenever its load ends.
+            // Notify the store before listing keys, so that a concurrently loaded value is either
+            // refused or listed.
             for of in &listings {
                 self.run(Command::Invalidating(of.clone()), Instant::now() + BUDGET).await?;
             }
@@ -216,10 +219,11 @@ impl Cache {
         delete: impl Fn(KeyView, Instant) -> F,
     ) -> Result<(), CausedFault> {
         let mut after = None;
-        let end = Instant::now() + INVALIDATE;
+        let end = Instant::now() + INVALIDATION_TIMEOUT;
         loop {
             let _turn = self.shared.removals.pages.acquire().await;
-            // Not the caller's time: deletions that it cuts short would take effect, and not be counted.
+            // Ignore the caller's deadline: deletions that it interrupted would take effect without
+            // being counted.
             let until = end.min(Instant::now() + BUDGET);
             let query = if self.store_may_track_key_loads() {
                 Query::KeysAndExpired { of: of.clone(), after }
@@ -227,12 +231,12 @@ impl Cache {
                 Query::Keys { of: of.clone(), after, limit: PAGE_MAX }
             };
             let listed = self.page(query, until).await;
-            let (page, more) = listed.map_err(|fault| unfinished(deleted, fault))?;
+            let (page, more) = listed.map_err(|fault| partial_failure(deleted, fault))?;
             after = page.last().map(|view| view.key.clone());
             let deletions = page.into_iter().map(|view| delete(view, until));
-            let mut deletions = futures::stream::iter(deletions).buffer_unordered(TOGETHER);
+            let mut deletions = futures::stream::iter(deletions).buffer_unordered(DELETE_CONCURRENCY);
             while let Some(done) = deletions.next().await {
-                let done = done.map_err(|fault| unfinished(deleted, fault))?;
+                let done = done.map_err(|fault| partial_failure(deleted, fault))?;
                 deleted.fetch_add(u64::from(done), Ordering::Relaxed);
             }
             if !more || after.is_none() {

@@ -1,4 +1,5 @@
-//! Lost changes, and the file that a node with write-back uses to report them after a restart.
+//! Tracks lost changes, and keeps the file from which a write-back node reports them after a
+//! restart.
 //!
 //! The file is `cache-dirty.log` in the data directory, with one JSON document per line. A line is
 //! written when a key becomes dirty, before the change is acknowledged; when the backing store has
@@ -47,7 +48,7 @@ struct JournalState {
     closed: bool,
 }
 
-/// The file, for one key.
+/// A handle through which one cache line records in the journal that its key is dirty.
 #[derive(Debug)]
 pub(crate) struct KeyJournal<'a>(pub(crate) &'a Journal, pub(crate) &'a Key);
 
@@ -58,15 +59,15 @@ impl DirtyJournal for KeyJournal<'_> {
 }
 
 impl Journal {
-    /// Opens the file, and reads what it says about the previous run. A node without write-back
-    /// creates no file.
+    /// Opens the file, and lists the keys that the previous run left dirty as possibly lost. A node
+    /// without write-back creates no file.
     pub(crate) fn open(path: &Path, node: &str, writes_back: bool) -> Self {
         if !writes_back && !path.exists() {
             return Self::default();
         }
         let mut losses = Losses::default();
         let mut file = NoteFile::new(path);
-        for note in &known(&mut file, path) {
+        for note in &read_notes(&mut file, path) {
             losses.take(note);
         }
         let keys = losses.over(node, wall_ms());
@@ -99,13 +100,13 @@ impl Journal {
         noted
     }
 
-    /// Lets no more keys become dirty: their changes are written through.
+    /// Stops keys from becoming dirty, so that later changes are written through.
     pub(crate) fn close(&self) {
         self.kept.lock().closed = true;
     }
 
     /// Records that the backing store has the current value of the key.
-    pub(crate) fn clean(&self, key: &Key) {
+    pub(crate) fn mark_clean(&self, key: &Key) {
         let Some(note) = key.as_name().map(Note::Clean) else { return };
         let mut kept = self.kept.lock();
         if kept.losses.take(&note) {
@@ -115,18 +116,19 @@ impl Journal {
     }
 
     /// Adds losses to the list. If there are too many, the oldest are dropped.
-    pub(crate) fn list(&self, lost: Vec<LostKey>) {
+    pub(crate) fn record_losses(&self, lost: Vec<LostKey>) {
         let many = lost.len().saturating_sub(LOST_MAX);
         let notes: Vec<Note> = lost.into_iter().skip(many).map(Note::Lost).collect();
         let mut kept = self.kept.lock();
-        // Write them first: if this rewrites the file, the new list does not contain them yet.
+        // Write the records first: if this rewrites the file, the new list does not contain them
+        // yet.
         kept.write(&notes);
         for note in &notes {
             kept.losses.take(note);
         }
     }
 
-    /// The losses from number `from` on, as many as fit into `room` bytes, and whether more follow.
+    /// Returns the losses from index `from` that fit into `room` bytes, and whether more follow.
     pub(crate) fn page(&self, from: usize, room: usize) -> (Vec<LostKey>, bool) {
         let kept = self.kept.lock();
         let mut all = kept.losses.all().skip(from);
@@ -144,8 +146,8 @@ impl Journal {
     }
 }
 
-/// Reads the file, and logs what is wrong with it.
-fn known(file: &mut NoteFile, path: &Path) -> Vec<Note> {
+/// Reads the records in the file, and logs read errors and invalid lines.
+fn read_notes(file: &mut NoteFile, path: &Path) -> Vec<Note> {
     let path = path.display();
     match file.read() {
         Ok((notes, 0)) => notes,
@@ -189,7 +191,7 @@ mod tests {
         Key::parse("key", text).unwrap()
     }
 
-    fn certain(text: &str, version: u64) -> LostKey {
+    fn certain_loss(text: &str, version: u64) -> LostKey {
         LostKey {
             key: Name::parse("key", text).unwrap(),
             version,
@@ -199,26 +201,26 @@ mod tests {
         }
     }
 
-    fn listed(journal: &Journal) -> Vec<(String, u64, bool)> {
+    fn listed_losses(journal: &Journal) -> Vec<(String, u64, bool)> {
         let all = journal.page(0, usize::MAX).0.into_iter();
         all.map(|one| (one.key.to_string(), one.version, one.certain)).collect()
     }
 
-    fn place() -> (tempfile::TempDir, PathBuf) {
+    fn temp_journal_path() -> (tempfile::TempDir, PathBuf) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("data/cache-dirty.log");
         (dir, path)
     }
 
     #[test]
-    fn what_was_dirty_is_listed_by_the_next_run() {
-        let (_dir, path) = place();
+    fn dirty_keys_are_listed_as_possibly_lost_after_a_restart() {
+        let (_dir, path) = temp_journal_path();
         let journal = Journal::open(&path, "n", true);
         assert!(journal.dirty(&key("a"), 4) && journal.dirty(&key("b\\\"ü"), 5));
         assert!(journal.dirty(&key("c"), 6) && journal.dirty(&key("d"), 7));
-        journal.clean(&key("a"));
-        journal.list(vec![certain("c", 9)]);
-        assert_eq!(listed(&journal), [("c".to_owned(), 9, true)]);
+        journal.mark_clean(&key("a"));
+        journal.record_losses(vec![certain_loss("c", 9)]);
+        assert_eq!(listed_losses(&journal), [("c".to_owned(), 9, true)]);
         let expected = [
             ("c".to_owned(), 9, true),
             ("b\\\"ü".to_owned(), 5, false),
@@ -226,15 +228,15 @@ mod tests {
         ];
         for writes_back in [true, true, false] {
             let journal = Journal::open(&path, "n", writes_back);
-            assert_eq!(listed(&journal), expected, "and by those after it");
+            assert_eq!(listed_losses(&journal), expected, "and by those after it");
         }
     }
 
     #[test]
-    fn a_long_list_comes_in_pages() {
+    fn long_list_of_losses_is_paginated() {
         let journal = Journal::default();
         for version in 0..100 {
-            journal.list(vec![certain("a", version)]);
+            journal.record_losses(vec![certain_loss("a", version)]);
         }
         let mut seen = Vec::new();
         let mut more = true;
@@ -251,8 +253,8 @@ mod tests {
     }
 
     #[test]
-    fn behind_what_cannot_be_read_nothing_is_noted() {
-        let (_dir, path) = place();
+    fn unreadable_journal_is_left_unchanged_and_refuses_dirty_keys() {
+        let (_dir, path) = temp_journal_path();
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         let file = fs::File::create(&path).unwrap();
         file.set_len(2 << 30).unwrap();
@@ -262,17 +264,17 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_writes_through_begins_no_file() {
-        let (_dir, path) = place();
+    fn write_through_node_creates_no_journal_file() {
+        let (_dir, path) = temp_journal_path();
         let journal = Journal::open(&path, "n", false);
-        journal.list(vec![certain("a", 1)]);
-        assert_eq!(listed(&journal).len(), 1);
+        journal.record_losses(vec![certain_loss("a", 1)]);
+        assert_eq!(listed_losses(&journal).len(), 1);
         assert!(!path.exists());
     }
 
     #[test]
-    fn whatever_the_file_ends_with_the_rest_is_kept() {
-        let (_dir, path) = place();
+    fn valid_records_survive_a_truncated_or_corrupt_journal_tail() {
+        let (_dir, path) = temp_journal_path();
         let journal = Journal::open(&path, "n", true);
         assert!(journal.dirty(&key("a"), 1) && journal.dirty(&key("b"), 2));
         drop(journal);
@@ -281,9 +283,9 @@ mod tests {
         for cut in 0..=whole.len() {
             fs::write(&path, &whole[..cut]).unwrap();
             let journal = Journal::open(&path, "n", true);
-            // A line that lost its end alone is whole.
+            // A line that lacks only its newline is still valid.
             let keys = usize::from(cut >= first) + usize::from(cut >= whole.len() - 1);
-            assert_eq!(listed(&journal).len(), keys, "cut at {cut}");
+            assert_eq!(listed_losses(&journal).len(), keys, "cut at {cut}");
         }
         for garbage in
             [&[0_u8; 4_096][..], b"\xff\xfe\n{\"dirty\":3}\n\n", b"{\"dirty\":[\"c\",1", b"[]"]
@@ -293,13 +295,13 @@ mod tests {
             assert!(journal.dirty(&key("d"), 3));
             drop(journal);
             let journal = Journal::open(&path, "n", true);
-            assert_eq!(listed(&journal).len(), 3, "after {garbage:?}");
+            assert_eq!(listed_losses(&journal).len(), 3, "after {garbage:?}");
         }
     }
 
     #[test]
-    fn a_note_after_a_torn_one_is_read() {
-        let (_dir, path) = place();
+    fn record_appended_after_a_torn_record_is_readable() {
+        let (_dir, path) = temp_journal_path();
         let mut file = NoteFile::new(&path);
         file.read().unwrap();
         assert!(file.append(&[Note::Dirty(key("a").shortened(), 1)]));
@@ -307,36 +309,36 @@ mod tests {
         let mut file = NoteFile::new(&path);
         let (notes, bad) = file.read().unwrap();
         assert_eq!((notes.len(), bad), (1, 1));
-        // The disk is so full that they cannot be written anew.
+        // Append without rewriting the file first, as happens when the disk is full.
         assert!(file.append(&[Note::Dirty(key("b").shortened(), 2)]));
         assert_eq!(NoteFile::new(&path).read().unwrap().0.len(), 2);
     }
 
     #[test]
-    fn the_file_stays_small() {
-        let (_dir, path) = place();
+    fn journal_file_stays_small_after_many_writes() {
+        let (_dir, path) = temp_journal_path();
         let journal = Journal::open(&path, "n", true);
         assert!(journal.dirty(&key("stays"), 1));
         for version in 0..30_000 {
             assert!(journal.dirty(&key("k"), version));
-            journal.clean(&key("k"));
+            journal.mark_clean(&key("k"));
         }
         assert!(fs::metadata(&path).unwrap().len() < 300_000);
-        assert_eq!(listed(&Journal::open(&path, "n", true)), [("stays".to_owned(), 1, false)]);
+        assert_eq!(listed_losses(&Journal::open(&path, "n", true)), [("stays".to_owned(), 1, false)]);
     }
 
     #[test]
-    fn what_cannot_be_noted_is_refused() {
-        let (_dir, path) = place();
+    fn keys_cannot_become_dirty_if_the_journal_is_unwritable_or_closed() {
+        let (_dir, path) = temp_journal_path();
         let journal = Journal::open(&path, "n", true);
         assert!(journal.dirty(&key("a"), 1));
         let full = fs::OpenOptions::new().append(true).open("/dev/full").unwrap();
         let before = journal.kept.lock().file.as_mut().unwrap().replace(full);
         assert!(!journal.dirty(&key("b"), 2), "the disk is full");
-        journal.clean(&key("a"));
+        journal.mark_clean(&key("a"));
         journal.kept.lock().file.as_mut().unwrap().replace(before.unwrap());
         assert!(journal.dirty(&key("c"), 3), "it is not full any more");
-        let listed = listed(&Journal::open(&path, "n", true));
+        let listed = listed_losses(&Journal::open(&path, "n", true));
         assert_eq!(listed, [("a".to_owned(), 1, false), ("c".to_owned(), 3, false)], "a in vain");
         journal.close();
         assert!(!journal.dirty(&key("d"), 4), "the node stops");

@@ -18,17 +18,17 @@ use super::table::{Ctx, KeyLine, WaiterReply, Work};
 
 /// Maximum number of cache lines that may refuse to be evicted. Otherwise as many are evicted as
 /// needed: one large value may replace thousands of small ones.
-const REFUSALS: usize = 16;
+const REFUSALS_MAX: usize = 16;
 /// Maximum number of evicted cache lines in a shard that were not reported to their home nodes yet.
 static EVICTED_MAX: TunableLimit = TunableLimit::new("cache: evicted lines kept", 1, 16_384);
-/// With this many, the home nodes are notified immediately.
-const EVICTED_MANY: usize = 256;
+/// Number of unreported evictions at which the home nodes are notified immediately.
+const EVICTED_NOTIFY_THRESHOLD: usize = 256;
 /// Number of cache lines that are checked for expiry for each new one. This limits the expired ones
 /// to about a third of the valid ones.
-const INSPECTED: usize = 4;
-/// The same if the shard is full.
-const INSPECTED_IF_FULL: usize = 64;
-/// Memory of an entry in a directory besides its key, with the free places of its hash table.
+const EXPIRY_CHECKS: usize = 4;
+/// Number of cache lines that are checked for expiry when the shard is full.
+const EXPIRY_CHECKS_IF_FULL: usize = 64;
+/// Memory used by a directory entry apart from its key, including empty hash table slots.
 const DIRECTORY_ENTRY: u64 = 512;
 /// Number of states of a cache line.
 pub(crate) const STATES: usize = LineState::ALL.len();
@@ -55,19 +55,20 @@ pub(crate) type States = [u64; STATES];
 /// A count for each pair of states.
 pub(crate) type Transitions = [States; STATES];
 
-pub(crate) fn number_of(state: LineState) -> usize {
+pub(crate) fn state_index(state: LineState) -> usize {
     LineState::ALL.iter().position(|one| *one == state).unwrap_or(0)
 }
 
-/// Memory used by a cache line on the heap, and by its entry in the directory of its home. Homes are spread evenly, so
-/// each node has as many entries as an average one has lines.
+/// Returns the heap memory used by a cache line and by its entry in its home's directory.
+///
+/// Homes are spread evenly, so each node has about as many entries as the average node has lines.
 fn weight(key: &Key, line: &KeyLine) -> u64 {
     let value = line.kept().and_then(|(item, ..)| item.value.as_ref());
     2 * cost::of_key(key) + value.map_or(0, cost::of_value) + DIRECTORY_ENTRY
 }
 
 impl Lines {
-    /// An empty shard; `first` is the first number of waiters, requests and writes.
+    /// Creates an empty shard. The ids of its waiters, requests and writes count up from `first`.
     pub(crate) fn new(
         config: Config,
         first: u64,
@@ -110,7 +111,7 @@ impl Lines {
         let ids = &mut self.ids;
         let noting = &mut KeyJournal(&self.journal, key);
         let mut env = Env { now, session, ids, policy, noting };
-        let before = number_of(line.state());
+        let before = state_index(line.state());
         let owed = line.owes();
         let mut effects = step(line, &mut env);
         let bytes = weight(key, line);
@@ -130,12 +131,12 @@ impl Lines {
         }
         let line = self.store.peek(key);
         let (dirty, after) =
-            line.map_or((false, 0), |line| (line.is_dirty(), number_of(line.state())));
+            line.map_or((false, 0), |line| (line.is_dirty(), state_index(line.state())));
         let lost = |effect: &Effect<Value, Merged>| matches!(effect, Effect::Lost { .. });
         if owed && !line.is_some_and(KeyLine::owes) && !effects.iter().any(lost) {
-            self.journal.clean(key);
+            self.journal.mark_clean(key);
         }
-        self.moved(known.then_some(before), (!empty).then_some(after));
+        self.count_state_change(known.then_some(before), (!empty).then_some(after));
         if let Some(count) = self.transitions.get_mut(before).and_then(|row| row.get_mut(after)) {
             *count += 1;
         }
@@ -146,15 +147,15 @@ impl Lines {
         }
         if empty {
             self.store.remove(key);
-            self.give_up(key.clone(), given_up);
+            self.record_eviction(key.clone(), given_up);
         }
         let mut work = Vec::new();
-        self.settle(key, effects, &mut work);
+        self.apply_effects(key, effects, &mut work);
         if self.store.is_over() {
-            self.drop_expired(ctx, INSPECTED_IF_FULL, &mut work);
+            self.drop_expired(ctx, EXPIRY_CHECKS_IF_FULL, &mut work);
             self.make_room(ctx, &mut work);
         } else if !known {
-            self.drop_expired(ctx, INSPECTED, &mut work);
+            self.drop_expired(ctx, EXPIRY_CHECKS, &mut work);
         }
         work
     }
@@ -162,7 +163,7 @@ impl Lines {
     /// Drops all cache lines, unless one of them is in use. Their sessions must have ended.
     pub(crate) fn clear_if_idle(&mut self) {
         let all: u64 = self.states.iter().sum();
-        let count = |state| self.states.get(number_of(state)).copied().unwrap_or(0);
+        let count = |state| self.states.get(state_index(state)).copied().unwrap_or(0);
         let is_idle = self.waiters.is_empty() && self.acks.is_empty() && self.dirty.is_empty();
         if all > 0 && is_idle && count(LineState::S) + count(LineState::E) == all {
             self.store.clear();
@@ -170,19 +171,20 @@ impl Lines {
         }
     }
 
-    /// Notes that the home node must be told that this node has no copy any more.
-    fn give_up(&mut self, key: Key, gid: Option<GrantId>) {
+    /// Queues a notice for the home node that this node no longer has a copy of the key.
+    fn record_eviction(&mut self, key: Key, gid: Option<GrantId>) {
         if let Some(gid) = gid
             && self.evicted.len() < EVICTED_MAX.get()
         {
             self.evicted.push((key, gid));
-            if self.evicted.len() == EVICTED_MANY {
+            if self.evicted.len() == EVICTED_NOTIFY_THRESHOLD {
                 self.evictions_pending.notify_one();
             }
         }
     }
 
-    /// Removes expired copies before useful ones.
+    /// Checks up to `most` cache lines and removes the expired ones, so that valid copies need not
+    /// be evicted.
     fn drop_expired(&mut self, ctx: Ctx<'_>, most: usize, work: &mut Vec<Work>) {
         let (mut effects, mut given_up) = (Vec::new(), Vec::new());
         let ids = &mut self.ids;
@@ -207,20 +209,21 @@ impl Lines {
             if !gone {
                 return Verdict::Decline;
             }
-            given_up.push((number_of(state), gid));
+            given_up.push((state_index(state), gid));
             Verdict::Evict
         });
         for ((key, _), (state, gid)) in gone.into_iter().zip(given_up) {
-            self.moved(Some(state), None);
-            self.give_up(key, Some(gid));
+            self.count_state_change(Some(state), None);
+            self.record_eviction(key, Some(gid));
         }
         for (key, todo) in effects {
-            self.settle(&key, todo, work);
+            self.apply_effects(&key, todo, work);
         }
     }
 
-    /// Updates the counts for a state change; `None`: the cache line is new, or was removed.
-    fn moved(&mut self, from: Option<usize>, to: Option<usize>) {
+    /// Updates the counts for a state change. `from` is `None` for a new cache line, and `to` for a
+    /// removed one.
+    fn count_state_change(&mut self, from: Option<usize>, to: Option<usize>) {
         if let Some(count) = from.and_then(|from| self.states.get_mut(from)) {
             *count = count.saturating_sub(1);
         }
@@ -229,7 +232,7 @@ impl Lines {
         }
     }
 
-    fn settle(&mut self, key: &Key, effects: Vec<Effect<Value, Merged>>, work: &mut Vec<Work>) {
+    fn apply_effects(&mut self, key: &Key, effects: Vec<Effect<Value, Merged>>, work: &mut Vec<Work>) {
         for effect in effects {
             match effect {
                 Effect::Ask { request, right, session } => {
@@ -239,12 +242,12 @@ impl Lines {
                     work.push(Work::Write { key: key.clone(), id, change, session });
                 }
                 Effect::Read { waiter, item, until } => {
-                    self.tell(waiter, WaiterReply::Read(item, until));
+                    self.reply_to_waiter(waiter, WaiterReply::Read(item, until));
                 }
                 Effect::Changed { waiter, outcome, version } => {
-                    self.tell(waiter, WaiterReply::Changed(outcome, version));
+                    self.reply_to_waiter(waiter, WaiterReply::Changed(outcome, version));
                 }
-                Effect::Fail { waiter, why } => self.tell(waiter, WaiterReply::Failed(why)),
+                Effect::Fail { waiter, why } => self.reply_to_waiter(waiter, WaiterReply::Failed(why)),
                 Effect::Acknowledge { id, kept } => {
                     // If the requester is gone, it will ask again.
                     if let Some((_, ack)) = self.acks.remove(&(key.clone(), id)) {
@@ -258,7 +261,7 @@ impl Lines {
         }
     }
 
-    pub(crate) fn tell(&mut self, waiter: Waiter, reply: WaiterReply) {
+    pub(crate) fn reply_to_waiter(&mut self, waiter: Waiter, reply: WaiterReply) {
         if let Some(sender) = self.waiters.remove(&waiter) {
             drop(sender.send(reply));
         }
@@ -266,7 +269,7 @@ impl Lines {
 
     fn make_room(&mut self, ctx: Ctx<'_>, work: &mut Vec<Work>) {
         let mut refusals = 0;
-        while refusals < REFUSALS {
+        while refusals < REFUSALS_MAX {
             let mut effects = Vec::new();
             let mut gid = None;
             let mut states = (0, 0);
@@ -274,7 +277,7 @@ impl Lines {
             let journal = &self.journal;
             let proposed = self.store.propose(|key, line| {
                 let session = ctx.session(key);
-                states = (number_of(line.state()), number_of(line.state()));
+                states = (state_index(line.state()), state_index(line.state()));
                 if line.is_dirty() && session.is_none() {
                     // The lease may be renewed, and then the value can still be written.
                     return Verdict::Decline;
@@ -285,24 +288,24 @@ impl Lines {
                 let mut env = Env { now, session, ids, policy, noting };
                 gid = line.kept().map(|(_, gid, ..)| gid);
                 let (gone, todo) = line.evict(&mut env);
-                states.1 = number_of(line.state());
+                states.1 = state_index(line.state());
                 effects.push((key.clone(), todo));
                 if gone { Verdict::Evict } else { Verdict::Decline }
             });
             match proposed {
                 Some(Proposed::Gone { key, .. }) => {
-                    self.moved(Some(states.0), None);
+                    self.count_state_change(Some(states.0), None);
                     self.dirty.remove(&key);
-                    self.give_up(key, gid);
+                    self.record_eviction(key, gid);
                 }
                 Some(Proposed::Declined) => {
                     refusals += 1;
-                    self.moved(Some(states.0), Some(states.1));
+                    self.count_state_change(Some(states.0), Some(states.1));
                 }
                 None => return,
             }
             for (key, todo) in effects {
-                self.settle(&key, todo, work);
+                self.apply_effects(&key, todo, work);
             }
         }
     }

@@ -12,7 +12,7 @@ use dsync_core::protocol::name::Name;
 use crate::roles::cache::shared::{Cache, count};
 use crate::telemetry::wall_ms;
 
-/// A key that a node could change by itself, and the version that the node got.
+/// A key that a write-back node could change locally, and the version that it was granted.
 #[derive(Debug)]
 pub(crate) struct UnwrittenKey {
     pub(crate) node: Name,
@@ -21,9 +21,9 @@ pub(crate) struct UnwrittenKey {
 }
 
 impl Cache {
-    /// An acknowledged change did not reach the backing store and never will, or, if not `certain`,
-    /// it is unknown whether it did.
-    pub(crate) fn lose(&self, key: &Key, version: u64, certain: bool) {
+    /// Reports an acknowledged change that will never reach the backing store. If `certain` is
+    /// false, it is unknown whether the change was stored.
+    pub(crate) fn report_lost_change(&self, key: &Key, version: u64, certain: bool) {
         let shared = &*self.shared;
         if is_probe(key.as_str()) {
             return;
@@ -44,20 +44,20 @@ impl Cache {
         count(&shared.counters.lost);
         let key = key.shortened();
         let node = shared.me.node.to_string();
-        shared.journal.list(vec![LostKey { key, version, at_ms: wall_ms(), node, certain }]);
+        shared.journal.record_losses(vec![LostKey { key, version, at_ms: wall_ms(), node, certain }]);
     }
 
     /// Ends expired sessions of other nodes.
-    pub(crate) fn run_out(&self) {
+    pub(crate) fn expire_sessions(&self) {
         let view = Arc::clone(&self.shared.active.read().view);
         let me = &self.shared.me;
         // A node knows its own unwritten changes.
         let back = |node: &Name| *node != me.node && view.skip_of(node) > 0;
-        let work = self.shared.home.run_out(self.now(), back);
+        let work = self.shared.home.expire_sessions(self.now(), back);
         self.perform_at_home(work);
     }
 
-    /// Before the next view is used: reports what nodes that are gone may have changed.
+    /// Reports the keys that departed nodes may have changed. Call this before adopting `next`.
     pub(crate) fn report_departed(&self, next: &View) {
         let me = &self.shared.me;
         let (view, until) = {
@@ -70,11 +70,11 @@ impl Cache {
         // A node that is down may still be a member of the next view, and only be missing in the
         // one after it.
         let back = next.members.iter().filter(|member| member.writes_back && *member != me);
-        let all = self.shared.home.view_ends(gone, back.map(|member| &member.node));
-        self.may_be_lost(all);
+        let all = self.shared.home.end_view(gone, back.map(|member| &member.node));
+        self.report_possible_losses(all);
     }
 
-    fn may_be_lost(&self, mut unwritten: Vec<UnwrittenKey>) {
+    fn report_possible_losses(&self, mut unwritten: Vec<UnwrittenKey>) {
         unwritten.retain(|one| !is_probe(one.key.as_str()) && !one.key.is_long());
         if unwritten.is_empty() {
             return;
@@ -90,6 +90,6 @@ impl Cache {
             let node = node.to_string();
             LostKey { key, version, at_ms, node, certain: false }
         });
-        self.shared.journal.list(lost.collect());
+        self.shared.journal.record_losses(lost.collect());
     }
 }

@@ -60,15 +60,15 @@ pub(crate) struct Ctx<'a> {
     pub(crate) now: u64,
     pub(crate) active: &'a ActiveView,
     pub(crate) policy: WritePolicy,
-    /// The change only gives up what a session granted, so it is allowed even if the lease has
-    /// expired.
+    /// Whether the state change only releases what a session granted, which is allowed even after
+    /// the lease has expired.
     pub(crate) gives_up: bool,
 }
 
 impl Ctx<'_> {
     pub(crate) fn session(&self, key: &Key) -> Option<Session> {
         if self.gives_up {
-            self.active.session_at_all(key)
+            self.active.session_ignoring_lease(key)
         } else {
             self.active.session(key, self.now)
         }
@@ -78,13 +78,13 @@ impl Ctx<'_> {
 /// The result of a read.
 #[derive(Debug)]
 pub(crate) enum ReadResult {
-    /// The value is here.
+    /// The value is available locally.
     Here {
-        /// The value.
+        /// The value and its version.
         item: Item<Value>,
         /// The state of the cache line.
         state: LineState,
-        /// When it expires.
+        /// When the value expires.
         until: Option<u64>,
     },
     /// The request must wait.
@@ -94,11 +94,11 @@ pub(crate) enum ReadResult {
 /// The result of a revocation.
 #[derive(Debug)]
 pub(crate) enum Revoked {
-    /// It is acknowledged now; true if the cache line stays.
+    /// The revocation is acknowledged immediately. True if the cache line keeps its copy.
     Now(bool),
-    /// It will be acknowledged; the number identifies the attempt.
+    /// The revocation will be acknowledged later. The number identifies the attempt.
     Later(oneshot::Receiver<bool>, u64),
-    /// It is for another session.
+    /// The revocation is for a session that this node no longer has.
     Over,
 }
 
@@ -116,12 +116,12 @@ impl Waiting {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(crate) async fn told(&mut self) -> WaiterReply {
+    pub(crate) async fn recv_reply(&mut self) -> WaiterReply {
         (&mut self.answer).await.unwrap_or(WaiterReply::Failed(WaitError::Unknown))
     }
 
-    /// The answer, if it has already arrived.
-    pub(crate) fn told_by_now(&mut self) -> Option<WaiterReply> {
+    /// Returns the reply to the waiting request, if it has already arrived.
+    pub(crate) fn try_recv_reply(&mut self) -> Option<WaiterReply> {
         self.answer.try_recv().ok()
     }
 
@@ -129,7 +129,7 @@ impl Waiting {
     pub(crate) fn give_up(&self) -> bool {
         let mut shard = self.table.shard(&self.key).lock();
         if shard.waiters.remove(&self.waiter).is_none() {
-            // It was answered at this moment: the change is done.
+            // The request has just been answered, so the change is done.
             return false;
         }
         shard.store.get_mut(&self.key).is_none_or(|line| line.forget(self.waiter))
@@ -163,8 +163,8 @@ pub(crate) struct TableStats {
 }
 
 impl Table {
-    /// An empty table. `seed` prevents others from choosing keys whose hashes collide; `first` is
-    /// the first number of requests and writes.
+    /// Creates an empty table. `seed` prevents clients from choosing keys whose hashes collide. The
+    /// ids of requests and writes count up from `first`.
     pub(crate) fn new(config: &CacheConfig, seed: u64, first: u64, journal: &Arc<Journal>) -> Self {
         let count = (config.bytes / SHARD_BYTES).clamp(1, SHARDS_MAX);
         let entries = (config.entries > 0).then(|| config.entries.div_ceil(count));
@@ -192,7 +192,8 @@ impl Table {
         &self.shards[at]
     }
 
-    /// What `take` wants of a key and its cache line, if it can be read here now. A miss is not counted.
+    /// Calls `take` with a key's item and cache line, if the key is readable locally. Does not
+    /// count a miss.
     pub(crate) fn hit<T>(
         &self,
         key: &str,
@@ -208,7 +209,7 @@ impl Table {
             .then(|| take(item, line))
     }
 
-    /// Reads a key here, or waits for it.
+    /// Reads a key locally, or registers a waiter for its cache line.
     pub(crate) fn read(&self, key: &Key, ctx: Ctx<'_>) -> (ReadResult, Vec<Work>) {
         let mut shard = self.shard(key).lock();
         let session = ctx.session(key);
@@ -247,12 +248,12 @@ impl Table {
         if shard.store.peek(key).is_none() {
             // There was no room even for the key. Requests that were already answered are not
             // affected.
-            shard.tell(waiter, WaiterReply::Failed(WaitError::NoGrant));
+            shard.reply_to_waiter(waiter, WaiterReply::Failed(WaitError::NoGrant));
         }
         (Waiting { table: self.clone(), key: key.clone(), waiter, answer }, work)
     }
 
-    /// The access that the node has to a key now.
+    /// Returns the access that the node has to a key now.
     pub(crate) fn right(&self, key: &Key, ctx: Ctx<'_>) -> Option<Right> {
         let shard = self.shard(key).lock();
         let line = shard.store.peek(key)?;
@@ -296,7 +297,8 @@ impl Table {
         (revoked, work)
     }
 
-    /// This attempt no longer waits for the acknowledgement of a revocation.
+    /// Stops waiting for the acknowledgement of a revocation, unless a later attempt has replaced
+    /// `attempt`.
     pub(crate) fn forget_ack(&self, key: &Key, id: u64, attempt: u64) {
         let mut shard = self.shard(key).lock();
         let of = (key.clone(), id);
@@ -305,7 +307,7 @@ impl Table {
         }
     }
 
-    /// Whether the answer of the backing store to this write is still expected.
+    /// Returns whether the answer of the backing store to this write is still expected.
     pub(crate) fn awaits_write(&self, key: &Key, id: u64) -> bool {
         self.shard(key).lock().store.peek(key).is_some_and(|line| line.awaits_write(id))
     }
@@ -315,8 +317,8 @@ impl Table {
         self.shard(key).lock().store.peek(key)?.pending_write_id()
     }
 
-    /// The stored value of a key, whether it may be read or not.
-    pub(crate) fn kept(&self, key: &Key) -> Option<(Item<Value>, Session, Option<u64>)> {
+    /// Returns the local copy of a key with its session and expiry, even if it may not be read.
+    pub(crate) fn local_copy(&self, key: &Key) -> Option<(Item<Value>, Session, Option<u64>)> {
         let shard = self.shard(key).lock();
         let (item, _, session, until) = shard.store.peek(key)?.kept()?;
         Some((item.clone(), session, until))
@@ -331,8 +333,8 @@ impl Table {
         Some((item.clone(), until.map(|until| until.saturating_sub(ctx.now))))
     }
 
-    /// The state of a key's cache line, and the version of its value.
-    pub(crate) fn look(&self, key: &Key) -> (LineState, Option<u64>) {
+    /// Returns the state of a key's cache line, and the version of its value.
+    pub(crate) fn inspect(&self, key: &Key) -> (LineState, Option<u64>) {
         let shard = self.shard(key).lock();
         let Some(line) = shard.store.peek(key) else { return (LineState::I, None) };
         (line.state(), line.kept().map(|(item, ..)| item.version))
@@ -352,7 +354,7 @@ impl Table {
         work
     }
 
-    /// Counts the reads of so many keys from now on, whether this node has copies of them or not.
+    /// Enables use counting for at least `keys` keys, whether or not this node has copies of them.
     pub(crate) fn count_reads(&self, keys: u64) {
         let each = keys / u64::try_from(self.shards.len()).unwrap_or(1);
         self.shards.iter().for_each(|shard| shard.lock().store.count_uses(each));
@@ -364,7 +366,7 @@ impl Table {
     }
 
     /// Returns an estimate of how often each key was recently read or changed at this node.
-    pub(crate) fn reads(&self, keys: &[Key]) -> Vec<u8> {
+    pub(crate) fn use_counts(&self, keys: &[Key]) -> Vec<u8> {
         let reads = |key| u8::try_from(self.shard(key).lock().store.uses(key)).unwrap_or(u8::MAX);
         keys.iter().map(reads).collect()
     }
@@ -374,13 +376,13 @@ impl Table {
         self.shards.iter().for_each(|shard| shard.lock().clear_if_idle());
     }
 
-    /// Number of dirty cache lines.
+    /// Returns the number of dirty cache lines.
     pub(crate) fn dirty(&self) -> usize {
         self.shards.iter().map(|shard| shard.lock().dirty.len()).sum()
     }
 
     /// Tells every dirty cache line that its session has ended.
-    pub(crate) fn lapse(&self, ctx: Ctx<'_>) -> Vec<Work> {
+    pub(crate) fn notify_sessions_ended(&self, ctx: Ctx<'_>) -> Vec<Work> {
         let mut work = Vec::new();
         for shard in &*self.shards {
             let mut shard = shard.lock();
@@ -392,13 +394,13 @@ impl Table {
         work
     }
 
-    /// Cache lines that were evicted since the last call.
+    /// Removes and returns the cache lines that were evicted since the last call.
     pub(crate) fn take_evicted(&self) -> Vec<(Key, GrantId)> {
         self.shards.iter().flat_map(|shard| std::mem::take(&mut shard.lock().evicted)).collect()
     }
 
-    /// Current statistics.
-    pub(crate) fn figures(&self) -> TableStats {
+    /// Returns the statistics of all shards combined.
+    pub(crate) fn stats(&self) -> TableStats {
         let mut all = TableStats::default();
         for shard in &*self.shards {
             let shard = shard.lock();

@@ -8,7 +8,7 @@ use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::cache::view::View;
 use tokio::time::Instant;
 
-use super::{Members, SOON};
+use super::{Members, HEARTBEAT_GAP_MIN};
 use crate::task::join_few;
 
 /// How long a node keeps forwarding requests after it has left the view. Busy clients switch to the
@@ -25,7 +25,7 @@ impl Members {
     /// that the others need not wait for it.
     pub(crate) async fn leave(&self) {
         self.cache.shared.active.write().leaving = true;
-        self.give_up().await;
+        self.close_and_flush().await;
         let shared = &*self.cache.shared;
         shared.active.write().until = 0;
         // Remove the heartbeat first: nodes that see the next view must not count this one as live.
@@ -33,7 +33,7 @@ impl Members {
         for _ in 0..LEAVE_TRIES {
             let next = self.standing.lock().leave(self.cache.now());
             let Some((epoch, view)) = next else { break };
-            if self.done(Command::Replace { epoch, view: view.clone() }).await == Some(true) {
+            if self.send_once(Command::Replace { epoch, view: view.clone() }).await == Some(true) {
                 return self.wait_for_view_adoption(&view).await;
             }
             // Other nodes may be leaving too, so read the view again before retrying.
@@ -48,15 +48,15 @@ impl Members {
         let asking = view.members.iter().map(|member| async move {
             loop {
                 let call = CacheCall::Prepare(view.clone());
-                let until = Instant::now() + self.third();
+                let until = Instant::now() + self.heartbeat_interval();
                 let answer = shared.peers.call(&member.address, member.incarnation, call, until);
                 if matches!(answer.await, Ok(CacheAnswer::View(now)) if now.epoch >= view.epoch) {
                     return;
                 }
-                tokio::time::sleep(SOON).await;
+                tokio::time::sleep(HEARTBEAT_GAP_MIN).await;
             }
         });
-        drop(tokio::time::timeout(self.third(), join_few(asking)).await);
+        drop(tokio::time::timeout(self.heartbeat_interval(), join_few(asking)).await);
         if !view.members.is_empty() && shared.config.write == WritePolicy::Through {
             tokio::time::sleep(DRAIN_DELAY).await;
         }
@@ -68,9 +68,9 @@ impl Members {
         let shared = &*self.cache.shared;
         let heartbeat = HeartbeatRequest { member: shared.me.clone(), count, leaves: true };
         let sent = self.cache.now();
-        let until = Instant::now() + self.third();
+        let until = Instant::now() + self.heartbeat_interval();
         if let Ok(StoreReply::Seen(seen)) =
-            self.cache.ask_memory(&StoreRequest::Live(heartbeat), until).await
+            self.cache.send_store_request(&StoreRequest::Live(heartbeat), until).await
         {
             self.standing.lock().on_store_read(sent, self.cache.now(), &seen);
         }

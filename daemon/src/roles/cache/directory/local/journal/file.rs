@@ -1,4 +1,4 @@
-//! The file of dirty keys.
+//! Reads, appends to and rewrites the journal file of dirty keys.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -7,33 +7,33 @@ use std::path::{Path, PathBuf};
 
 use dsync_core::cache::losses::Note;
 
-/// A larger file is not one of dsync's.
+/// Maximum size of the journal file. A larger file cannot have been written by dsync.
 const BYTES_MAX: u64 = 1 << 30;
 
-/// The file, with one record per line. Blocking.
+/// The journal file, with one record per line. Its methods block on I/O.
 #[derive(Debug)]
 pub(super) struct NoteFile {
     path: PathBuf,
-    /// `None`: it could not be opened yet.
+    /// `None` until the file has been opened successfully.
     file: Option<File>,
-    /// Number of lines in it.
+    /// Number of lines in the file.
     written: usize,
-    /// Its content has been read, so it may be rewritten.
+    /// Whether the file has been read, so that it may be rewritten.
     known: bool,
-    /// It may end with an incomplete line.
+    /// Whether the file may end with an incomplete line.
     torn: bool,
-    /// The last attempt failed, and this was logged.
+    /// Whether the last append failed, so that the error is logged only once.
     failing: bool,
 }
 
 impl NoteFile {
-    /// The file at this path, which is not read or opened yet.
+    /// Creates a handle without reading or opening the file.
     pub(super) fn new(path: &Path) -> Self {
         let path = path.to_owned();
         Self { path, file: None, written: 0, known: false, torn: true, failing: false }
     }
 
-    /// Number of lines since it was last rewritten.
+    /// Returns the number of lines in the file, which decides when it is rewritten.
     pub(super) fn written(&self) -> usize {
         self.written
     }
@@ -41,7 +41,7 @@ impl NoteFile {
     /// Reads the records, and counts invalid lines.
     ///
     /// # Errors
-    /// The system's errors, except for a missing file; `InvalidData` if it is far too large.
+    /// Any I/O error except for a missing file; `InvalidData` if the file is far too large.
     pub(super) fn read(&mut self) -> io::Result<(Vec<Note>, usize)> {
         let bytes = match fs::metadata(&self.path) {
             Ok(of) if !of.is_file() => {
@@ -64,7 +64,7 @@ impl NoteFile {
         Ok((notes, bad))
     }
 
-    /// Appends records; false: it failed.
+    /// Appends records, and returns whether that succeeded.
     pub(super) fn append(&mut self, notes: &[Note]) -> bool {
         let mut bytes = if self.torn { vec![b'\n'] } else { Vec::new() };
         // Records after an unreadable part would not be found again.
@@ -73,7 +73,7 @@ impl NoteFile {
         } else {
             Err(io::Error::other("the existing file cannot be read"))
         };
-        let done = known.and_then(|()| lines(notes, &mut bytes)).and_then(|()| self.write(&bytes));
+        let done = known.and_then(|()| encode_notes(notes, &mut bytes)).and_then(|()| self.write(&bytes));
         match &done {
             Ok(()) => {
                 self.written += notes.len();
@@ -99,8 +99,8 @@ impl NoteFile {
             Some(file) => file,
             none => none.insert(open(&self.path)?),
         };
-        // One call, unless the disk is full. Then the incomplete line is terminated before the next
-        // one.
+        // This is one system call unless the disk is full. In that case, the next append first
+        // terminates the incomplete line.
         let done = file.write_all(bytes);
         self.torn = done.is_err();
         done
@@ -108,7 +108,7 @@ impl NoteFile {
 
     /// Replaces the content by these records. If that fails, the old content stays.
     pub(super) fn rewrite(&mut self, notes: impl Iterator<Item = Note>) {
-        // Try again only after the same number of new lines.
+        // Reset the count even if the rewrite fails, so that it is not retried on every append.
         self.written = 0;
         if !self.known {
             return;
@@ -129,7 +129,7 @@ impl NoteFile {
 
     fn replace_all(&self, notes: &[Note]) -> io::Result<File> {
         let mut bytes = Vec::new();
-        lines(notes, &mut bytes)?;
+        encode_notes(notes, &mut bytes)?;
         let temporary = self.path.with_extension("log.new");
         let mut file = open(&temporary)?;
         file.set_len(0)?;
@@ -152,7 +152,7 @@ fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new().append(true).create(true).mode(0o600).open(path)
 }
 
-fn lines(notes: &[Note], bytes: &mut Vec<u8>) -> io::Result<()> {
+fn encode_notes(notes: &[Note], bytes: &mut Vec<u8>) -> io::Result<()> {
     for note in notes {
         serde_json::to_writer(&mut *bytes, note)?;
         bytes.push(b'\n');
