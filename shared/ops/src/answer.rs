@@ -1,6 +1,7 @@
-//! What a verb returns: one type for the JSON document, its schema, and the table for people.
+//! The result types of verbs. One type defines the JSON document, its schema, and the
+//! human-readable table.
 //!
-//! The names of the fields, their order and their types are a promise to users.
+//! The names, order and types of the fields are a stable interface that users rely on.
 
 use std::borrow::Cow;
 
@@ -37,27 +38,29 @@ pub trait Answer: Serialize + JsonSchema + Send {
         )
     }
 
-    /// What `dsctl` prints. It begins with [`Self::document`].
+    /// Returns the output that `dsctl` prints, which is built from [`Self::document`].
     fn view(&self) -> View;
 
-    /// Whether all went well. HTTP callers read that from the fields; `dsctl` needs an exit code.
+    /// Returns the overall outcome, from which `dsctl` derives its exit code. HTTP callers read the
+    /// outcome from the fields instead.
     fn verdict(&self) -> Verdict {
         Verdict::Done
     }
 
-    /// For a batch of which nothing was done: why. HTTP answers with this error; see [`crate::batch`].
+    /// Returns the error for a batch in which every item failed. The HTTP gateway responds with
+    /// this error instead of the answer; see [`crate::batch`].
     fn batch_error(&self) -> Option<Error> {
         None
     }
 
-    /// The JSON document.
+    /// Converts the answer to its JSON document.
     fn document(&self) -> Document {
         // Serializing fails only for maps whose keys are not strings, and answers have none.
         let fields = serde_json::to_value(self).unwrap_or_default();
         Document { kind: Self::KIND, item_kind: Self::ITEM_KIND, fields }
     }
 
-    /// Its schemas.
+    /// Returns the schema of each kind of document that this answer can produce.
     fn schemas(generator: &mut SchemaGenerator) -> Schemas {
         vec![(Self::KIND, Self::json_schema(generator))]
     }
@@ -72,19 +75,19 @@ struct Envelope<T> {
     fields: T,
 }
 
-/// How `dsctl` ends after an answer.
+/// The overall outcome of a verb, which determines what `dsctl` prints and its exit code.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Verdict {
-    /// It prints the answer, and succeeds.
+    /// `dsctl` prints the answer and succeeds.
     #[default]
     Done,
-    /// It prints the answer, which lists something that is wrong.
+    /// `dsctl` prints the answer, which reports a problem.
     Findings,
-    /// It prints the answer, which lacks what some nodes know.
+    /// `dsctl` prints the answer, which is incomplete because some nodes did not respond.
     Incomplete,
-    /// It prints the answer, and then the error.
+    /// `dsctl` prints the answer, followed by the error.
     Partly(Error),
-    /// It prints only the error.
+    /// `dsctl` prints only the error.
     Failed(Error),
 }
 

@@ -1,4 +1,5 @@
-//! What a verb needs from the program that runs it.
+//! The interface through which a verb reaches the cluster, implemented by `dsctl` and by the HTTP
+//! gateway.
 
 use std::time::Duration;
 
@@ -12,9 +13,11 @@ use dsync_core::protocol::name::Name;
 use crate::Result;
 use crate::node::{NodeRef, NodeRoute};
 
-/// The cluster and the caller, as one run of a verb sees them. Verbs take it as `dyn`, so each is compiled once.
+/// Gives one run of a verb access to the cluster and to information about the caller. Verbs take it
+/// as a trait object, so that each verb is compiled only once.
 ///
-/// A backend retries what may be retried, checks the caller's rights, and keeps the time limit.
+/// A backend retries requests where that is safe, checks the caller's permissions, and enforces the
+/// timeout.
 #[async_trait]
 pub trait Backend: Send + Sync {
     /// Sends a request to the lock service.
@@ -29,17 +32,18 @@ pub trait Backend: Send + Sync {
     /// Sends a request to this cache node, and waits for at most a second.
     async fn cache_at(&self, node: &NodeRef, request: CacheRequest) -> Result<Served<CacheReply>>;
 
-    /// Every node that is known, of all roles.
+    /// Returns all known nodes, of every role.
     async fn nodes(&self) -> Result<Vec<NodeRef>>;
 
-    /// Sends a request about nodes.
+    /// Sends an admin request along `route`.
     async fn admin_at(
         &self,
         route: &NodeRoute,
         request: AdminRequest,
     ) -> Result<Served<AdminReply>>;
 
-    /// The same for one of several nodes, which may take only `limit` of the time that is left.
+    /// Sends an admin request with a timeout of at most `limit`, so that one of several nodes
+    /// cannot use up all the remaining time.
     async fn admin_within(
         &self,
         route: &NodeRoute,
@@ -47,77 +51,84 @@ pub trait Backend: Send + Sync {
         limit: Duration,
     ) -> Result<Served<AdminReply>>;
 
-    /// The route to a known node. The default is for a backend that connects to no node itself.
+    /// Returns the route to a known node. The default implementation has the request forwarded, for
+    /// backends that do not connect to nodes directly.
     fn route_to(&self, node: &NodeRef) -> NodeRoute {
         NodeRoute::forwarded(node.label()).with_role(node.role)
     }
 
-    /// The route to a node that the caller named, by NODE_ID or address.
+    /// Returns the route to a node that the caller named by NODE_ID or address.
     fn route_to_named(&self, node: &str) -> Result<NodeRoute> {
         Ok(NodeRoute::forwarded(node))
     }
 
-    /// The addresses that the caller gave. No node may know them.
+    /// Returns the endpoints that the caller specified, which may be unknown to every node.
     fn endpoints(&self) -> &[String] {
         &[]
     }
 
-    /// The nodes in the caller's node files.
+    /// Returns the nodes listed in the caller's node files.
     fn expected(&self) -> Vec<NodeRef> {
         Vec::new()
     }
 
-    /// Checks that the caller may use all of these names, before a verb changes some of them in a request of their
-    /// own. Only tokens for HTTP can be limited to names.
+    /// Checks that the caller may access all of these names, before a verb changes them in separate
+    /// requests. Only HTTP tokens can be restricted to certain names.
     fn check_names(&self, _names: Vec<&str>) -> Result<()> {
         Ok(())
     }
 
-    /// The id by which nodes recognise a retry of this run.
+    /// Returns the request id, which nodes use to recognise a retry of this run.
     fn request_id(&self) -> u128;
 
-    /// True if the caller chose that id, so that this run may repeat an earlier one.
+    /// Returns true if the caller supplied the request id, in which case this run may be a retry of
+    /// an earlier one.
     fn has_chosen_id(&self) -> bool;
 
-    /// The caller's name, for a verb that is given no owner.
+    /// Returns the owner name to use if the caller does not specify one.
     fn default_owner(&self) -> Result<Name>;
 
-    /// True if a verb returns after one page or batch, and the caller asks for the next one. A node serves many
-    /// callers, so its work for each is bounded; `dsctl` goes on to the end.
+    /// Returns true if verbs must stop after one page or batch, and let the caller request the next
+    /// one.
+    ///
+    /// A node serves many callers, so it bounds the work per request. `dsctl` continues to the end.
     fn is_paged(&self) -> bool;
 
-    /// A parameter as the caller writes it, for messages: `--if-version` or `if_version`.
+    /// Formats a parameter name as the caller writes it, for use in messages: `--if-version` or
+    /// `if_version`.
     fn spell(&self, parameter: &str) -> String;
 
-    /// Tells a person something that is no error. Programs do not get it.
+    /// Shows an informational message to the user. The message is not part of the answer that
+    /// programs receive.
     fn note(&self, text: &str);
 
-    /// Restarts the time limit between two batches, if the caller allows that.
+    /// Restarts the timeout between two batches, if the caller allows that.
     fn renew_time(&self);
 }
 
 /// Options of one request.
 #[derive(Debug, Clone, Copy)]
 pub struct Call {
-    /// The request id. The requests of one run have different ids if they may be equal otherwise.
+    /// The request id. Requests of one run must have different ids if they could otherwise be
+    /// identical.
     pub id: u128,
-    /// How long the request may wait at the node, on top of the time limit.
+    /// How long the request may wait at the node, in addition to the timeout.
     pub wait: Duration,
 }
 
 impl Call {
-    /// A request with the id of the run, which does not wait.
+    /// Creates the options for a request that uses the backend's request id and does not wait.
     pub fn of(backend: &dyn Backend) -> Self {
         Self::with_id(backend.request_id())
     }
 
-    /// A request with this id, which does not wait.
+    /// Creates the options for a request that uses `id` and does not wait.
     pub const fn with_id(id: u128) -> Self {
         Self { id, wait: Duration::ZERO }
     }
 }
 
-/// A reply, and who sent it.
+/// A reply, together with the node that sent it.
 #[derive(Debug)]
 pub struct Served<T> {
     /// The reply.

@@ -1,8 +1,9 @@
 //! Batches: verbs with several items, each of which may fail.
 //!
-//! The answer has a result for each item, and counts those that `failed`. If none was done, HTTP
-//! answers with the error of [`Answer::batch_error`](crate::Answer::batch_error) instead, so that a
-//! status of 200 always means that something was done.
+//! The answer has a result for each item, and counts the failures in `failed`. If every item
+//! failed, the HTTP gateway responds with the error from
+//! [`Answer::batch_error`](crate::Answer::batch_error) instead, so status 200 always means that at
+//! least one item succeeded.
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -24,7 +25,7 @@ pub enum BatchItem {
     Key(KeyResult),
 }
 
-/// Adds the items of a batch, all of which failed, to its error.
+/// Attaches the per-item results to the error of a batch in which every item failed.
 pub(crate) fn with_items(error: Error, items: &[impl Serialize]) -> Error {
     error.with("failed", items.len().into()).with("items", json!(items))
 }

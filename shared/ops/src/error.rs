@@ -1,4 +1,4 @@
-//! Why a verb failed. `dsctl` turns it into an exit code, HTTP into a status.
+//! The error type of verbs. `dsctl` maps it to an exit code, and the HTTP gateway to a status.
 
 use std::ops::{Deref, DerefMut};
 
@@ -9,26 +9,26 @@ use serde_json::{Map, Value};
 /// The result of a verb.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// Why a verb failed. Boxed, because most succeed.
+/// The error of a verb. It is boxed to keep results small, because most verbs succeed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error(Box<Details>);
 
-/// What is known of a failure.
+/// The details of an error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Details {
-    /// Its code, message, hint and effect.
+    /// The code, message, hint and effect of the error.
     pub fault: Fault,
     /// The cause of the fault, if it is known.
     pub cause: Option<Box<Cause>>,
     /// The verb-specific kind of failure, if it has its own error name, exit code or HTTP status.
     pub reason: Option<Reason>,
-    /// The hint for callers by HTTP, if the other one names flags or commands.
+    /// The hint for HTTP callers, if the regular hint mentions `dsctl` flags or commands.
     pub http_hint: Option<&'static str>,
-    /// More fields for the error document of HTTP.
+    /// Additional fields for the HTTP error document.
     pub fields: Map<String, Value>,
     /// The id under which the request can be repeated.
     pub request_id: Option<u128>,
-    /// Some of several changes were made.
+    /// Whether only some of the requested changes were made.
     pub is_partial: bool,
 }
 
@@ -39,17 +39,17 @@ pub enum Reason {
     TooLarge,
     /// The request id was used for another request.
     RequestIdReused,
-    /// Others held the lock for as long as the request could wait.
+    /// The wait timed out before the lock was granted.
     NotGranted,
     /// The queue has its maximum number of jobs.
     QueueFull,
-    /// The lease of a delivery is over.
+    /// The lease of a delivery has ended, so its receipt is no longer valid.
     StaleReceipt,
-    /// The job is pushed, but less durably than was asked.
+    /// The job was pushed, but did not reach the requested durability.
     DurabilityNotReached,
-    /// The id of a new job is taken.
+    /// A job with this id already exists.
     JobExists,
-    /// A job cannot be changed like this in its state.
+    /// The current state of the job does not allow the change.
     WrongState,
     /// The job that was waited for is a dead letter.
     JobDead,
@@ -72,7 +72,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// The name that programs compare.
+    /// Returns the machine-readable name of the reason.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::TooLarge => "too_large",
@@ -145,23 +145,25 @@ impl From<Error> for error::CausedFault {
 }
 
 impl Error {
-    /// An error with this code.
+    /// Creates an error with this code and message.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         Fault::new(code, message).into()
     }
 
-    /// A parameter is wrong.
+    /// Creates an error for an invalid parameter.
     pub fn usage(message: impl Into<String>) -> Self {
         Self::new(Code::InvalidArgument, message)
     }
 
-    /// A reply does not match the request, so the node runs another version.
+    /// Creates the error for a reply that does not match its request, which suggests that the node
+    /// runs a different version.
     pub fn unexpected(served_by: &str) -> Self {
         Self::new(Code::Incompatible, format!("{served_by} sent an unexpected reply"))
             .hint("`dsctl cluster status` shows the versions of all nodes")
     }
 
-    /// A request breaks a rule that is checked before it is sent. If that is a limit, the request is too large.
+    /// Creates the error for a request that failed validation before it was sent. An exceeded limit
+    /// gets the reason `TooLarge`.
     pub fn unsent(fault: Fault) -> Self {
         let is_large = fault.code == Code::LimitReached;
         let error = Self::from(fault);
@@ -180,35 +182,35 @@ impl Error {
         self
     }
 
-    /// Says what the caller can do.
+    /// Sets the hint that tells the caller what to do, and clears any HTTP hint.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         (self.fault.hint, self.http_hint) = (Some(hint.into()), None);
         self
     }
 
-    /// Says the same to callers by HTTP.
+    /// Sets a separate hint for HTTP callers.
     #[must_use]
     pub fn http_hint(mut self, hint: &'static str) -> Self {
         self.http_hint = Some(hint);
         self
     }
 
-    /// Adds a field to the error document of HTTP.
+    /// Adds a field to the HTTP error document.
     #[must_use]
     pub fn with(mut self, name: &str, value: Value) -> Self {
         self.fields.insert(name.to_owned(), value);
         self
     }
 
-    /// The same request may succeed later.
+    /// Marks the error as retryable: the same request may succeed later.
     #[must_use]
     pub fn retryable(mut self) -> Self {
         self.fault.retryable = true;
         self
     }
 
-    /// The verb had an effect although it failed.
+    /// Records that the verb had an effect although it failed.
     #[must_use]
     pub fn done(mut self) -> Self {
         if self.fault.effect == Effect::None {
@@ -224,12 +226,12 @@ impl Error {
         self
     }
 
-    /// All that is known.
+    /// Unwraps the error into its details.
     pub fn into_details(self) -> Details {
         *self.0
     }
 
-    /// The fault alone, for answers that report on several nodes.
+    /// Returns only the fault, for answers that report an error for each node.
     pub fn into_fault(self) -> Fault {
         self.0.fault
     }

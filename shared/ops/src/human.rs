@@ -1,4 +1,4 @@
-//! Formats values for people.
+//! Formats values for human-readable output.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -7,10 +7,10 @@ use std::time::{Duration, UNIX_EPOCH};
 pub use dsync_core::text::duration as ms;
 use dsync_core::text::is_deceptive;
 
-/// The end of the year 9999, ms since 1970: later than that no format has a place for.
+/// The end of the year 9999 in Unix milliseconds, the latest time that RFC 3339 can represent.
 const LAST_MS: u64 = 253_402_300_799_999;
 
-/// The same with a space before the unit, for sentences: `4.6 s`.
+/// Formats a duration with a space before the unit, for use in sentences: `4.6 s`.
 pub fn spaced(duration_ms: u64) -> String {
     let short = ms(duration_ms);
     let unit = short.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(short.len());
@@ -19,7 +19,7 @@ pub fn spaced(duration_ms: u64) -> String {
     if several { short } else { format!("{number} {unit}") }
 }
 
-/// Microseconds: `85us`, `1.25ms`, then like [`ms`].
+/// Formats microseconds as `85us` or `1.25ms`. Longer durations are formatted like [`ms`].
 pub fn us(us: u64) -> String {
     match us {
         0..1_000 => format!("{us}us"),
@@ -28,8 +28,8 @@ pub fn us(us: u64) -> String {
     }
 }
 
-/// Escapes control characters and other deceptive ones in a text from elsewhere, so that it cannot
-/// control the terminal or look like another text.
+/// Escapes control characters and other deceptive characters in untrusted text, so that it cannot
+/// control the terminal or imitate other text.
 pub fn printable(text: &str) -> String {
     if !text.chars().any(is_deceptive) {
         return text.to_owned();
@@ -62,34 +62,34 @@ pub fn printable_json(json: &str) -> Cow<'_, str> {
     json.chars().fold(String::with_capacity(json.len() + 8), escape).into()
 }
 
-/// Bytes: `512 B`, `1.5 MiB`.
+/// Formats a size in bytes: `512 B`, `1.5 MiB`.
 pub fn bytes(count: u64) -> String {
     indicatif::HumanBytes(count).to_string()
 }
 
-/// Milliseconds of a duration, at most `u64::MAX`.
+/// Converts a duration to milliseconds, saturating at `u64::MAX`.
 pub fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Time since 1970, by this machine's clock.
+/// Returns the time since the Unix epoch, according to this machine's clock.
 pub fn since_1970() -> Duration {
     std::time::SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// A point in time in ms since 1970: `2026-01-31T17:05:09.250Z`.
+/// Formats Unix milliseconds as a UTC timestamp: `2026-01-31T17:05:09.250Z`.
 pub fn utc(at_ms: u64) -> String {
     let at = Duration::from_millis(at_ms.min(LAST_MS));
     humantime::format_rfc3339_millis(UNIX_EPOCH + at).to_string()
 }
 
-/// The time of day in UTC for a time since 1970: `19:16:44`.
+/// Formats a Unix time as the time of day in UTC: `19:16:44`.
 pub fn time_of_day(since_1970: Duration) -> String {
     let seconds = since_1970.as_secs() % 86_400;
     format!("{:02}:{:02}:{:02}", seconds / 3_600, seconds % 3_600 / 60, seconds % 60)
 }
 
-/// Microseconds of a duration, at most `u64::MAX`.
+/// Converts a duration to microseconds, saturating at `u64::MAX`.
 pub fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_short() {
+    fn durations_and_times_are_formatted_compactly() {
         for (given, shown) in [
             (0, "0ms"),
             (12, "12ms"),
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn control_characters_are_spelled_out() {
+    fn control_characters_are_escaped() {
         assert_eq!(printable("a\u{1b}[31mb\tc"), "a\\u{1b}[31mb\\tc");
         assert_eq!(printable("plain é"), "plain é");
     }

@@ -5,20 +5,20 @@
 //! - its **answer**, a struct that is the JSON document, its schema, and the table for people ([`Answer`]);
 //! - **what it does** ([`Operation::run`]), over a [`Backend`]: a client in `dsctl`, the node in `dsd`.
 //!
-//! The `mod.rs` of each noun lists its verbs in a table, from which `dsctl` makes its subcommands and `dsd`
-//! its routes and `openapi.json`. For each of the two, a verb is
-//! - `derived`: nothing more is written;
-//! - `own`: it adds what only that program can do, such as reading stdin or an `ETag`. If that is missing,
+//! The `mod.rs` of each command group lists its verbs in a table, from which `dsctl` generates its
+//! subcommands and `dsd` its routes and `openapi.json`. For each program, a verb is one of:
+//! - `derived`: generated from the table, without further code;
+//! - `own`: the program adds its own code, for example to read stdin or an `ETag`. Without that code,
 //!   the program does not compile;
-//! - `none`: it does not exist there.
+//! - `none`: the program does not offer the verb.
 //!
 //! The table also declares the [`policy`] of each verb.
 //!
-//! `CONTRIBUTING.md` walks through a new verb.
+//! `CONTRIBUTING.md` explains how to add a verb.
 
 #![expect(clippy::missing_errors_doc, reason = "an `Error` carries its own message and hint")]
 
-// The derived code names this crate as other crates do.
+// Lets the derive macros refer to this crate as `dsync_ops` from within the crate too.
 extern crate self as dsync_ops;
 
 mod answer;

@@ -1,34 +1,34 @@
-//! A verb, and its route.
+//! The trait that every verb implements, and the HTTP route of a verb.
 
 use crate::{Answer, Backend, Parameters, Result};
 
 /// A verb. The type that implements it holds its parameters.
 pub trait Operation: Parameters + Send + 'static {
-    /// Where HTTP serves it.
+    /// The HTTP route of the verb.
     const ROUTE: Route;
 
-    /// What it returns.
+    /// The result type of the verb.
     type Answer: Answer;
 
-    /// Executes it.
+    /// Executes the verb.
     fn run(self, backend: &dyn Backend) -> impl Future<Output = Result<Self::Answer>> + Send;
 }
 
-/// A method of HTTP.
+/// An HTTP method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Method {
-    /// Only reads.
+    /// For verbs that only read.
     Get,
-    /// Any other verb.
+    /// For verbs that no other method fits.
     Post,
-    /// Sets what the path names.
+    /// Sets the resource that the path names.
     Put,
-    /// Removes what the path names.
+    /// Removes the resource that the path names.
     Delete,
 }
 
 impl Method {
-    /// As it is written in a request.
+    /// Returns the method name as it appears in an HTTP request.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Get => "GET",
@@ -44,28 +44,28 @@ impl Method {
 pub struct Route {
     /// The method.
     pub method: Method,
-    /// `{name}` at its end stands for the rest of the path, slashes included.
+    /// The URL path. A trailing `{name}` matches the rest of the path, including slashes.
     pub path: &'static str,
     /// A second path for the same verb.
     pub alias: Option<&'static str>,
-    /// Its `operationId`, if that does not follow from the path.
+    /// The route's `operationId`, if it is not derived from the path.
     pub id: Option<&'static str>,
     /// False if a request with an `Idempotency-Key` is refused.
     pub takes_idempotency_key: bool,
 }
 
 impl Route {
-    /// A route with any method.
+    /// Creates a route with the given method and path.
     pub const fn new(method: Method, path: &'static str) -> Self {
         Self { method, path, alias: None, id: None, takes_idempotency_key: true }
     }
 
-    /// For a verb that only reads.
+    /// Creates a `GET` route, for a verb that only reads.
     pub const fn get(path: &'static str) -> Self {
         Self::new(Method::Get, path)
     }
 
-    /// For all other verbs.
+    /// Creates a `POST` route.
     pub const fn post(path: &'static str) -> Self {
         Self::new(Method::Post, path)
     }
@@ -76,13 +76,14 @@ impl Route {
         Self { alias: Some(path), ..self }
     }
 
-    /// Sets the name that generated clients give it.
+    /// Sets the `operationId`, which generated clients use as the name of the operation.
     #[must_use]
     pub const fn id(self, id: &'static str) -> Self {
         Self { id: Some(id), ..self }
     }
 
-    /// For a verb whose late retry would do harm, such as one that removes whatever is there.
+    /// Makes the route reject an `Idempotency-Key`. Use this if a late retry would do harm, for
+    /// example because the verb removes whatever exists at that time.
     #[must_use]
     pub const fn without_idempotency_key(self) -> Self {
         Self { takes_idempotency_key: false, ..self }

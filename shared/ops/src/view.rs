@@ -1,10 +1,11 @@
-//! A result before it is formatted: a document for programs, and sections for people.
+//! The output of a verb before it is formatted: a JSON document for programs, and human-readable
+//! sections.
 
 use crate::documents::Document;
 use serde_json::Value;
 
-/// Fields with numbers of 64 bits, which are strings in documents.
-const LONG: [&str; 9] = [
+/// Name suffixes of the fields that hold 64-bit numbers, which are strings in JSON.
+const LONG_FIELD_SUFFIXES: [&str; 9] = [
     "token",
     "session",
     "version",
@@ -17,14 +18,14 @@ const LONG: [&str; 9] = [
 ];
 
 /// Maximum number of characters of a payload or a value in a table with many rows.
-const SHOWN: usize = 60;
+const CELL_CHARS_MAX: usize = 60;
 
-/// A result.
+/// The output of a verb, from which every output format is rendered.
 #[derive(Debug, Clone)]
 pub struct View {
-    /// What programs get.
+    /// The document for machine-readable output.
     pub document: Document,
-    /// The sections for people, in order.
+    /// The sections of the human-readable output, in order.
     pub sections: Vec<Section>,
     /// Sections to show on a terminal instead of `sections`, whose layout scripts rely on.
     pub terminal_sections: Option<Vec<Section>>,
@@ -32,7 +33,7 @@ pub struct View {
     pub names: Vec<String>,
 }
 
-/// A section for people.
+/// A section of the human-readable output.
 #[derive(Debug, Clone)]
 pub enum Section {
     /// Rows with headings.
@@ -106,33 +107,35 @@ pub enum Severity {
 }
 
 impl Cell {
-    /// A text.
+    /// Creates a text cell.
     pub fn text(text: impl Into<String>) -> Self {
         Self::Text(text.into())
     }
 
-    /// A value that may be unknown.
+    /// Creates a cell from an optional value, or an unknown cell if the value is `None`.
     pub fn or_none<T>(value: Option<T>, cell: impl FnOnce(T) -> Self) -> Self {
         value.map_or(Self::None, cell)
     }
 
-    /// The beginning of a text, for a table with many rows. `is_truncated`: it is only a beginning itself.
+    /// Creates a cell with the beginning of `text`, for a table with many rows. `is_truncated` says
+    /// that `text` is already incomplete, so it always gets an ellipsis.
     pub fn shortened(text: &str, is_truncated: bool) -> Self {
-        match text.char_indices().nth(SHOWN) {
+        match text.char_indices().nth(CELL_CHARS_MAX) {
             Some((end, _)) => Self::text(format!("{}…", text.get(..end).unwrap_or_default())),
             None if is_truncated => Self::text(format!("{text}…")),
             None => Self::text(text),
         }
     }
 
-    /// A payload or a value that a document has either as text or in base64.
+    /// Creates a cell for a payload or a value that is given either as text or in base64.
     pub fn text_or_base64(text: Option<&str>, base64: Option<&str>) -> Self {
         let encoded = base64.map(|base64| format!("base64:{base64}"));
         Self::or_none(text.map(str::to_owned).or(encoded), Self::Text)
     }
 
-    /// A field of a document; its name tells the unit.
-    fn of_field(name: &str, value: &Value) -> Self {
+    /// Creates a cell from a JSON field. The suffix of the field name, such as `_ms`, determines
+    /// the unit.
+    fn from_field(name: &str, value: &Value) -> Self {
         match value {
             Value::Null | Value::Object(_) => Self::None,
             Value::Bool(yes) => {
@@ -148,7 +151,7 @@ impl Cell {
                 None => Self::or_none(number.as_f64(), |number| Self::Decimal(number, 1)),
             },
             Value::String(text) => match text.parse() {
-                Ok(number) if LONG.iter().any(|long| name.ends_with(long)) => Self::Number(number),
+                Ok(number) if LONG_FIELD_SUFFIXES.iter().any(|long| name.ends_with(long)) => Self::Number(number),
                 _ => Self::text(text),
             },
             Value::Array(all) if all.is_empty() => Self::None,
@@ -157,8 +160,8 @@ impl Cell {
     }
 }
 
-/// Texts in one cell, separated by commas. One with a comma of its own is quoted, as in JSON, so that
-/// it cannot be taken for two.
+/// Joins texts with commas. A text that contains a comma or a quote is quoted as in JSON, so that
+/// it cannot be mistaken for two items.
 pub fn listed<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
     let one = |text: &str| {
         if text.contains([',', '"']) { Value::from(text).to_string() } else { text.to_owned() }
@@ -167,18 +170,20 @@ pub fn listed<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
 }
 
 impl Table {
-    /// A table without rows yet.
+    /// Creates an empty table with these column headings.
     pub fn new(columns: &[&'static str]) -> Self {
         Self { columns: columns.to_vec(), ..Self::default() }
     }
 
-    /// A row for each document. Columns are written as `kubectl -o custom-columns` has them, a heading and the
-    /// path of a field: `NODE:node,LEADER:leader.node`. One without a path is left to [`Table::fill`].
+    /// Creates a table with one row per document.
+    ///
+    /// As with `kubectl -o custom-columns`, each column is a heading and the path of a field:
+    /// `NODE:node,LEADER:leader.node`. A column without a path must be filled with [`Table::fill`].
     pub fn of<'a>(documents: impl IntoIterator<Item = &'a Value>, columns: &'static str) -> Self {
         let columns = columns.split(',').map(|one| one.split_once(':').unwrap_or((one, "")));
         let cell = |document: &Value, path: &str| {
             let value = path.split('.').try_fold(document, |value, name| value.get(name));
-            value.map_or(Cell::None, |value| Cell::of_field(path, value))
+            value.map_or(Cell::None, |value| Cell::from_field(path, value))
         };
         let row = |document| columns.clone().map(|(_, path)| cell(document, path)).collect();
         Self {
@@ -195,7 +200,7 @@ impl Table {
         self
     }
 
-    /// Puts these cells under a heading, from the first row on.
+    /// Fills the column with this heading with `cells`, starting at the first row.
     #[must_use]
     pub fn fill(mut self, heading: &str, cells: impl IntoIterator<Item = Cell>) -> Self {
         let at = self.columns.iter().position(|column| *column == heading);
@@ -228,12 +233,12 @@ impl From<Document> for View {
 }
 
 impl View {
-    /// A document without sections for people.
+    /// Creates a view that has only a document, and no human-readable sections.
     pub fn document(kind: &'static str, fields: Value) -> Self {
         Document::new(kind, fields).into()
     }
 
-    /// A list of documents of one kind.
+    /// Creates a view of a list whose items all have the kind `item_kind`.
     pub fn list(
         kind: &'static str,
         item_kind: &'static str,
@@ -267,14 +272,14 @@ impl View {
         self
     }
 
-    /// Adds the first row of a table as a line per column.
+    /// Adds the first row of a table vertically, with one line per column.
     #[must_use]
     pub fn upright(self, table: Table) -> Self {
         let cells = table.rows.into_iter().next().unwrap_or_default();
         self.fields(table.columns.into_iter().zip(cells).collect())
     }
 
-    /// Has `-o name` print that field of the document, or of the items of a list.
+    /// Selects the field of the document, or of each list item, that `-o name` prints.
     #[must_use]
     pub fn named(mut self, field: &str) -> Self {
         let records = self.document.records().iter();
@@ -290,7 +295,7 @@ impl View {
         self
     }
 
-    /// Adds fields.
+    /// Adds a section with one line per field.
     #[must_use]
     pub fn fields(mut self, fields: Vec<(&'static str, Cell)>) -> Self {
         self.sections.push(Section::Fields(fields));

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::results::{KeyResult, KeyResults};
 use super::service::change_one;
-use super::set::{Fence, only_condition};
+use super::set::{Fence, single_condition};
 use crate::parse::Version;
 use crate::view::View;
 use crate::{Answer, Backend, Error, Method, Operation, Parameters, Result, Route, Verdict, parse};
@@ -37,7 +37,7 @@ impl Operation for Del {
     async fn run(self, backend: &dyn Backend) -> Result<CacheDeletionList> {
         let Self { keys, if_version, fence } = self;
         if if_version.is_none() {
-            let delete = |key| (key, fence.on(Edit::new(EditKind::Delete)));
+            let delete = |key| (key, fence.apply_to(Edit::new(EditKind::Delete)));
             let changes = keys.into_iter().map(delete).collect();
             let results = KeyResults::change(backend, changes, "deleted").await?;
             return Ok(CacheDeletionList { results });
@@ -74,8 +74,8 @@ impl Operation for DeleteKey {
 
     async fn run(mut self, backend: &dyn Backend) -> Result<CacheDeletion> {
         self.conditions.extend(self.if_version.map(|Version(version)| Condition::Version(version)));
-        let condition = only_condition(&self.conditions)?;
-        let action = self.fence.on(Edit { condition, ..Edit::new(EditKind::Delete) });
+        let condition = single_condition(&self.conditions)?;
+        let action = self.fence.apply_to(Edit { condition, ..Edit::new(EditKind::Delete) });
         let read = |outcome: &Outcome| {
             if let Outcome::Deleted(existed) = outcome { Some(*existed) } else { None }
         };

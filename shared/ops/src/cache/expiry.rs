@@ -30,9 +30,9 @@ struct Target {
 }
 
 impl Target {
-    async fn change(self, backend: &dyn Backend, expiry: Expiry) -> Result<CacheSet> {
+    async fn set_expiry(self, backend: &dyn Backend, expiry: Expiry) -> Result<CacheSet> {
         let condition = self.if_version.map_or(Condition::Always, |it| Condition::Version(it.0));
-        let action = self.fence.on(Edit { condition, expiry, ..Edit::new(EditKind::Touch) });
+        let action = self.fence.apply_to(Edit { condition, expiry, ..Edit::new(EditKind::Touch) });
         let exists: fn(&Outcome) -> Option<bool> = if self.if_version.is_some() {
             |outcome| (*outcome == Outcome::Set).then_some(true)
         } else {
@@ -70,7 +70,7 @@ impl Operation for Expire {
     type Answer = CacheSet;
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheSet> {
-        self.target.change(backend, Expiry::After(human::millis(self.ttl))).await
+        self.target.set_expiry(backend, Expiry::After(human::millis(self.ttl))).await
     }
 }
 
@@ -91,7 +91,7 @@ impl Operation for Persist {
     type Answer = CacheSet;
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheSet> {
-        self.target.change(backend, Expiry::Never).await
+        self.target.set_expiry(backend, Expiry::Never).await
     }
 }
 
@@ -115,6 +115,6 @@ impl Operation for Touch {
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheSet> {
         let expiry = self.ttl.map(human::millis).map_or(Expiry::Kept, Expiry::After);
-        self.target.change(backend, expiry).await
+        self.target.set_expiry(backend, expiry).await
     }
 }

@@ -6,7 +6,7 @@ use dsync::cache::LongKey as Key;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::{found, request};
+use super::service::{extract_found, request};
 use crate::view::{Look, View};
 use crate::{Answer, Backend, Operation, Parameters, Result, Route, parse};
 
@@ -27,7 +27,7 @@ impl Operation for ClearFence {
     type Answer = CacheFence;
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheFence> {
-        let had = request(backend, KeyRequest::ClearFence { key: self.key.clone() }, found).await?;
+        let had = request(backend, KeyRequest::ClearFence { key: self.key.clone() }, extract_found).await?;
         Ok(CacheFence { key: self.key.into(), result: if had.reply { "cleared" } else { "none" } })
     }
 }

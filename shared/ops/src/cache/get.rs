@@ -9,7 +9,7 @@ use dsync_core::Code;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::{check_count, request};
+use super::service::{check_key_count, request};
 use crate::documents::text_or_base64;
 use crate::view::{Cell, Look, Severity, Table, View};
 use crate::{
@@ -17,8 +17,8 @@ use crate::{
     parse,
 };
 
-/// Maximum size of the values in one answer of a node: as JSON, some bytes become six.
-const TOGETHER_MAX: usize = 8 << 20;
+/// Maximum total size of the values in one HTTP response. JSON escaping can expand one byte to six.
+const TOTAL_BYTES_MAX: usize = 8 << 20;
 
 /// Read a key; with -o plain, print only its value
 ///
@@ -41,9 +41,9 @@ pub struct Get {
 }
 
 impl Get {
-    /// The key with its value as bytes; an error if it does not exist.
+    /// Reads the key, with its value as raw bytes. Fails if the key does not exist.
     pub async fn fetch(&self, backend: &dyn Backend) -> Result<Read> {
-        let mut reads = read(backend, std::slice::from_ref(&self.key), self.max_stale).await?;
+        let mut reads = read_batch(backend, std::slice::from_ref(&self.key), self.max_stale).await?;
         reads.pop().filter(|read| read.value.is_some()).ok_or_else(|| {
             Error::new(Code::NotFound, format!("there is no key {}", self.key))
                 .hint("`dsctl cache keys --prefix TEXT` lists the existing keys")
@@ -76,15 +76,16 @@ impl Operation for Mget {
     type Answer = CacheValueList;
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheValueList> {
-        check_count(backend, self.keys.len())?;
+        check_key_count(backend, self.keys.len())?;
         let mut all = Vec::with_capacity(self.keys.len());
         let mut bytes = 0;
-        // Large values come in several replies.
+        // Large values may not fit into one reply, so request the remaining keys until all are
+        // read.
         while let Some(rest) = self.keys.get(all.len()..).filter(|rest| !rest.is_empty()) {
-            let some = read(backend, rest.get(..KEYS_MAX).unwrap_or(rest), None).await?;
+            let some = read_batch(backend, rest.get(..KEYS_MAX).unwrap_or(rest), None).await?;
             bytes += some.iter().filter_map(Read::as_bytes).map(<[u8]>::len).sum::<usize>();
-            if backend.is_paged() && bytes > TOGETHER_MAX {
-                let text = format!("the requested values total more than {TOGETHER_MAX} bytes");
+            if backend.is_paged() && bytes > TOTAL_BYTES_MAX {
+                let text = format!("the requested values total more than {TOTAL_BYTES_MAX} bytes");
                 let error = Error::new(Code::LimitReached, text).because(Reason::TooLarge);
                 return Err(error.hint("ask for fewer keys at once"));
             }
@@ -94,8 +95,8 @@ impl Operation for Mget {
     }
 }
 
-/// The first of these keys: at least one, and as many as fit into a reply.
-async fn read(
+/// Reads as many of the leading `keys` as fit into one reply, and at least one.
+async fn read_batch(
     backend: &dyn Backend,
     keys: &[Key],
     max_stale: Option<Duration>,
@@ -138,7 +139,7 @@ pub struct CacheValue {
 }
 
 impl CacheValue {
-    /// The document of a read.
+    /// Builds the answer from the result of reading `key`.
     pub fn of(key: &Key, read: &Read) -> Self {
         let exists = read.value.is_some();
         let (value, value_base64) = match read.as_bytes().map(|bytes| text_or_base64(bytes, false))
@@ -161,7 +162,8 @@ impl CacheValue {
         }
     }
 
-    /// The document of a value that the caller has just loaded, with its version if it was stored.
+    /// Builds the answer for a value that the caller has just loaded. The version is included only
+    /// if the value was stored.
     pub fn loaded(key: &Key, read: &Read, is_stored: bool) -> Self {
         let document = Self::of(key, read);
         Self { state: Some("loaded"), version: document.version.filter(|_| is_stored), ..document }
@@ -213,7 +215,7 @@ pub struct CacheValueList {
 }
 
 impl CacheValueList {
-    /// The document of these reads.
+    /// Builds the answer from the keys and their read results.
     pub fn of(keys: &[Key], reads: &[Read]) -> Self {
         Self {
             items: keys.iter().zip(reads).map(|(key, read)| CacheValue::of(key, read)).collect(),
@@ -235,7 +237,7 @@ impl Answer for CacheValueList {
 }
 
 impl CacheValueList {
-    /// The view for programs, which need whole values.
+    /// Returns a view with untruncated values, for output that programs read.
     pub fn whole_view(&self) -> View {
         self.view_with(|one| Cell::text_or_base64(one.text(), one.value_base64.as_deref()))
     }

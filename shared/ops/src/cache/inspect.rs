@@ -76,7 +76,7 @@ struct CacheLine {
 }
 
 impl CacheLine {
-    fn of((node, line): (String, std::result::Result<LineView, String>)) -> Self {
+    fn from_report((node, line): (String, std::result::Result<LineView, String>)) -> Self {
         let error = line.as_ref().err().cloned();
         let line = line.ok();
         Self {
@@ -100,7 +100,7 @@ impl CacheLine {
 }
 
 impl CacheInspection {
-    /// The document of what the nodes report.
+    /// Builds the answer from the state of `key` that the nodes reported.
     pub fn of(key: &Key, found: Inspected) -> Self {
         Self {
             key: key.to_string(),
@@ -114,11 +114,11 @@ impl CacheInspection {
             directory: found.directory,
             holders: found.holders,
             waiting: found.waiting,
-            lines: found.lines.into_iter().map(CacheLine::of).collect(),
+            lines: found.lines.into_iter().map(CacheLine::from_report).collect(),
         }
     }
 
-    fn in_store(&self) -> String {
+    fn describe_stored_value(&self) -> String {
         let key = &self.key;
         let Some((Long(version), bytes)) = self.version.zip(self.bytes) else {
             return format!("{key} does not exist");
@@ -132,12 +132,15 @@ impl CacheInspection {
         format!("{key}: version {version}, {}{ttl}{tags}", human::bytes(bytes))
     }
 
-    /// With the directory, a node has a lease for a key only if the key's home knows of its copy.
+    /// Returns whether nodes read the key from their own replicas.
+    ///
+    /// With the directory, a node has a lease only if the key's home node tracks its copy, so a
+    /// lease without a directory entry implies replicas.
     fn is_read_from_replicas(&self) -> bool {
         self.directory == "unused" && self.lines.iter().any(|line| line.lease_ms.is_some())
     }
 
-    fn at_home(&self) -> String {
+    fn describe_home(&self) -> String {
         let place = format!("partition {}, epoch {}", self.partition, self.epoch.0);
         let Some(home) = &self.home else { return format!("the key has no home node ({place})") };
         let holders = match self.holders.as_slice() {
@@ -179,13 +182,13 @@ impl Answer for CacheInspection {
             .style_columns("PART", Look::Worded(&[("home", "yes")]))
             .style_columns("STATE", Look::Headed("COPY"))
             .style_columns("STATE", Look::Worded(STATE_LABELS));
-        let view = View::from(document).note(self.in_store()).names(self.home.clone());
+        let view = View::from(document).note(self.describe_stored_value()).names(self.home.clone());
         if self.is_read_from_replicas() {
             let table = table.style_columns("PART", Look::Hidden);
             return view
                 .note("every node with a lease reads the key from its own replica")
                 .table(table);
         }
-        view.note(self.at_home()).table(table)
+        view.note(self.describe_home()).table(table)
     }
 }

@@ -33,7 +33,8 @@ pub struct Invalidate {
 }
 
 impl Invalidate {
-    /// An empty prefix, for example from an unset variable in a script, must not delete everything.
+    /// Builds the key selector from the parameters. Rejects an empty prefix, so that an unset
+    /// variable in a script cannot delete every key.
     fn selector(self, spell: impl Fn(&str) -> String) -> Result<Selector> {
         let prefix = spell("prefix");
         let tag = spell("tag");
@@ -70,7 +71,7 @@ impl Operation for Invalidate {
                     Ok(deleted) => return Ok(CacheInvalidation::of(of, deleted.reply)),
                     Err(error) => error,
                 };
-            // Under the same id, a node goes on where it has stopped.
+            // A retry with the same request id resumes the deletion where the node stopped.
             match error.cause.as_deref() {
                 Some(&Cause::PartlyInvalidated { deleted })
                     if deleted > before && !backend.is_paged() =>
@@ -98,7 +99,7 @@ pub struct CacheInvalidation {
 }
 
 impl CacheInvalidation {
-    /// The document of this many keys.
+    /// Builds the answer from the selector and the number of deleted keys.
     pub fn of(selector: Selector, deleted: u64) -> Self {
         match selector {
             Selector::Prefix(prefix) => Self { prefix: Some(prefix), tag: None, deleted },
@@ -130,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_is_deleted_only_with_all() {
+    fn deleting_every_key_requires_the_all_flag() {
         let of = |prefix: Option<&str>, all| {
             let verb = Invalidate { prefix: prefix.map(str::to_owned), tag: None, all };
             verb.selector(str::to_owned).map_err(|error| error.fault.code)

@@ -35,7 +35,7 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// One page, and whether more follow.
+    /// Fetches one page of keys, and returns whether more follow.
     pub async fn page(&self, backend: &dyn Backend) -> Result<(Vec<KeyView>, bool)> {
         let of = match &self.tag {
             None => Selector::Prefix(self.prefix.clone()),
@@ -77,7 +77,7 @@ struct CacheKey {
 }
 
 impl CacheKeyList {
-    /// The document of these keys.
+    /// Builds the answer from one page of keys.
     pub fn of(keys: &[KeyView], more: bool) -> Self {
         let item = |one: &KeyView| CacheKey {
             key: one.key.to_string(),

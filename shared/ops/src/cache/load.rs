@@ -1,4 +1,5 @@
-//! The steps of get-or-load, for callers by HTTP. `dsctl cache get --or-load` takes them by itself.
+//! The individual steps of get-or-load, for HTTP callers. `dsctl cache get --or-load` performs
+//! these steps automatically.
 
 use std::time::Duration;
 
@@ -9,14 +10,14 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::get::CacheValue;
-use super::service::{found, request};
+use super::service::{extract_found, request};
 use crate::parse::Version;
 use crate::view::View;
 use crate::{
     Answer, Backend, Error, Long, Operation, Parameters, Reason, Result, Route, Served, human,
 };
 
-/// Maximum wait of one request.
+/// Maximum time that one request may wait for another loader.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// Read a key; if it is missing, become its only loader, or wait for the current loader
@@ -36,7 +37,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// How long it may wait.
+    /// Returns how long the request may wait for another loader. Fails if that exceeds the limit.
     pub fn wait(&self) -> Result<Duration> {
         if self.wait > WAIT_MAX {
             return Err(
@@ -93,7 +94,7 @@ impl Operation for RenewLoad {
         let Version(ticket) = self.ticket;
         let lease_ms = human::millis(self.lease);
         let renewal = KeyRequest::RenewLoad { key: self.key.clone(), ticket, lease_ms };
-        if !request(backend, renewal, found).await?.reply {
+        if !request(backend, renewal, extract_found).await?.reply {
             let text = format!("this load of {} has ended", self.key);
             return Err(Error::new(Code::Conflict, text).because(Reason::Superseded).hint(
                 "the key was changed, or the lease has expired: the value cannot be stored",

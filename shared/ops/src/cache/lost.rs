@@ -7,7 +7,7 @@ use dsync::api::{CacheReply, CacheRequest, LostKey};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::{no_cache_node, request_at, survey, unreachable};
+use super::service::{no_cache_node_error, request_at, survey, unreachable};
 use crate::node::{NodeRef, NodeReply, UnreachableNode};
 use crate::view::{Cell, Table, View};
 use crate::{Answer, Backend, Error, Long, Operation, Parameters, Result, Route, Verdict, human};
@@ -20,20 +20,20 @@ use crate::{Answer, Backend, Error, Long, Operation, Parameters, Result, Route, 
 #[command(before_help = "Example:\n  dsctl cache lost")]
 pub struct Lost;
 
-/// A page, and whether more follow.
+/// One page of lost changes, and whether more follow.
 type Page = (Vec<LostKey>, bool);
 
-fn page(reply: CacheReply) -> Option<Page> {
+fn extract_page(reply: CacheReply) -> Option<Page> {
     if let CacheReply::Lost { items, more } = reply { Some((items, more)) } else { None }
 }
 
-/// Adds the remaining pages of a node's list to its first one.
-async fn rest(backend: &dyn Backend, node: &NodeRef, first: Page) -> Result<Vec<LostKey>> {
+/// Fetches the remaining pages of a node's lost changes, and returns them appended to `first`.
+async fn fetch_remaining_pages(backend: &dyn Backend, node: &NodeRef, first: Page) -> Result<Vec<LostKey>> {
     let (mut all, mut more) = first;
     while more {
         let from = u64::try_from(all.len()).unwrap_or(u64::MAX);
         let items;
-        (items, more) = request_at(backend, node, CacheRequest::Lost { from }, page).await?;
+        (items, more) = request_at(backend, node, CacheRequest::Lost { from }, extract_page).await?;
         all.extend(items);
     }
     Ok(all)
@@ -44,13 +44,13 @@ impl Operation for Lost {
     type Answer = CacheLostList;
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheLostList> {
-        // Any key may be among them.
+        // The list can contain any key, so the caller needs access to all keys.
         backend.check_names(vec![""])?;
-        let first = survey(backend, CacheRequest::Lost { from: 0 }, page).await?;
+        let first = survey(backend, CacheRequest::Lost { from: 0 }, extract_page).await?;
         let mut replies = Vec::new();
         for NodeReply { known, answer } in first {
             let answer = match answer {
-                Ok(first) => rest(backend, &known, first).await.map_err(Error::into_fault),
+                Ok(first) => fetch_remaining_pages(backend, &known, first).await.map_err(Error::into_fault),
                 Err(fault) => Err(fault),
             };
             replies.push(NodeReply { known, answer });
@@ -84,7 +84,7 @@ struct CacheLost {
 }
 
 impl CacheLostList {
-    /// The document of these replies; `now_ms` is the time since 1970.
+    /// Builds the answer from the replies of the nodes. `now_ms` is the current Unix time.
     pub fn of(replies: &[NodeReply<Vec<LostKey>>], now_ms: u64) -> Self {
         let item = |one: &LostKey| CacheLost {
             key: one.key.to_string(),
@@ -93,7 +93,7 @@ impl CacheLostList {
             at_ms: one.at_ms,
             certain: one.certain,
         };
-        let items = merged(replies).into_iter().map(item).collect();
+        let items = merge_lost_keys(replies).into_iter().map(item).collect();
         Self {
             items,
             unreachable: UnreachableNode::all(unreachable(replies)),
@@ -103,15 +103,15 @@ impl CacheLostList {
     }
 }
 
-/// What the nodes know, each change once and in order of time.
-fn merged(replies: &[NodeReply<Vec<LostKey>>]) -> Vec<&LostKey> {
+/// Merges the lost changes that the nodes reported, removes duplicates, and sorts them by time.
+fn merge_lost_keys(replies: &[NodeReply<Vec<LostKey>>]) -> Vec<&LostKey> {
     let answers = replies.iter().filter_map(|one| one.answer.as_ref().ok());
     let mut all: Vec<&LostKey> = answers.flatten().collect();
     all.sort_by(|a, b| (a.at_ms, &a.key, a.version).cmp(&(b.at_ms, &b.key, b.version)));
-    // Several nodes may know of the same one.
+    // Several nodes may report the same lost change.
     let mut seen = BTreeSet::new();
     all.retain(|one| seen.insert((&one.key, one.version, &one.node, one.certain)));
-    // A certain loss replaces the possible ones up to its version.
+    // A certain loss supersedes the possible losses of the same key and node, up to its version.
     let mut lost: BTreeMap<_, u64> = BTreeMap::new();
     for one in all.iter().filter(|one| one.certain) {
         let version = lost.entry((&one.key, &one.node)).or_default();
@@ -137,7 +137,7 @@ impl Answer for CacheLostList {
 
     fn verdict(&self) -> Verdict {
         if !self.has_nodes {
-            return Verdict::Failed(no_cache_node());
+            return Verdict::Failed(no_cache_node_error());
         }
         if self.unreachable.is_empty() { Verdict::Done } else { Verdict::Incomplete }
     }

@@ -18,7 +18,7 @@ use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route};
 pub struct Policy;
 
 impl Policy {
-    /// The usage, as a node reports it.
+    /// Fetches the usage of the backing store from a cache node.
     pub async fn fetch(backend: &dyn Backend) -> Result<Usage> {
         Ok(request(backend, CacheRequest::Usage, usage).await?.reply)
     }
@@ -110,7 +110,7 @@ pub struct CacheUsage {
 }
 
 impl CacheUsage {
-    /// The document of a usage.
+    /// Builds the answer from the usage that a node reported.
     pub fn of(usage: &Usage) -> Self {
         Self {
             policy: usage.policy.as_str(),

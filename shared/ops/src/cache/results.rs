@@ -26,14 +26,15 @@ pub struct KeyResult {
 }
 
 impl KeyResult {
-    /// A key that was deleted, or did not exist.
+    /// Creates the result for a key that was deleted or did not exist.
     pub(super) fn deleted(key: &Key, existed: bool) -> Self {
         let result = if existed { "deleted" } else { "missing" };
         Self { key: key.to_string(), result, version: None, error: None }
     }
 
-    /// The result, and the error if it is one.
-    fn of(key: &Key, change: ChangeResult) -> (Self, Option<CacheError>) {
+    /// Converts the outcome of one change into its result. Also returns the error if the change did
+    /// not succeed.
+    fn from_change(key: &Key, change: ChangeResult) -> (Self, Option<CacheError>) {
         let name = key.to_string();
         let why = match change {
             Ok((changed, _)) if matches!(changed.outcome, Outcome::Set) => {
@@ -85,7 +86,8 @@ impl From<Vec<KeyResult>> for KeyResults {
 }
 
 impl KeyResults {
-    /// Makes these changes. `done` says in a message what they do to a key.
+    /// Applies the changes and collects the results. `done` is the word for a successful change in
+    /// error messages, such as "deleted".
     pub(super) async fn change(
         backend: &dyn Backend,
         changes: Vec<(Key, Action)>,
@@ -94,7 +96,7 @@ impl KeyResults {
         let keys: Vec<Key> = changes.iter().map(|(key, _)| key.clone()).collect();
         let results = keys.into_iter().zip(change(backend, changes).await?);
         let (items, errors): (Vec<_>, Vec<_>) =
-            results.map(|(key, change)| KeyResult::of(&key, change)).unzip();
+            results.map(|(key, change)| KeyResult::from_change(&key, change)).unzip();
         let failed = errors.iter().flatten().count();
         let all = items.len();
         let mut causes = errors.into_iter().flatten();
@@ -117,7 +119,7 @@ impl KeyResults {
         Ok(Self { items, failed, verdict })
     }
 
-    /// The error if no key was changed.
+    /// Returns the error for the whole batch if every change failed.
     pub(super) fn batch_error(&self) -> Option<Error> {
         let Verdict::Failed(error) = &self.verdict else { return None };
         Some(batch::with_items(error.clone(), &self.items))

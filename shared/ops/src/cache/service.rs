@@ -13,7 +13,8 @@ use futures::future::join_all;
 use crate::node::{NodeRef, NodeReply};
 use crate::{Backend, Call, Error, Reason, Result, Served};
 
-/// Sends a request under the request id of this run. `read` picks the reply that belongs to it.
+/// Sends a cache request with the request id of this run. `read` extracts the result from the
+/// expected reply variant.
 pub(super) async fn request<T>(
     backend: &dyn Backend,
     request: impl Into<CacheRequest>,
@@ -24,14 +25,14 @@ pub(super) async fn request<T>(
     Ok(Served { reply, by })
 }
 
-/// Reads a reply that tells whether there was something.
+/// Extracts the flag from a `Found` reply.
 #[expect(clippy::needless_pass_by_value, reason = "it is a reader for `request`")]
-pub(super) fn found(reply: CacheReply) -> Option<bool> {
+pub(super) fn extract_found(reply: CacheReply) -> Option<bool> {
     if let CacheReply::Found(is) = reply { Some(is) } else { None }
 }
 
-/// Checks the number of keys of one request.
-pub(super) fn check_count(backend: &dyn Backend, count: usize) -> Result<()> {
+/// Rejects an HTTP request that has too many keys.
+pub(super) fn check_key_count(backend: &dyn Backend, count: usize) -> Result<()> {
     if backend.is_paged() && count > KEYS_MAX {
         return Err(Error::usage(format!(
             "a request can have at most {KEYS_MAX} keys, but this one has {count}"
@@ -40,12 +41,13 @@ pub(super) fn check_count(backend: &dyn Backend, count: usize) -> Result<()> {
     Ok(())
 }
 
-/// Changes keys, one by one. It is an error only if no node answered, or nothing was sent.
+/// Changes the keys one by one, and returns a result for each. Fails as a whole only if no node
+/// answered or nothing was sent.
 pub(super) async fn change(
     backend: &dyn Backend,
     changes: Vec<(Key, Action)>,
 ) -> Result<Vec<ChangeResult>> {
-    check_count(backend, changes.len())?;
+    check_key_count(backend, changes.len())?;
     changes.iter().try_for_each(|(_, action)| check(action)).map_err(Error::unsent)?;
     backend.check_names(changes.iter().map(|(key, _)| key.as_str()).collect())?;
     let was_answered = &AtomicBool::new(false);
@@ -64,7 +66,8 @@ pub(super) async fn change(
     }
 }
 
-/// Changes one key. `read` picks the outcome that means success.
+/// Changes one key, and returns the result and the key's version. `read` extracts the result from a
+/// successful outcome.
 pub(super) async fn change_one<T>(
     backend: &dyn Backend,
     key: &Key,
@@ -81,14 +84,15 @@ pub(super) async fn change_one<T>(
     }
 }
 
-/// Why a change with this condition failed.
+/// Converts the failure of a change into an error with hints. `condition` is the condition that the
+/// change had.
 pub fn error(error: CacheError, condition: Condition, request_id: u128) -> Error {
     let unchanged = |text: String, reason| {
         Error::new(Code::Conflict, format!("{text}; nothing was changed")).because(reason)
     };
     match error {
         CacheError::Unmet { key, version } => {
-            unchanged(unmet(key.as_str(), version, condition), Reason::ConditionUnmet)
+            unchanged(unmet_condition_message(key.as_str(), version, condition), Reason::ConditionUnmet)
                 .with("version", version.map(|version| version.to_string()).into())
                 .hint("`dsctl cache get KEY` shows the value and its version")
                 .http_hint("GET /v1/cache/get/KEY shows the value and its version")
@@ -131,7 +135,7 @@ pub fn error(error: CacheError, condition: Condition, request_id: u128) -> Error
     }
 }
 
-fn unmet(key: &str, version: Option<u64>, condition: Condition) -> String {
+fn unmet_condition_message(key: &str, version: Option<u64>, condition: Condition) -> String {
     match (condition, version) {
         (Condition::Absent, Some(now)) => format!("{key} already exists (version {now})"),
         (Condition::Version(asked), Some(now)) => format!("{key} has version {now}, not {asked}"),
@@ -145,7 +149,8 @@ fn unmet(key: &str, version: Option<u64>, condition: Condition) -> String {
     }
 }
 
-/// Asks every cache node at the same time. The result is sorted by name, and has those that do not answer too.
+/// Sends a request to all cache nodes concurrently. The result is sorted by node name, and includes
+/// the nodes that did not answer.
 pub async fn survey<T>(
     backend: &dyn Backend,
     request: CacheRequest,
@@ -161,8 +166,9 @@ pub async fn survey<T>(
     Ok(join_all(nodes.into_iter().map(ask)).await)
 }
 
-/// The error of `dsctl` for a survey without nodes. A program that polls gets an empty list.
-pub(super) fn no_cache_node() -> Error {
+/// Returns the error that `dsctl` reports if there are no cache nodes. HTTP callers, which may
+/// poll, get an empty list instead.
+pub(super) fn no_cache_node_error() -> Error {
     Error::new(Code::Unavailable, "no cache node is known")
         .hint("`dsctl cluster status` lists all nodes")
 }
@@ -178,7 +184,7 @@ pub(super) async fn request_at<T>(
     read(reply).ok_or_else(|| Error::unexpected(&by))
 }
 
-/// The nodes that did not answer, and why.
+/// Returns the name and error message of each node that did not answer.
 pub fn unreachable<T>(replies: &[NodeReply<T>]) -> impl Iterator<Item = (&str, String)> {
     replies.iter().filter_map(|one| Some((one.known.label(), one.error()?)))
 }
@@ -188,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_condition_that_does_not_hold_names_the_version() {
+    fn unmet_condition_error_includes_the_version() {
         let key = Key::parse("key", "user/17").unwrap().shortened();
         for (condition, version, text) in [
             (Condition::Absent, Some(3), "user/17 already exists (version 3)"),

@@ -61,8 +61,8 @@ pub struct Fence {
 }
 
 impl Fence {
-    /// The action for an edit with this fence.
-    pub(super) fn on(self, edit: Edit) -> Action {
+    /// Attaches this fencing token to `edit`, and converts the edit into an action.
+    pub(super) fn apply_to(self, edit: Edit) -> Action {
         Edit { fence: self.fence.map(|Token(token)| token), ..edit }.into()
     }
 }
@@ -87,7 +87,7 @@ pub struct SetCondition {
 }
 
 impl SetCondition {
-    fn all(self) -> Vec<Condition> {
+    fn into_conditions(self) -> Vec<Condition> {
         let mut all = self.others;
         all.extend(self.nx.then_some(Condition::Absent));
         all.extend(self.xx.then_some(Condition::Present));
@@ -96,8 +96,9 @@ impl SetCondition {
     }
 }
 
-/// A change has at most one condition.
-pub(super) fn only_condition(all: &[Condition]) -> Result<Condition> {
+/// Returns the single condition of a change, or `Always` if there is none. Fails if there are
+/// several.
+pub(super) fn single_condition(all: &[Condition]) -> Result<Condition> {
     match all {
         [] => Ok(Condition::Always),
         [one] => Ok(*one),
@@ -118,7 +119,7 @@ pub struct ValueFields {
 }
 
 impl ValueFields {
-    fn edit(self, bytes: Vec<u8>, kind: impl FnOnce(Value) -> EditKind) -> Edit {
+    fn into_edit(self, bytes: Vec<u8>, kind: impl FnOnce(Value) -> EditKind) -> Edit {
         let value = Value { bytes: Bytes::from(bytes), tags: tags_of(self.tags) };
         let expiry = self.ttl.map(human::millis).map_or(Expiry::Never, Expiry::After);
         Edit { expiry, ..Edit::new(kind(value)) }
@@ -139,15 +140,15 @@ impl Operation for Set {
             ));
         }
         let stale_ms = self.stale_while_loading.map_or(0, human::millis);
-        let mut edit = self.fields.edit(self.value, |value| match self.ticket {
+        let mut edit = self.fields.into_edit(self.value, |value| match self.ticket {
             Some(Version(ticket)) => EditKind::Fill { value, ticket, stale_ms },
             None => EditKind::Set(value),
         });
-        edit.condition = only_condition(&self.condition.all())?;
+        edit.condition = single_condition(&self.condition.into_conditions())?;
         if self.keep_ttl {
             edit.expiry = Expiry::Kept;
         }
-        let action = self.fence.on(edit);
+        let action = self.fence.apply_to(edit);
         let is_set = |outcome: &Outcome| matches!(outcome, Outcome::Set).then_some(());
         let Served { reply: ((), version), by } =
             change_one(backend, &self.key, action, is_set).await?;
@@ -200,7 +201,7 @@ struct NewValue {
 }
 
 impl Mset {
-    /// Keys with these values, all with the same options.
+    /// Creates a request that sets these key-value pairs, all with the same options.
     pub fn of(pairs: Vec<(Key, Vec<u8>)>, fields: &ValueFields) -> Self {
         let item = |(key, value)| {
             let ValueFields { ttl, tags } = fields.clone();
@@ -217,7 +218,7 @@ impl Operation for Mset {
     async fn run(self, backend: &dyn Backend) -> Result<CacheSetList> {
         let change = |Object(NewValue { key, value, value_base64, ttl, tags })| {
             let bytes = Base64::or_text(value_base64, value, "value")?;
-            Ok((key, ValueFields { ttl, tags }.edit(bytes, EditKind::Set).into()))
+            Ok((key, ValueFields { ttl, tags }.into_edit(bytes, EditKind::Set).into()))
         };
         let changes = self.items.into_iter().map(change).collect::<Result<_>>()?;
         Ok(CacheSetList { results: KeyResults::change(backend, changes, "set").await? })

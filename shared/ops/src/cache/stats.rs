@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::policy::{CacheUsage, usage};
-use super::service::{no_cache_node, request_at, survey, unreachable};
+use super::service::{no_cache_node_error, request_at, survey, unreachable};
 use crate::documents::tenths;
 use crate::node::NodeReply;
 use crate::view::{Cell, Look, Severity, Table, View};
@@ -23,13 +23,14 @@ use crate::{Answer, Backend, Operation, Parameters, Result, Route, Verdict};
 pub struct Stats;
 
 impl Stats {
-    /// The statistics, as the nodes report them; an error if there is no cache node.
+    /// Fetches the statistics of every cache node. Fails if there is no cache node.
     pub async fn fetch(backend: &dyn Backend) -> Result<Vec<NodeReply<CacheStats>>> {
-        let replies = survey(backend, CacheRequest::Stats, stats).await?;
-        if replies.is_empty() { Err(no_cache_node()) } else { Ok(replies) }
+        let replies = survey(backend, CacheRequest::Stats, extract_stats).await?;
+        if replies.is_empty() { Err(no_cache_node_error()) } else { Ok(replies) }
     }
 
-    /// How full the backing store is, from a node that has just reached it; `None` before format 3.
+    /// Fetches the usage of the backing store from a node that has just reached the store. Returns
+    /// `None` if that fails, as it does before format 3.
     pub async fn usage(backend: &dyn Backend, replies: &[NodeReply<CacheStats>]) -> Option<Usage> {
         let reaches = |one: &&NodeReply<CacheStats>| {
             one.answer.as_ref().is_ok_and(|stats| stats.memory.is_some())
@@ -38,8 +39,8 @@ impl Stats {
         request_at(backend, node, CacheRequest::Usage, usage).await.ok()
     }
 
-    /// Asks the nodes that have answered how many of their reads have found a key. Nodes that use
-    /// the directory or run an earlier release do not count that.
+    /// Fetches from each reachable node how many reads found their key and how many did not. Nodes
+    /// that use the directory or run an earlier release do not have these counters.
     pub async fn lookups(backend: &dyn Backend, replies: &[NodeReply<CacheStats>]) -> Lookups {
         let read = |reply| if let CacheReply::Lookups(counts) = reply { counts } else { None };
         let on_raft = |one: &&NodeReply<CacheStats>| {
@@ -53,7 +54,7 @@ impl Stats {
     }
 }
 
-fn stats(reply: CacheReply) -> Option<CacheStats> {
+fn extract_stats(reply: CacheReply) -> Option<CacheStats> {
     if let CacheReply::Stats(stats) = reply { Some(*stats) } else { None }
 }
 
@@ -62,7 +63,7 @@ impl Operation for Stats {
     type Answer = CacheStatsList;
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheStatsList> {
-        let replies = survey(backend, CacheRequest::Stats, stats).await?;
+        let replies = survey(backend, CacheRequest::Stats, extract_stats).await?;
         let usage = Self::usage(backend, &replies).await;
         let lookups = Self::lookups(backend, &replies).await;
         Ok(CacheStatsList::of(&replies, None).with_usage(usage).with_lookups(&lookups))
@@ -72,16 +73,16 @@ impl Operation for Stats {
 /// Requests per second since the previous sample.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Rate {
-    /// Reads.
+    /// Reads per second.
     pub reads: f64,
-    /// Changes.
+    /// Writes per second.
     pub writes: f64,
 }
 
 /// The rates of the nodes that answered in the previous sample, by NODE_ID.
 pub type Rates = BTreeMap<String, Rate>;
 
-/// For each node, the numbers of reads that have found their key and that have not.
+/// For each node, the number of reads that found their key and the number that did not.
 pub type Lookups = BTreeMap<String, (u64, u64)>;
 
 /// The fields that `--watch` adds.
@@ -163,7 +164,7 @@ struct StoreUsage {
 }
 
 impl NodeStats {
-    fn of(one: &NodeReply<CacheStats>, rates: Option<&Rates>) -> Self {
+    fn from_reply(one: &NodeReply<CacheStats>, rates: Option<&Rates>) -> Self {
         let stats = one.answer.as_ref().ok();
         let count = |of: fn(&CacheStats) -> u64| stats.map(of);
         let state = |(state, copies): &(String, u64)| (state.clone(), Value::from(*copies));
@@ -217,7 +218,7 @@ fn percent(part: u64, rest: u64) -> Option<f64> {
     u16::try_from(permille).ok().map(|permille| f64::from(permille) / 10.0)
 }
 
-/// Whether a node answers.
+/// Returns a table cell that shows a node as `up` or `down`.
 pub fn up_cell(is_up: bool) -> Cell {
     let (state, severity) = if is_up { ("up", Severity::Good) } else { ("down", Severity::Bad) };
     Cell::State(state.to_owned(), severity)
@@ -234,23 +235,24 @@ pub struct CacheStatsList {
 }
 
 impl CacheStatsList {
-    /// The document of these replies; with rates if it is printed repeatedly.
+    /// Builds the answer from the replies of the nodes. `rates` is given when the statistics are
+    /// printed repeatedly.
     pub fn of(replies: &[NodeReply<CacheStats>], rates: Option<&Rates>) -> Self {
         Self {
-            items: replies.iter().map(|one| NodeStats::of(one, rates)).collect(),
+            items: replies.iter().map(|one| NodeStats::from_reply(one, rates)).collect(),
             usage: None,
             notes: unreachable(replies).map(|(node, why)| format!("{node}: {why}")).collect(),
         }
     }
 
-    /// Adds how full the backing store is.
+    /// Adds the usage of the backing store to the answer.
     #[must_use]
     pub fn with_usage(mut self, usage: Option<Usage>) -> Self {
         self.notes.extend(usage.map(|usage| format!("backing store: {usage}")));
         Self { usage: usage.as_ref().map(CacheUsage::of), ..self }
     }
 
-    /// Adds how many reads have found their key.
+    /// Adds each node's counts of found and missing keys to the answer.
     #[must_use]
     pub fn with_lookups(mut self, lookups: &Lookups) -> Self {
         for item in &mut self.items {
@@ -281,7 +283,7 @@ impl Answer for CacheStatsList {
         }
         if self.items.iter().any(|one| one.found.is_some()) {
             let columns = "FOUND:found,MISSING:missing,FOUND %:found_percent";
-            table = for_replicas(table.beside(Table::of(document.records(), columns)));
+            table = style_for_replicas(table.beside(Table::of(document.records(), columns)));
         }
         let table = table
             .style_columns("STORE,HOME OF,REVOKED,REJECTED,MISSES,UNSAVED,WRITES", Look::Spare);
@@ -291,14 +293,15 @@ impl Answer for CacheStatsList {
 
     fn verdict(&self) -> Verdict {
         if self.items.is_empty() {
-            return Verdict::Failed(no_cache_node());
+            return Verdict::Failed(no_cache_node_error());
         }
         if self.items.iter().any(|one| one.reachable) { Verdict::Done } else { Verdict::Incomplete }
     }
 }
 
-/// Makes the table for people show whether keys were found in place of the columns about copies.
-fn for_replicas(table: Table) -> Table {
+/// Adapts the human-readable table to nodes that read from replicas: it shows how many keys were
+/// found, and hides the columns about cached copies.
+fn style_for_replicas(table: Table) -> Table {
     table
         .style_columns("HITS,MISSES,EVICTED,REJECTED,REVOKED,HOME OF", Look::Hidden)
         .style_columns("UNSAVED,LOST", Look::IfAny)

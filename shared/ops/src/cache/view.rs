@@ -23,7 +23,8 @@ impl Operation for View {
     async fn run(self, backend: &dyn Backend) -> Result<CacheView> {
         let read = |reply| if let CacheReply::View(view) = reply { Some(view) } else { None };
         let view = CacheView::of(request(backend, CacheRequest::View, read).await?.reply);
-        // Only a node that reads its replica counts lookups. A node of an earlier release refuses.
+        // Only nodes that read from their replica count lookups, so a successful request identifies
+        // them. Nodes of earlier releases reject the request.
         let counts = |reply| if let CacheReply::Lookups(counts) = reply { counts } else { None };
         let reads_replicas = view.store == Store::Raft.as_str()
             && request(backend, KeyRequest::Lookups, counts).await.is_ok();
@@ -62,7 +63,7 @@ struct CacheViewMember {
 }
 
 impl CacheView {
-    /// The document of a node's report.
+    /// Builds the answer from a node's report of the cache membership.
     pub fn of(report: ViewReport) -> Self {
         let ViewReport { epoch, members, silent, store, serving, lease_ms } = report;
         let member = |ViewMember { node, address, incarnation, partitions, live }| {
@@ -95,7 +96,8 @@ impl Answer for CacheView {
             "NODE:node,ADDRESS:address,INCARNATION:incarnation,HOME OF:partitions,LIVE:live";
         let mut table = Table::of(document.records(), columns);
         for node in &self.silent {
-            // For a node that was restarted, its previous run is listed.
+            // If an excluded node is also a member, it has restarted, and only its previous run is
+            // excluded.
             let state = if self.items.iter().any(|member| member.node == *node) {
                 Cell::State("an earlier run, excluded".to_owned(), Severity::Plain)
             } else {

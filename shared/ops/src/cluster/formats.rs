@@ -13,15 +13,16 @@ use crate::node::{NodeRef, NodeReply};
 /// The progress that a node reported for its role.
 #[derive(Debug)]
 pub(super) struct UpgradeReport {
-    /// The node.
+    /// The node that reported the progress.
     pub(super) by: NodeRef,
-    /// The progress.
+    /// The upgrade progress of the node's role.
     pub(super) upgrade: Upgrade,
 }
 
-/// Asks nodes of each role, or of one role, until one can tell the progress. Nodes of the first
-/// version cannot, so a role that has only such nodes is left out. For a role whose other nodes fail,
-/// the result is the fault of the first.
+/// Fetches the upgrade progress of each role, or of `only`, from the first node that can report it.
+///
+/// Nodes of the first release cannot, so a role that has only such nodes is omitted. If the other
+/// nodes of a role all fail, the result for that role is the first fault.
 pub(super) async fn upgrades(
     backend: &dyn Backend,
     replies: &[NodeReply<NodeInfo>],
@@ -29,11 +30,11 @@ pub(super) async fn upgrades(
 ) -> Vec<Result<UpgradeReport, Fault>> {
     let roles = [Role::Lock, Role::Queue, Role::Cache].into_iter();
     let roles = roles.filter(|role| only.is_none_or(|only| only == *role));
-    let reports = join_all(roles.map(|role| report(backend, replies, role))).await;
+    let reports = join_all(roles.map(|role| fetch_role_upgrade(backend, replies, role))).await;
     reports.into_iter().flatten().collect()
 }
 
-async fn report(
+async fn fetch_role_upgrade(
     backend: &dyn Backend,
     replies: &[NodeReply<NodeInfo>],
     role: Role,
@@ -49,7 +50,7 @@ async fn report(
                 return Some(Ok(UpgradeReport { by: one.known.clone(), upgrade }));
             }
             Err(fault) if is_outage(&fault) => {
-                failed.get_or_insert_with(|| explained(one, fault));
+                failed.get_or_insert_with(|| with_node_problems(one, fault));
             }
             Ok(_) | Err(_) => {}
         }
@@ -57,13 +58,15 @@ async fn report(
     failed.map(Err)
 }
 
-/// The node knows the request, but cannot answer it now.
+/// Returns whether the fault means that the node is temporarily unable to answer, rather than that
+/// it does not support the request.
 fn is_outage(fault: &Fault) -> bool {
     matches!(fault.code, Code::Unavailable | Code::Timeout)
 }
 
-/// Adds the problems of the node, because a timeout does not tell what it waits for.
-fn explained(one: &NodeReply<NodeInfo>, fault: Fault) -> Fault {
+/// Appends the node's reported problems to the fault, because a timeout alone does not say what the
+/// node is waiting for.
+fn with_node_problems(one: &NodeReply<NodeInfo>, fault: Fault) -> Fault {
     let problems = one.answer.iter().flat_map(|info| &info.problems);
     let more = problems.filter(|problem| !fault.message.contains(*problem));
     let why: Vec<&str> = [&fault.message].into_iter().chain(more).map(String::as_str).collect();

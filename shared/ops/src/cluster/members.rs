@@ -72,8 +72,9 @@ impl Operation for Remove {
     }
 }
 
-/// The role of these nodes, as far as any node knows them.
-async fn role_of(nodes: &[String], of: OfRole, backend: &dyn Backend) -> Result<Option<Role>> {
+/// Returns the role of the given nodes, if the cluster knows them or the caller specified it. Fails
+/// if the two disagree.
+async fn role_of_nodes(nodes: &[String], of: OfRole, backend: &dyn Backend) -> Result<Option<Role>> {
     let known = backend.nodes().await?;
     let mut role = None;
     for given in nodes {
@@ -97,8 +98,8 @@ async fn change_members(
 ) -> Result<ClusterMembers> {
     let all = group_route::all_groups_if_colocated(backend).await?;
     if all.is_empty() {
-        let group = group_route::of(role_of(nodes, of, backend).await?, backend).await?;
-        return ask(&group, request, backend).await;
+        let group = group_route::of(role_of_nodes(nodes, of, backend).await?, backend).await?;
+        return send_member_request(&group, request, backend).await;
     }
     if of.role().is_some() {
         return Err(Error::usage("a node with all roles can only be added or removed as a whole")
@@ -119,7 +120,7 @@ async fn send_to_all_groups(
     let mut lacking = Vec::new();
     let is_removal = matches!(request, MemberRequest::Remove(_));
     for group in groups {
-        match ask(group, request.clone(), backend).await {
+        match send_member_request(group, request.clone(), backend).await {
             Ok(members) => answers.push(members),
             // A partly completed add or remove can leave a node in only some of the groups.
             Err(error) if is_removal && error.fault.code == Code::NotFound => {
@@ -155,7 +156,7 @@ async fn remove_existing_members(
     nodes: &[String],
     backend: &dyn Backend,
 ) -> Result<ClusterMembers> {
-    let members = ask(group, MemberRequest::Show, backend).await?;
+    let members = send_member_request(group, MemberRequest::Show, backend).await?;
     let is_member = |given: &&String| {
         members.items.iter().any(|one| one.address == **given || same_node(&one.node, given))
     };
@@ -163,7 +164,7 @@ async fn remove_existing_members(
     if nodes.is_empty() {
         return Ok(members);
     }
-    ask(group, MemberRequest::Remove(nodes), backend).await
+    send_member_request(group, MemberRequest::Remove(nodes), backend).await
 }
 
 fn join_role_names<'a>(groups: impl IntoIterator<Item = &'a ClusterMembers>) -> String {
@@ -209,7 +210,7 @@ fn merge_member_lists(groups: Vec<ClusterMembers>) -> Option<ClusterMembers> {
     })
 }
 
-async fn ask(
+async fn send_member_request(
     group: &GroupRoute,
     request: MemberRequest,
     backend: &dyn Backend,
@@ -291,10 +292,10 @@ impl ClusterMembers {
         if !all.is_empty() {
             return send_to_all_groups(&all, MemberRequest::Show, backend).await;
         }
-        ask(&group_route::of(role, backend).await?, MemberRequest::Show, backend).await
+        send_member_request(&group_route::of(role, backend).await?, MemberRequest::Show, backend).await
     }
 
-    /// The addresses of the members that are not being removed.
+    /// Returns the addresses of the members that are not being removed.
     pub fn staying(&self) -> Vec<String> {
         self.items
             .iter()
@@ -303,7 +304,7 @@ impl ClusterMembers {
             .collect()
     }
 
-    /// The most entries that a newcomer lacks.
+    /// Returns the largest number of log entries by which a joining member is behind the leader.
     pub fn behind(&self) -> u64 {
         let joining = self.items.iter().filter(|one| one.state == "joining");
         joining.map(|one| one.behind).max().unwrap_or(0)

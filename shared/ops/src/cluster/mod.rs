@@ -1,4 +1,4 @@
-//! The verbs about all nodes together.
+//! The verbs that apply to the whole cluster.
 
 mod accept;
 mod formats;

@@ -1,4 +1,4 @@
-//! For the tests of this crate and of `dsctl`: three lock nodes, one of them down.
+//! Test fixtures for this crate and `dsctl`: three lock nodes, one of which is down.
 
 use dsync::api::{NodeInfo, PeerView, Setting};
 use dsync_core::Fault;
@@ -6,7 +6,7 @@ use dsync_core::node::{ClusterId, Role};
 
 use crate::node::{NodeRef, NodeReply};
 
-/// The information of one node.
+/// Returns a sample `NodeInfo` for lock node number `n`.
 pub fn info(n: u16) -> NodeInfo {
     NodeInfo {
         node: format!("node-lock-{n}"),
@@ -43,7 +43,7 @@ pub fn info(n: u16) -> NodeInfo {
     }
 }
 
-/// The answers of all three.
+/// Returns the replies of the three sample nodes.
 pub fn replies() -> Vec<NodeReply<NodeInfo>> {
     let known = |n: u16| NodeRef {
         node: Some(format!("node-lock-{n}")),

@@ -53,12 +53,12 @@ async fn reports_two_clusters(backend: &dyn Backend, one: &NodeReply<NodeInfo>) 
 }
 
 impl NodeReply<NodeInfo> {
-    /// `down` when it does not answer.
+    /// Returns the state that the node reported, or `down` if it did not answer.
     pub fn state(&self) -> &str {
         self.answer.as_ref().map_or("down", |info| &info.state)
     }
 
-    /// What is wrong with it.
+    /// Returns the problems that the node reported, or the reason why it did not answer.
     pub fn problems(&self) -> Vec<String> {
         let silent = |_: &Fault| self.error().into_iter().collect();
         self.answer.as_ref().map_or_else(silent, |info| info.problems.clone())
@@ -107,7 +107,7 @@ struct NodeStatus {
 }
 
 impl ClusterStatus {
-    /// The document of these replies, and of the upgrades that the nodes reported.
+    /// Builds the answer from the replies of the nodes and the upgrade progress that they reported.
     pub fn of(replies: &[NodeReply<NodeInfo>], upgrades: &[Upgrade]) -> Self {
         let item = |one: &NodeReply<NodeInfo>| {
             let info = one.answer.as_ref().ok();
@@ -189,12 +189,12 @@ pub fn advice(replies: &[NodeReply<NodeInfo>]) -> Option<String> {
     })
 }
 
-/// The problems of a node in a table.
+/// Formats the problems of a node as a table cell.
 pub fn problems_cell(problems: &[String]) -> Cell {
     if problems.is_empty() { Cell::None } else { Cell::text(problems.join("; ")) }
 }
 
-/// The state of a node in a table.
+/// Formats the state of a node as a table cell.
 pub fn state_cell(state: &str) -> Cell {
     let severity = match state {
         "serving" => Severity::Good,
@@ -204,7 +204,7 @@ pub fn state_cell(state: &str) -> Cell {
     Cell::State(state.to_owned(), severity)
 }
 
-/// How many nodes answer, as a sentence.
+/// Returns a sentence that says how many nodes answer, and how many have problems.
 pub fn summary(replies: &[NodeReply<NodeInfo>]) -> String {
     let count = |is: fn(&NodeReply<NodeInfo>) -> bool| {
         count_nodes(replies.iter().filter(|one| is(one)).map(|one| &one.known))

@@ -1,4 +1,4 @@
-//! Asks all nodes at the same time. A node that does not answer is part of the result.
+//! Queries all nodes concurrently. Nodes that do not answer are included in the result.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,12 +10,13 @@ use futures::future::join_all;
 use crate::node::{NodeRef, NodeReply, NodeRoute};
 use crate::{Backend, Error, Result};
 
-/// Maximum time for one node.
+/// Timeout for the request to each node.
 pub const EACH: Duration = Duration::from_secs(1);
-/// How often nodes that others name are asked in turn.
+/// Maximum number of query rounds. Each round queries the nodes that were discovered in the
+/// previous one.
 pub(crate) const ROUNDS: usize = 3;
 
-/// Adds a node unless it is known; fills in what was unknown of it.
+/// Adds a node to `all`. If the node is already listed, fills in its missing name and role instead.
 pub fn learn(all: &mut Vec<NodeRef>, news: NodeRef) {
     match all.iter_mut().find(|old| old.same(&news)) {
         Some(old) => {
@@ -26,7 +27,8 @@ pub fn learn(all: &mut Vec<NodeRef>, news: NodeRef) {
     }
 }
 
-/// The information of every node. Nodes that only others name are asked too.
+/// Fetches the `NodeInfo` of every node, including nodes that are known only from the peer lists of
+/// others.
 pub async fn node_infos(backend: &dyn Backend) -> Result<Vec<NodeReply<NodeInfo>>> {
     let known = backend.nodes().await?;
     Ok(node_infos_of(backend, known).await)
@@ -41,39 +43,42 @@ pub async fn processes(backend: &dyn Backend) -> Result<Vec<NodeReply<NodeInfo>>
     Ok(all)
 }
 
-/// The information of these nodes and of nodes that they name, and of all endpoints that answer: they
-/// may belong to another cluster, of which these know nothing.
+/// Fetches the `NodeInfo` of the `known` nodes, of their peers, and of all other endpoints that
+/// answer. Such endpoints may belong to another cluster that the known nodes are unaware of.
 pub async fn node_infos_of(backend: &dyn Backend, known: Vec<NodeRef>) -> Vec<NodeReply<NodeInfo>> {
-    let others = strangers(backend, &known);
+    let others = unknown_endpoints(backend, &known);
     let others = join_all(others.into_iter().map(|one| node_info(backend, one)));
-    let (mut replies, others) = futures::join!(infos_around(backend, known), others);
+    let (mut replies, others) = futures::join!(discover_node_infos(backend, known), others);
     let others: Vec<_> = others.into_iter().filter(|one| one.answer.is_ok()).collect();
-    let behind = peers_behind(backend, &others, &replies).await;
+    let behind = query_peers_through(backend, &others, &replies).await;
     replies.extend(others.into_iter().chain(behind));
     replies.sort_by_key(|one| (one.known.role, one.known.label().to_owned()));
-    without_doubles(replies)
+    deduplicate_replies(replies)
 }
 
-/// The endpoints that nobody names. One that does not answer may be another address of a known node.
-pub(crate) fn strangers(backend: &dyn Backend, known: &[NodeRef]) -> Vec<NodeRef> {
+/// Returns the caller's endpoints that are not in `known`. An endpoint that does not answer may
+/// just be another address of a known node.
+pub(crate) fn unknown_endpoints(backend: &dyn Backend, known: &[NodeRef]) -> Vec<NodeRef> {
     let endpoints = backend.endpoints().iter();
     let unknown = endpoints.filter(|address| known.iter().all(|one| one.address != **address));
     unknown.map(|address| NodeRef { node: None, role: None, address: address.clone() }).collect()
 }
 
-/// The endpoints that are not among the replies, and do not answer. A node that nobody else names may be down there.
+/// Returns the caller's endpoints that are missing from `replies` and do not answer. Each may be a
+/// node that is down and that no other node lists.
 pub async fn silent_endpoints(
     backend: &dyn Backend,
     replies: &[NodeReply<NodeInfo>],
 ) -> Vec<String> {
     let known: Vec<NodeRef> = replies.iter().map(|one| one.known.clone()).collect();
-    let asked = strangers(backend, &known).into_iter().map(|one| node_info(backend, one));
+    let asked = unknown_endpoints(backend, &known).into_iter().map(|one| node_info(backend, one));
     let silent = join_all(asked).await.into_iter().filter(|one| one.answer.is_err());
     silent.map(|one| one.known.address).collect()
 }
 
-/// Asks the peers that only these nodes name, through them. Otherwise nobody would miss one that is down.
-async fn peers_behind(
+/// Queries the peers that only `strangers` list, by forwarding through those nodes. Otherwise such
+/// a peer could be down without being reported.
+async fn query_peers_through(
     backend: &dyn Backend,
     strangers: &[NodeReply<NodeInfo>],
     asked: &[NodeReply<NodeInfo>],
@@ -82,7 +87,7 @@ async fn peers_behind(
         asked.iter().chain(strangers).map(|one| one.known.clone()).collect();
     let mut asking = Vec::new();
     for NodeReply { known: through, answer } in strangers {
-        for known in answer.iter().flat_map(configured).filter(is_there) {
+        for known in answer.iter().flat_map(configured_nodes).filter(is_peer_or_has_answered) {
             if met.iter().any(|one| one.same(&known)) {
                 continue;
             }
@@ -97,14 +102,14 @@ async fn peers_behind(
                     };
                     Ok(*info)
                 });
-                reply_of(known, info.map_err(Error::into_fault))
+                identified_reply(known, info.map_err(Error::into_fault))
             });
         }
     }
     join_all(asking).await
 }
 
-async fn infos_around(backend: &dyn Backend, mut known: Vec<NodeRef>) -> Vec<NodeReply<NodeInfo>> {
+async fn discover_node_infos(backend: &dyn Backend, mut known: Vec<NodeRef>) -> Vec<NodeReply<NodeInfo>> {
     let mut replies: Vec<NodeReply<NodeInfo>> = Vec::new();
     for _ in 0..ROUNDS {
         let asked = replies.len();
@@ -115,7 +120,7 @@ async fn infos_around(backend: &dyn Backend, mut known: Vec<NodeRef>) -> Vec<Nod
         let answers = join_all(unasked.into_iter().map(|one| node_info(backend, one))).await;
         for one in answers {
             if let Ok(info) = &one.answer {
-                for peer in configured(info).filter(is_there) {
+                for peer in configured_nodes(info).filter(is_peer_or_has_answered) {
                     learn(&mut known, peer);
                 }
             }
@@ -126,7 +131,7 @@ async fn infos_around(backend: &dyn Backend, mut known: Vec<NodeRef>) -> Vec<Nod
 }
 
 /// Removes duplicates: nodes that were found both by address and by name.
-pub(crate) fn without_doubles<T>(replies: Vec<NodeReply<T>>) -> Vec<NodeReply<T>> {
+pub(crate) fn deduplicate_replies<T>(replies: Vec<NodeReply<T>>) -> Vec<NodeReply<T>> {
     let mut kept: Vec<NodeReply<T>> = Vec::new();
     for one in replies {
         match kept.iter_mut().find(|old| old.known.same(&one.known)) {
@@ -143,11 +148,11 @@ pub(crate) async fn node_info(backend: &dyn Backend, known: NodeRef) -> NodeRepl
         let AdminReply::Node(info) = reply else { return None };
         Some((info.address.clone(), *info))
     };
-    let answer = ask_itself(backend, &known, AdminRequest::NodeInfo, info).await;
-    reply_of(known, answer)
+    let answer = query_node_about_itself(backend, &known, AdminRequest::NodeInfo, info).await;
+    identified_reply(known, answer)
 }
 
-fn reply_of(
+fn identified_reply(
     mut known: NodeRef,
     answer: std::result::Result<NodeInfo, Fault>,
 ) -> NodeReply<NodeInfo> {
@@ -158,9 +163,9 @@ fn reply_of(
     NodeReply { known, answer }
 }
 
-/// The nodes in a node's configuration. Those in `PEER_ADDRESSES` have its role; the role of those
-/// in `CLUSTER_ADDRESSES` is unknown.
-pub(crate) fn configured(info: &NodeInfo) -> impl Iterator<Item = NodeRef> {
+/// Returns the peers in a node's configuration. Those in `PEER_ADDRESSES` have the node's own role;
+/// the role of those in `CLUSTER_ADDRESSES` is unknown.
+pub(crate) fn configured_nodes(info: &NodeInfo) -> impl Iterator<Item = NodeRef> {
     let is_in = |key: &str, address: &str| {
         let setting = info.settings.iter().find(|setting| setting.key == key);
         setting.is_some_and(|setting| setting.value.split(',').any(|one| one.trim() == address))
@@ -173,16 +178,16 @@ pub(crate) fn configured(info: &NodeInfo) -> impl Iterator<Item = NodeRef> {
     })
 }
 
-/// Whether a configured node of another role has ever answered. Until then it is only planned, and
-/// only `cluster topology` shows it.
-fn is_there(one: &NodeRef) -> bool {
+/// Returns false for a configured node of another role that has never answered. Such a node is only
+/// planned, and only `cluster topology` shows it.
+fn is_peer_or_has_answered(one: &NodeRef) -> bool {
     one.role.is_some() || one.node.is_some()
 }
 
-/// Addresses of other roles at which nothing has answered yet.
+/// Returns the configured addresses of other roles at which no node has ever answered.
 pub fn unheard(replies: &[NodeReply<NodeInfo>]) -> Vec<String> {
     let infos = replies.iter().filter_map(|one| one.answer.as_ref().ok());
-    let planned = infos.flat_map(configured).filter(|one| !is_there(one));
+    let planned = infos.flat_map(configured_nodes).filter(|one| !is_peer_or_has_answered(one));
     let is_known = |one: &NodeRef| replies.iter().any(|met| met.known.address == one.address);
     let mut unheard: Vec<String> =
         planned.filter(|one| !is_known(one)).map(|one| one.address).collect();
@@ -191,23 +196,23 @@ pub fn unheard(replies: &[NodeReply<NodeInfo>]) -> Vec<String> {
     unheard
 }
 
-/// Every node that is known or planned: the directory, and the configuration of the node that
-/// answered.
-pub(super) async fn planned(backend: &dyn Backend) -> Result<Vec<NodeRef>> {
+/// Returns every known or planned node: those in the node directory, and those in the configuration
+/// of the node that answered.
+pub(super) async fn known_and_planned_nodes(backend: &dyn Backend) -> Result<Vec<NodeRef>> {
     let mut all = backend.nodes().await?;
     if let Ok(answer) = backend.admin_at(&NodeRoute::default(), AdminRequest::NodeInfo).await
         && let AdminReply::Node(info) = answer.reply
     {
-        for one in configured(&info) {
+        for one in configured_nodes(&info) {
             learn(&mut all, one);
         }
     }
     Ok(all)
 }
 
-/// Asks a node about itself. If another node has the same name, the one at the known address counts.
-/// `of`: its address, and the answer.
-pub(crate) async fn ask_itself<T>(
+/// Asks a node about itself. If two nodes have the same name, prefers the one at the known address.
+/// `of` extracts the node's address and the result from the reply.
+pub(crate) async fn query_node_about_itself<T>(
     backend: &dyn Backend,
     known: &NodeRef,
     request: AdminRequest,
@@ -229,7 +234,7 @@ pub(crate) async fn ask_itself<T>(
     there.or(replies).map(|(_, answer)| answer)
 }
 
-/// Asks one node, for at most a second.
+/// Sends an admin request to one node, with a timeout of one second.
 pub(super) async fn ask(
     backend: &dyn Backend,
     known: &NodeRef,
@@ -248,36 +253,36 @@ mod tests {
 
     use super::*;
 
-    fn known(node: Option<&str>, address: &str) -> NodeRef {
+    fn node_ref(node: Option<&str>, address: &str) -> NodeRef {
         NodeRef { node: node.map(str::to_owned), role: None, address: address.to_owned() }
     }
 
     #[test]
-    fn a_node_is_known_once() {
+    fn learn_merges_references_to_the_same_node() {
         let mut all = Vec::new();
-        learn(&mut all, known(Some("a"), "h:1"));
-        learn(&mut all, known(None, "h:1"));
-        learn(&mut all, known(Some("a"), "other:1"));
-        learn(&mut all, known(None, "h:2"));
-        learn(&mut all, known(Some("b"), "h:2"));
-        assert_eq!(all, [known(Some("a"), "h:1"), known(Some("b"), "h:2")]);
+        learn(&mut all, node_ref(Some("a"), "h:1"));
+        learn(&mut all, node_ref(None, "h:1"));
+        learn(&mut all, node_ref(Some("a"), "other:1"));
+        learn(&mut all, node_ref(None, "h:2"));
+        learn(&mut all, node_ref(Some("b"), "h:2"));
+        assert_eq!(all, [node_ref(Some("a"), "h:1"), node_ref(Some("b"), "h:2")]);
     }
 
     #[test]
-    fn of_two_rows_for_one_node_the_answer_stays() {
+    fn deduplication_prefers_the_successful_reply() {
         let silent = NodeReply::<u8> {
-            known: known(Some("a"), "h:1"),
+            known: node_ref(Some("a"), "h:1"),
             answer: Err(Fault::unavailable("x")),
         };
-        let good = NodeReply::<u8> { known: known(Some("a"), "h:9"), answer: Ok(1) };
+        let good = NodeReply::<u8> { known: node_ref(Some("a"), "h:9"), answer: Ok(1) };
         for rows in [vec![good.clone(), silent.clone()], vec![silent, good]] {
-            let kept = without_doubles(rows);
+            let kept = deduplicate_replies(rows);
             assert_eq!(kept.len(), 1);
             assert!(kept.first().unwrap().answer.is_ok());
         }
     }
 
-    fn lock_node() -> NodeInfo {
+    fn lock_node_info() -> NodeInfo {
         let view = |address: &str, node: Option<&str>| PeerView {
             address: address.to_owned(),
             node: node.map(str::to_owned),
@@ -300,15 +305,15 @@ mod tests {
     }
 
     #[test]
-    fn the_role_of_an_address_elsewhere_is_unknown_and_it_counts_once_it_was_heard() {
-        let peer = NodeRef { role: Some(Role::Lock), ..known(None, "h:8002") };
-        let queue = known(None, "h:9001");
-        let cache = known(Some("cache"), "h:7001");
-        let all: Vec<NodeRef> = configured(&lock_node()).collect();
+    fn cluster_addresses_have_no_role_and_count_only_after_answering() {
+        let peer = NodeRef { role: Some(Role::Lock), ..node_ref(None, "h:8002") };
+        let queue = node_ref(None, "h:9001");
+        let cache = node_ref(Some("cache"), "h:7001");
+        let all: Vec<NodeRef> = configured_nodes(&lock_node_info()).collect();
         assert_eq!(all, [peer.clone(), queue, cache.clone()]);
-        let there: Vec<NodeRef> = all.into_iter().filter(is_there).collect();
+        let there: Vec<NodeRef> = all.into_iter().filter(is_peer_or_has_answered).collect();
         assert_eq!(there, [peer.clone(), cache]);
-        let replies = [NodeReply { known: peer, answer: Ok(lock_node()) }];
+        let replies = [NodeReply { known: peer, answer: Ok(lock_node_info()) }];
         assert_eq!(unheard(&replies), ["h:9001"]);
     }
 }

@@ -23,7 +23,7 @@ impl Operation for Topology {
     type Answer = ClusterTopology;
 
     async fn run(self, backend: &dyn Backend) -> Result<ClusterTopology> {
-        let mut known = survey::planned(backend).await?;
+        let mut known = survey::known_and_planned_nodes(backend).await?;
         let groups = group::groups(backend, None).await?;
         for one in groups.iter().flat_map(|group| &group.replies) {
             survey::learn(&mut known, one.known.clone());
@@ -32,25 +32,25 @@ impl Operation for Topology {
     }
 }
 
-/// The nodes of a role.
-struct Part<'a> {
+/// The Raft state of the nodes of one role.
+struct RoleState<'a> {
     role: Role,
-    /// They have a Raft group: their state is not in Redis.
+    /// Whether the nodes have a Raft group. False if their state is in Redis.
     raft: bool,
     leader: Option<&'a RaftStatus>,
-    /// The leader, or who has seen the latest term.
+    /// The status of the leader, or else of the node that has seen the highest term.
     newest: Option<&'a RaftStatus>,
 }
 
-fn part(group: &Group) -> Part<'_> {
+fn role_state(group: &Group) -> RoleState<'_> {
     let leader = led(group).ok();
     let answers = group.replies.iter().filter_map(|one| one.answer.as_ref().ok());
     let newest = leader.or_else(|| answers.max_by_key(|status| status.term));
-    Part { role: group.role, raft: !group.elsewhere, leader, newest }
+    RoleState { role: group.role, raft: !group.elsewhere, leader, newest }
 }
 
-impl Part<'_> {
-    fn played_by(&self, node: &str) -> Option<&'static str> {
+impl RoleState<'_> {
+    fn membership_of(&self, node: &str) -> Option<&'static str> {
         let status = self.newest?;
         let is_in = |list: &[(String, String, RaftId)]| list.iter().any(|(name, ..)| name == node);
         match () {
@@ -71,7 +71,7 @@ impl Part<'_> {
     }
 }
 
-fn line(part: &Part<'_>, one_of_several: bool) -> String {
+fn describe_leader(part: &RoleState<'_>, one_of_several: bool) -> String {
     if !part.raft {
         return no_raft_text(part.role);
     }
@@ -134,9 +134,10 @@ struct TopologyNode {
 }
 
 impl ClusterTopology {
-    /// The document of these nodes and groups; `expected` are the nodes in node files.
+    /// Builds the answer from the known nodes and their Raft groups. `expected` lists the nodes in
+    /// the caller's node files.
     pub fn of(known: &[NodeRef], groups: &[Group], expected: &[NodeRef]) -> Self {
-        let parts: Vec<Part<'_>> = groups.iter().map(part).collect();
+        let parts: Vec<RoleState<'_>> = groups.iter().map(role_state).collect();
         let planned = |one: &NodeRef| {
             expected.is_empty()
                 || expected.iter().any(|plan| {
@@ -150,10 +151,10 @@ impl ClusterTopology {
             part: parts
                 .iter()
                 .filter(|part| one.role.is_none_or(|role| role == part.role))
-                .find_map(|part| part.played_by(one.node.as_deref()?)),
+                .find_map(|part| part.membership_of(one.node.as_deref()?)),
             expected: planned(one),
         };
-        let group = |part: &Part<'_>| TopologyGroup {
+        let group = |part: &RoleState<'_>| TopologyGroup {
             state: part.state(),
             role: part.role.as_str(),
             raft: part.raft,
@@ -162,10 +163,10 @@ impl ClusterTopology {
         sorted.sort_by_key(|one| (one.role, one.label()));
         let first = parts.iter().find(|part| part.raft).or(parts.first());
         Self {
-            first: first.map(Part::state).unwrap_or_default(),
+            first: first.map(RoleState::state).unwrap_or_default(),
             nodes: sorted.into_iter().map(node).collect(),
             groups: parts.iter().map(group).collect(),
-            notes: parts.iter().map(|part| line(part, parts.len() > 1)).collect(),
+            notes: parts.iter().map(|part| describe_leader(part, parts.len() > 1)).collect(),
             labels: known.iter().map(|one| one.label().to_owned()).collect(),
         }
     }

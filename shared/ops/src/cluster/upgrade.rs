@@ -21,11 +21,11 @@ use crate::{Backend, Error, Operation, Parameters, Result, Route, Served};
 struct OnlyRole {
     /// Only nodes of this role: lock, queue or cache; roles that share a Redis are upgraded
     /// together
-    #[arg(long, value_name = "ROLE", value_parser = role)]
+    #[arg(long, value_name = "ROLE", value_parser = parse_role)]
     role: Option<Role>,
 }
 
-fn role(text: &str) -> std::result::Result<Role, String> {
+fn parse_role(text: &str) -> std::result::Result<Role, String> {
     Role::parse(text).ok_or_else(|| format!("{text:?} is not a role; write lock, queue or cache"))
 }
 
@@ -55,7 +55,7 @@ impl Operation for Upgrade {
     type Answer = ClusterUpgrade;
 
     async fn run(self, backend: &dyn Backend) -> Result<ClusterUpgrade> {
-        run(&self, backend).await
+        report_or_finish(&self, backend).await
     }
 }
 
@@ -71,12 +71,12 @@ impl Operation for FinishUpgrade {
     type Answer = ClusterUpgrade;
 
     async fn run(self, backend: &dyn Backend) -> Result<ClusterUpgrade> {
-        run(&Upgrade { finish: true, only: self.only }, backend).await
+        report_or_finish(&Upgrade { finish: true, only: self.only }, backend).await
     }
 }
 
-/// Finds out which formats the nodes support, or activates the latest one.
-async fn run(args: &Upgrade, backend: &dyn Backend) -> Result<ClusterUpgrade> {
+/// Reports which formats the nodes support. With `finish`, also activates the latest format.
+async fn report_or_finish(args: &Upgrade, backend: &dyn Backend) -> Result<ClusterUpgrade> {
     let replies = survey::node_infos(backend).await?;
     let (mut told, mut refused) = (Vec::new(), Vec::new());
     for answer in upgrades(backend, &replies, args.only.role).await {
@@ -92,14 +92,15 @@ async fn run(args: &Upgrade, backend: &dyn Backend) -> Result<ClusterUpgrade> {
             .hint("the nodes run an earlier version: upgrade them one by one"));
     }
     if args.finish {
-        // After a refusal, the operator must still be able to roll back every role.
+        // Activate nothing if any role has failed, so that the operator can still roll back every
+        // role.
         if !refused.is_empty() {
             return Err(refused.swap_remove(0));
         }
         let mut unfinished = told.iter().filter(|one| !one.upgrade.is_finished());
         unfinished.try_for_each(|one| one.upgrade.check())?;
         for one in &mut told {
-            match finish(one, backend).await {
+            match finish_role_upgrade(one, backend).await {
                 Ok(()) => {}
                 // The upgrade can no longer be undone, so finish as much of it as possible.
                 Err(failure) => refused.push(failure),
@@ -117,11 +118,11 @@ async fn run(args: &Upgrade, backend: &dyn Backend) -> Result<ClusterUpgrade> {
         return Err(first);
     }
     let upgrades: Vec<_> = told.into_iter().map(|one| one.upgrade).collect();
-    Ok(ClusterUpgrade::of(upgrades, &pending(&replies)))
+    Ok(ClusterUpgrade::of(upgrades, &pending_upgrades(&replies)))
 }
 
-/// The raises that are in the logs of the nodes that answered, but not committed.
-fn pending(replies: &[NodeReply<NodeInfo>]) -> Vec<Pending<'_>> {
+/// Returns the format upgrades that are in the logs of the reachable nodes, but not yet committed.
+fn pending_upgrades(replies: &[NodeReply<NodeInfo>]) -> Vec<Pending<'_>> {
     let infos = replies.iter().filter_map(|one| one.answer.as_ref().ok());
     let pending = infos.filter_map(|info| {
         let format = info.problems.iter().find_map(|problem| parse_pending_upgrade(problem))?;
@@ -135,12 +136,13 @@ fn mark_upgrade_outcome_unknown(mut error: Error) -> Error {
     error.hint(Cause::FormatInDoubt.to_string())
 }
 
-async fn finish(told: &mut UpgradeReport, backend: &dyn Backend) -> Result<()> {
+async fn finish_role_upgrade(told: &mut UpgradeReport, backend: &dyn Backend) -> Result<()> {
     if told.upgrade.is_finished() {
         return Ok(());
     }
     let answer = backend.admin_at(&backend.route_to(&told.by), AdminRequest::FinishUpgrade).await;
-    // The last attempt does not tell what earlier ones have left in the log.
+    // After a timeout or an outage the outcome is unknown, because an earlier attempt may have left
+    // the upgrade in the log.
     let explain = |error: Error| {
         let is_lost = matches!(error.fault.code, Code::Timeout | Code::Unavailable);
         if is_lost { mark_upgrade_outcome_unknown(error) } else { error }

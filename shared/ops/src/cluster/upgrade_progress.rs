@@ -14,14 +14,14 @@ use crate::view::{Cell, Severity, Table, View};
 /// The command that finishes an upgrade.
 const FINISH: &str = "dsctl cluster upgrade --finish";
 
-/// A raise of the format that is in the log of a node, but not committed.
+/// A format upgrade that is in the log of a node, but not yet committed.
 #[derive(Debug)]
 pub(super) struct Pending<'a> {
     /// The role of the node.
     pub(super) role: Role,
-    /// The node.
+    /// The name of the node.
     pub(super) node: &'a str,
-    /// The format that it activates.
+    /// The format that the upgrade activates.
     pub(super) format: Format,
 }
 
@@ -103,7 +103,7 @@ impl ClusterUpgrade {
             Some(Pending { role, node, format }) => {
                 format!("{role}: at {node}, {}.", pending_upgrade_message(*format))
             }
-            None => line(one),
+            None => describe_progress(one),
         };
         let items = upgrades.iter().map(item).collect();
         let mut notes: Vec<_> = upgrades.iter().map(note).collect();
@@ -125,14 +125,14 @@ impl Answer for ClusterUpgrade {
     const ITEM_KIND: Option<&'static str> = Some("RoleUpgrade");
 
     fn view(&self) -> View {
-        let view = View::from(self.document()).table(table(&self.upgrades));
+        let view = View::from(self.document()).table(node_table(&self.upgrades));
         self.notes.iter().fold(view, View::note).named("role")
     }
 }
 
-/// A row for each node.
-fn table(upgrades: &[Upgrade]) -> Table {
-    // Nodes of two roles that share a Redis are members of both.
+/// Builds a table with one row per node.
+fn node_table(upgrades: &[Upgrade]) -> Table {
+    // If two roles share a Redis, their nodes are listed in both upgrades. Show each node once.
     let mut nodes: BTreeMap<_, (&Member, &Upgrade)> = BTreeMap::new();
     for one in upgrades {
         for member in &one.members {
@@ -160,8 +160,8 @@ fn table(upgrades: &[Upgrade]) -> Table {
     table
 }
 
-/// The progress as a sentence.
-fn line(one: &Upgrade) -> String {
+/// Describes the upgrade progress of one role in a sentence.
+fn describe_progress(one: &Upgrade) -> String {
     let Upgrade { role, in_force, latest, .. } = one;
     let behind = one.left_behind();
     if !behind.is_empty() {

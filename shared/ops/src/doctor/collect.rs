@@ -19,18 +19,18 @@ use crate::human;
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout of a request for which a node may need up to a second to ask another one.
 pub const FORWARDED_TIMEOUT: Duration = Duration::from_millis(1_300);
-/// Time between two samples of a Raft state that is changing, or should be.
+/// Time between two samples of a node's Raft state, which show whether it makes progress.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(1_500);
 /// Maximum number of queues whose jobs are counted.
 const AUDITED_QUEUES_MAX: u32 = 100;
 
-/// One role of a node that has answered, and the way to ask it more.
+/// A reachable node, in one of its roles, to which the doctor can send further requests.
 #[async_trait]
 pub trait Examinee: Sync {
-    /// What the node has said of itself.
+    /// Returns the information that the node reported about itself.
     fn info(&self) -> &NodeInfo;
 
-    /// The address at which it has answered.
+    /// Returns the address at which the node answered.
     fn address(&self) -> &str;
 
     /// Sends an admin request to the node.
@@ -40,14 +40,14 @@ pub trait Examinee: Sync {
     async fn query(&self, query: Query, timeout: Duration) -> Option<QueryResult>;
 }
 
-/// The observations of several nodes, in their order.
+/// The observations of several nodes, in the order in which the nodes were given.
 #[derive(Debug)]
 pub struct NodeSamples {
     /// The observation of each node.
     pub nodes: Vec<NodeObservation>,
-    /// Why other nodes have exited, as far as these know.
+    /// The exit reports that the observed nodes have about other nodes.
     pub exits: Vec<ExitReport>,
-    /// Whether every node has sent its own report, which those before format 3 cannot.
+    /// Whether every node sent its own report. Nodes before format 3 cannot.
     pub have_all_reported: bool,
     taken: Instant,
 }
@@ -67,14 +67,14 @@ impl NodeSamples {
         Self { nodes, exits, have_all_reported, taken }
     }
 
-    /// Samples the Raft state of each node again, if only that can tell whether it is stuck. Pass
-    /// the result to [`Self::add_second_sample`].
+    /// Samples the Raft state of each node again, if a second sample is needed to tell whether a
+    /// node is stuck. Pass the result to [`Self::add_second_sample`].
     pub async fn second_sample(&self, examinees: &[impl Examinee]) -> Vec<Option<RaftObservation>> {
         if !self.nodes.iter().any(NodeObservation::needs_second_sample) {
             return Vec::new();
         }
         tokio::time::sleep_until(self.taken + SAMPLE_INTERVAL).await;
-        join_all(examinees.iter().map(|one| raft(one))).await
+        join_all(examinees.iter().map(|one| sample_raft(one))).await
     }
 
     /// Adds the result of [`Self::second_sample`].
@@ -88,24 +88,24 @@ impl NodeSamples {
 /// Returns the observation of one node, and its own report if it can make one.
 async fn observe(examinee: &dyn Examinee, writes: bool) -> (NodeObservation, Option<AdminReply>) {
     let mut node = observations::node(examinee.address(), examinee.info());
-    let dials = examinee.info().peers.iter().map(|peer| dial(examinee, &peer.address));
+    let dials = examinee.info().peers.iter().map(|peer| check_connection(examinee, &peer.address));
     let wall_ms = || human::millis(human::since_1970());
     let asked = wall_ms();
     let (dials, raft, (environment, answered), report) = tokio::join!(
         join_all(dials),
-        raft(examinee),
-        async { (environment(examinee, writes).await, wall_ms()) },
+        sample_raft(examinee),
+        async { (fetch_environment(examinee, writes).await, wall_ms()) },
         examinee.ask(AdminRequest::Report, FORWARDED_TIMEOUT),
     );
     node.dials = dials.into_iter().flatten().collect();
     node.raft.extend(raft);
     if let Some(environment) = environment {
-        observations::around(&mut node, environment, asked, answered);
+        observations::add_environment(&mut node, environment, asked, answered);
     }
     (node, report.ok())
 }
 
-async fn dial(examinee: &dyn Examinee, address: &str) -> Option<(String, Dial)> {
+async fn check_connection(examinee: &dyn Examinee, address: &str) -> Option<(String, Dial)> {
     let request = AdminRequest::DialCheck { address: address.to_owned() };
     let AdminReply::Dial(report) = examinee.ask(request, FORWARDED_TIMEOUT).await.ok()? else {
         return None;
@@ -113,15 +113,15 @@ async fn dial(examinee: &dyn Examinee, address: &str) -> Option<(String, Dial)> 
     Some((address.to_owned(), observations::dial(report)?))
 }
 
-async fn raft(examinee: &dyn Examinee) -> Option<RaftObservation> {
+async fn sample_raft(examinee: &dyn Examinee) -> Option<RaftObservation> {
     let reply = examinee.ask(AdminRequest::RaftStatus, REQUEST_TIMEOUT).await.ok()?;
     if let AdminReply::Raft(status) = reply { Some(observations::raft(*status)) } else { None }
 }
 
-async fn environment(examinee: &dyn Examinee, writes: bool) -> Option<NodeEnvironment> {
+async fn fetch_environment(examinee: &dyn Examinee, writes: bool) -> Option<NodeEnvironment> {
     let ask = |writes| examinee.ask(AdminRequest::Surroundings { writes }, FORWARDED_TIMEOUT);
     let mut reply = ask(writes).await;
-    // A reader may look, but not write.
+    // A read-only caller may not run the write test, so retry without it.
     if writes && reply.as_ref().is_err_and(|fault| fault.code == Code::Denied) {
         reply = ask(false).await;
     }
@@ -130,11 +130,11 @@ async fn environment(examinee: &dyn Examinee, writes: bool) -> Option<NodeEnviro
 
 /// Returns the progress of the upgrade for each role. Nodes of the first version cannot answer.
 pub async fn upgrades(examinees: &[impl Examinee]) -> Vec<Upgrade> {
-    let all = join_all(Role::ALL.map(|role| upgrade(examinees, role))).await;
+    let all = join_all(Role::ALL.map(|role| fetch_role_upgrade(examinees, role))).await;
     all.into_iter().flatten().collect()
 }
 
-async fn upgrade(examinees: &[impl Examinee], role: Role) -> Option<Upgrade> {
+async fn fetch_role_upgrade(examinees: &[impl Examinee], role: Role) -> Option<Upgrade> {
     for one in examinees {
         if one.info().role == role
             && let Ok(AdminReply::Formats(upgrade)) =
@@ -146,7 +146,7 @@ async fn upgrade(examinees: &[impl Examinee], role: Role) -> Option<Upgrade> {
     None
 }
 
-/// Compares the counts of the first queues with their jobs, for at most a second.
+/// Checks that the counters of the first queues match their jobs. Stops after one second.
 pub async fn audit_queues(examinees: &[impl Examinee]) -> Option<QueuesObservation> {
     let serves = |info: &NodeInfo| info.role == Role::Queue && info.state == "serving";
     let examinee = examinees.iter().find(|one| serves(one.info()))?;

@@ -1,7 +1,7 @@
 //! The doctor's checks, and its report.
 //!
-//! `dsctl` and a node each find the nodes in their own way, because `dsctl` also examines the connections from its
-//! machine. Both then use [`collect`]. The rules are in the core.
+//! `dsctl` and the HTTP gateway find the nodes in different ways, because `dsctl` also checks the
+//! connections from its own machine. Both then use [`collect`]. The rules are in `dsync-core`.
 
 mod catalog;
 pub mod collect;

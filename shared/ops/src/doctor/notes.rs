@@ -1,4 +1,5 @@
-//! Notes that nodes leave on their machine, such as their last words, in a folder that only their user can read.
+//! Files that nodes leave on their machine, such as exit reports, in a folder that only their user
+//! can read.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -21,28 +22,29 @@ struct ExitNote {
     reason: Vec<u8>,
 }
 
-/// Older words are probably about another cluster.
-const KEPT: Duration = Duration::from_secs(3_600);
+/// Maximum age of an exit report. Older reports are probably from another cluster.
+const EXIT_REPORT_MAX_AGE: Duration = Duration::from_secs(3_600);
 
-fn user() -> Option<u32> {
+fn current_uid() -> Option<u32> {
     Some(fs::metadata("/proc/self").ok()?.uid())
 }
 
-/// The folder, which may not exist yet.
+/// Returns the path of this user's folder for notes, which may not exist yet.
 pub fn folder() -> Option<PathBuf> {
-    Some(std::env::temp_dir().join(format!("dsync-{}", user()?)))
+    Some(std::env::temp_dir().join(format!("dsync-{}", current_uid()?)))
 }
 
-/// The file with the last words of the node that had this port.
+/// Returns the path of the exit report of the node that used `port`.
 pub fn file(port: u16) -> Option<PathBuf> {
     path(&format!("ended-{port}.json"))
 }
 
-/// The path of a note. `None` unless the folder is this user's alone: anybody can make one with its name.
+/// Returns the path of a note. Returns `None` unless the folder is private to this user, because
+/// any user could have created a folder with that name.
 pub fn path(name: &str) -> Option<PathBuf> {
     let folder = folder()?;
     let found = fs::symlink_metadata(&folder).ok()?;
-    let is_own = found.is_dir() && Some(found.uid()) == user() && found.mode() & 0o777 == 0o700;
+    let is_own = found.is_dir() && Some(found.uid()) == current_uid() && found.mode() & 0o777 == 0o700;
     is_own.then(|| folder.join(name))
 }
 
@@ -65,7 +67,7 @@ pub fn read(port: u16) -> Option<ExitReport> {
     let file = file(port)?;
     let age = fs::metadata(&file).ok()?.modified().ok()?.elapsed().unwrap_or_default();
     let exit = decode(&fs::read(file).ok()?)?;
-    (age < KEPT).then(|| ExitReport { ms_ago: crate::human::millis(age), ..exit })
+    (age < EXIT_REPORT_MAX_AGE).then(|| ExitReport { ms_ago: crate::human::millis(age), ..exit })
 }
 
 #[cfg(test)]

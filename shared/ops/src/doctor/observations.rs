@@ -1,4 +1,4 @@
-//! Turns what nodes answer into the observations that the doctor's rules take.
+//! Converts the replies of nodes into the observations that the doctor's rules evaluate.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +9,13 @@ use dsync_core::doctor::{
 };
 use dsync_core::problem::{About, Condition, Problem};
 
-/// A dial, if its class is one that is known.
+/// Converts the result of a connection test. Returns `None` if its class is unknown.
 pub fn dial(report: DialReport) -> Option<Dial> {
     let class = DialClass::parse(&report.class)?;
     Some(Dial { class, detail: report.detail, node: report.node })
 }
 
-/// Raft as a node sees it.
+/// Converts a node's Raft status into an observation.
 pub fn raft(status: RaftStatus) -> RaftObservation {
     RaftObservation {
         state: status.state,
@@ -36,8 +36,8 @@ pub fn raft(status: RaftStatus) -> RaftObservation {
     }
 }
 
-/// Time after its start in which a node may not have been greeted yet.
-const GREETED_MS: u64 = 5_000;
+/// Time after a node starts during which its peers may not have sent it a hello yet.
+const FIRST_HELLO_WITHIN_MS: u64 = 5_000;
 
 /// Adds a node's report to its observation, and returns the exit reports that it contains.
 ///
@@ -120,14 +120,14 @@ fn infer_missing_connection_results(
     for peer in &info.peers {
         let reported = peers.iter().find(|one| one.address == peer.address);
         let class = reported.and_then(|one| DialClass::parse(one.failure.as_ref()?));
-        let is_new = |one: &&NodeInfo| one.address == peer.address && one.uptime_ms < GREETED_MS;
+        let is_new = |one: &&NodeInfo| one.address == peer.address && one.uptime_ms < FIRST_HELLO_WITHIN_MS;
         let dial = match &peer.last_error {
             None => peer.last_hello_ms_ago.map(|ms| Dial {
                 class: DialClass::Ok,
                 detail: format!("greeted {ms} ms ago"),
                 node: peer.node.clone(),
             }),
-            // The error is from before its start.
+            // The peer has only just started, so the error probably predates its start.
             Some(_) if all.iter().any(is_new) => None,
             Some(why) => class.map(|class| Dial { class, detail: why.clone(), node: None }),
         };
@@ -137,8 +137,8 @@ fn infer_missing_connection_results(
     }
 }
 
-/// Whether a node belongs to another cluster than those in `met`, and is in none of their lists: it only
-/// greeted them.
+/// Returns whether a node belongs to a different cluster than the nodes in `met` and is in none of
+/// their peer lists, which means that it only sent them a hello.
 pub fn is_stranger(met: &[&NodeInfo], info: &NodeInfo) -> bool {
     let has_raft = info.settings.iter().any(|one| one.key == "STORE" && one.value == "raft");
     let lists = |one: &&NodeInfo| one.peers.iter().any(|peer| peer.address == info.address);
@@ -148,7 +148,7 @@ pub fn is_stranger(met: &[&NodeInfo], info: &NodeInfo) -> bool {
     has_raft && info.cluster.is_some() && !met.iter().any(lists) && met.iter().any(is_apart)
 }
 
-/// A node, by what it says of itself.
+/// Creates the observation of a node from the information that it reported about itself.
 pub fn node(reached: &str, info: &NodeInfo) -> NodeObservation {
     NodeObservation {
         node: info.node.clone(),
@@ -180,16 +180,18 @@ pub fn node(reached: &str, info: &NodeInfo) -> NodeObservation {
     }
 }
 
-/// Adds what a node sees around itself; it was asked and has answered at these times of the clock here.
-pub fn around(node: &mut NodeObservation, around: NodeEnvironment, asked: u64, answered: u64) {
-    node.clock_ahead_ms = Some(ahead(around.wall_ms, asked, answered));
+/// Adds a node's environment (clock, container, disk and Redis) to its observation. `asked` and
+/// `answered` are the local times of the request and the reply.
+pub fn add_environment(node: &mut NodeObservation, around: NodeEnvironment, asked: u64, answered: u64) {
+    node.clock_ahead_ms = Some(clock_offset_ms(around.wall_ms, asked, answered));
     node.container = Some(around.container);
     node.disk_free = around.disk.map(|(free, _)| free);
     node.redis = around.redis;
 }
 
-/// How far a clock is ahead that was read between two times of the clock here.
-pub fn ahead(wall_ms: u64, asked: u64, answered: u64) -> i64 {
+/// Returns the smallest offset of a remote clock that is consistent with its reading `wall_ms`,
+/// taken between the local times `asked` and `answered`. Positive means that it is ahead.
+pub fn clock_offset_ms(wall_ms: u64, asked: u64, answered: u64) -> i64 {
     let less = |a: u64, b: u64| i64::try_from(a.saturating_sub(b)).unwrap_or(i64::MAX);
     less(wall_ms, answered) - less(asked, wall_ms)
 }
@@ -220,9 +222,10 @@ mod tests {
         }
     }
 
-    /// Readers may not have nodes connect, and see whom these have greeted.
+    /// Read-only callers may not request connection tests, so the doctor uses the results of the
+    /// nodes' last hello messages instead.
     #[test]
-    fn greetings_stand_in_for_connections_that_were_not_checked() {
+    fn hello_results_replace_missing_connection_tests() {
         let refused = || Some("connection refused: nothing listens there".to_owned());
         let peer = |number: u16, last_error: Option<String>| PeerView {
             address: format!("h:{number}"),
@@ -239,14 +242,14 @@ mod tests {
         add_report(&mut seen, None, &one, &[&one, &new]);
         let dials = seen.dials.iter();
         let classes: Vec<_> = dials.map(|(at, dial)| (at.as_str(), dial.class)).collect();
-        // The fourth was started since it was greeted.
+        // Node 4 started after the failed hello, so it gets no result.
         let wanted =
             [("h:2", DialClass::Ok), ("h:3", DialClass::Refused), ("h:5", DialClass::Busy)];
         assert_eq!(classes, wanted);
     }
 
     #[test]
-    fn a_report_counts_by_its_data_whatever_the_texts_say() {
+    fn structured_report_takes_precedence_over_message_texts() {
         let address = "h:2".to_owned();
         let last_error = Some("no answer within 1 ms; it ended 4 s ago: never".to_owned());
         let peer =
@@ -264,8 +267,8 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_is_off_by_no_more_than_an_answer_leaves_open() {
-        let ahead = |wall_ms| ahead(wall_ms, 10_000, 10_800);
+    fn clock_offset_excludes_the_round_trip_time() {
+        let ahead = |wall_ms| clock_offset_ms(wall_ms, 10_000, 10_800);
         assert_eq!([10_000, 10_500, 10_800].map(ahead), [0; 3]);
         assert_eq!([8_000, 13_800].map(ahead), [-2_000, 3_000]);
     }

@@ -1,4 +1,4 @@
-//! What the doctor has found.
+//! The report of the doctor, as JSON and as text.
 
 use dsync_core::doctor::{Check, Report, RootCause, Status, Subject, Verdict};
 use schemars::JsonSchema;
@@ -61,7 +61,7 @@ struct DoctorResult {
 }
 
 impl DoctorReport {
-    /// The document of a report.
+    /// Builds the answer from the doctor's report.
     pub fn of(report: &Report) -> Self {
         let cause = |RootCause { id, node, summary, fix, evidence, effects }| DoctorRootCause {
             id,
@@ -86,7 +86,7 @@ impl DoctorReport {
         Self { verdict, root_cause: root_cause.map(cause), checks }
     }
 
-    /// The verdict as a sentence.
+    /// Returns the verdict and the numbers of failed and passed checks as one sentence.
     pub fn summary(&self) -> String {
         let count = |status: Status, what: &str| {
             let count = self.checks.iter().filter(|check| check.status == status).count();
@@ -103,9 +103,10 @@ impl DoctorReport {
         }
     }
 
-    /// For people: the cause and its fix, the other findings, and one line for the rest, in so many columns.
+    /// Returns the short human-readable report, wrapped at `width` columns: the root cause and its
+    /// fix, the other findings, and a summary line.
     pub fn brief(&self, width: usize) -> View {
-        let mut lines = self.cause(width);
+        let mut lines = self.root_cause_lines(width);
         let root = self.root_cause.as_ref();
         let is_told = |check: &&DoctorResult| {
             root.is_some_and(|root| {
@@ -118,23 +119,23 @@ impl DoctorReport {
             self.checks.iter().filter(|check| check.is_finding || check.status == Status::Unknown);
         for check in others.filter(|check| !is_told(check)) {
             let text = format!("{}: {}", check.id, check.summary);
-            lines.extend(wrapped(check.status.as_str(), &text, width));
+            lines.extend(wrap_with_label(check.status.as_str(), &text, width));
             let fix =
                 check.fix.as_ref().filter(|fix| root.is_none_or(|root| !root.fix.contains(*fix)));
             lines
-                .extend(fix.into_iter().flat_map(|fix| wrapped("", &format!("fix: {fix}"), width)));
+                .extend(fix.into_iter().flat_map(|fix| wrap_with_label("", &format!("fix: {fix}"), width)));
         }
-        self.ending(View::from(self.document()), lines)
+        self.append_lines_and_summary(View::from(self.document()), lines)
     }
 
-    /// The root cause with its fix, its evidence and its effects.
-    fn cause(&self, width: usize) -> Vec<String> {
+    /// Formats the root cause with its fix, evidence and effects.
+    fn root_cause_lines(&self, width: usize) -> Vec<String> {
         let Some(root) = &self.root_cause else { return Vec::new() };
-        let mut lines = wrapped("ROOT CAUSE", &format!("{}: {}", root.id, root.summary), width);
-        lines.extend(wrapped("FIX", &root.fix, width));
+        let mut lines = wrap_with_label("ROOT CAUSE", &format!("{}: {}", root.id, root.summary), width);
+        lines.extend(wrap_with_label("FIX", &root.fix, width));
         for (label, texts) in [("evidence", &root.evidence), ("effects", &root.effects)] {
             for (at, text) in texts.iter().enumerate() {
-                lines.extend(wrapped(
+                lines.extend(wrap_with_label(
                     if at == 0 { label } else { "" },
                     &format!("- {text}"),
                     width,
@@ -145,26 +146,27 @@ impl DoctorReport {
         lines
     }
 
-    fn ending(&self, view: View, lines: Vec<String>) -> View {
+    fn append_lines_and_summary(&self, view: View, lines: Vec<String>) -> View {
         let named = self.checks.iter().filter(|check| check.is_finding);
         let view = lines.into_iter().fold(view, View::note);
         view.note(self.summary()).names(named.map(|check| check.id.to_owned()))
     }
 
-    /// The same with every check in one line, and all findings with their evidence.
+    /// Returns the full human-readable report: the root cause, a row for each check, and all
+    /// findings with their evidence.
     pub fn full(&self, width: usize) -> View {
         let document = self.document();
         let table = Table::of(document.each("checks"), "STATUS,ID:id,NODE:node,SUMMARY:summary")
-            .fill("STATUS", self.checks.iter().map(|check| status(check.status)));
+            .fill("STATUS", self.checks.iter().map(|check| status_cell(check.status)));
         let view =
-            self.cause(width).into_iter().fold(View::from(document), View::note).table(table);
+            self.root_cause_lines(width).into_iter().fold(View::from(document), View::note).table(table);
         let mut lines = Vec::new();
         for check in self.checks.iter().filter(|check| check.is_finding) {
             lines.extend([String::new(), format!("{}: {}", check.id, check.summary)]);
             lines.extend(check.evidence.iter().map(|line| format!("  {line}")));
             lines.extend(check.fix.iter().map(|fix| format!("  fix: {fix}")));
         }
-        self.ending(view, lines)
+        self.append_lines_and_summary(view, lines)
     }
 }
 
@@ -176,8 +178,9 @@ impl Answer for DoctorReport {
     }
 }
 
-/// A text beside its label, broken between words. A longer word, such as a path, stays whole.
-fn wrapped(label: &str, text: &str, width: usize) -> Vec<String> {
+/// Formats `text` next to its label, wrapped between words at `width` columns. A long word, such as
+/// a path, is never split.
+fn wrap_with_label(label: &str, text: &str, width: usize) -> Vec<String> {
     const MARGIN: usize = 11;
     let mut lines = Vec::new();
     let mut line = format!("{label:MARGIN$}");
@@ -193,7 +196,7 @@ fn wrapped(label: &str, text: &str, width: usize) -> Vec<String> {
     lines
 }
 
-fn status(status: Status) -> Cell {
+fn status_cell(status: Status) -> Cell {
     let severity = match status {
         Status::Pass => Severity::Good,
         Status::Skip | Status::Unknown => Severity::Plain,

@@ -1,18 +1,18 @@
-//! Identities and modes as texts: 64-bit numbers are strings in JSON.
+//! Formats ids and lock modes as strings. In JSON, 64-bit numbers are strings.
 
 use dsync_core::lock::Mode;
 
-/// A request id: 32 hexadecimal digits.
+/// Formats a request id as 32 hexadecimal digits.
 pub fn hex_id(id: u128) -> String {
     format!("{id:032x}")
 }
 
-/// A 64-bit number in JSON.
+/// Formats a 64-bit number as a string for JSON.
 pub fn long(number: u64) -> String {
     number.to_string()
 }
 
-/// A mode: `exclusive`, `shared`, `permits 2/5`.
+/// Formats a lock mode: `exclusive`, `shared` or, for example, `permits 2/5`.
 pub fn mode(mode: Mode) -> String {
     match mode {
         Mode::Exclusive => "exclusive".to_owned(),

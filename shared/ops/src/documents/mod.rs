@@ -1,4 +1,4 @@
-//! JSON documents as values.
+//! The in-memory representation of JSON documents.
 
 pub mod ids;
 pub(crate) mod obstacles;
@@ -7,27 +7,27 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 
-/// Version of every document.
+/// The `apiVersion` of every document.
 pub const API_VERSION: &str = "dsync/v1";
 
-/// A document before it is text.
+/// A JSON document that is not yet serialized.
 #[derive(Debug, Clone)]
 pub struct Document {
-    /// What it is.
+    /// The `kind` of the document.
     pub kind: &'static str,
-    /// Of a list: what each item is.
+    /// For a list, the `kind` of its items.
     pub item_kind: Option<&'static str>,
-    /// The fields, without version and kind.
+    /// The fields of the document, without `apiVersion` and `kind`.
     pub fields: Value,
 }
 
 impl Document {
-    /// A document with these fields.
+    /// Creates a document with these fields.
     pub const fn new(kind: &'static str, fields: Value) -> Self {
         Self { kind, item_kind: None, fields }
     }
 
-    /// A list of documents of one kind.
+    /// Creates a list whose items all have the kind `item_kind`.
     pub fn list(
         kind: &'static str,
         item_kind: &'static str,
@@ -37,19 +37,20 @@ impl Document {
         Self { kind, item_kind: Some(item_kind), fields }
     }
 
-    /// Adds fields.
+    /// Appends the fields of the object `more` to the document.
     #[must_use]
     pub fn and(mut self, more: Value) -> Self {
         self.fields = joined(self.fields, more);
         self
     }
 
-    /// The elements of a field that is a list.
+    /// Returns the elements of an array field, or an empty slice if there is no such field.
     pub fn each(&self, field: &str) -> &[Value] {
         self.fields.get(field).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// The items of a list; any other document is the only one.
+    /// Returns the items of a list. For any other document, returns the document itself as the only
+    /// record.
     pub fn records(&self) -> &[Value] {
         match self.item_kind {
             Some(_) => self.each("items"),
@@ -57,7 +58,7 @@ impl Document {
         }
     }
 
-    /// All of it.
+    /// Returns the complete JSON value, including `apiVersion` and `kind`.
     pub fn whole(&self) -> Value {
         with_version_and_kind(self.kind, self.fields.clone())
     }
@@ -67,7 +68,7 @@ impl Document {
         with_version_and_kind(self.kind, self.fields)
     }
 
-    /// A document for each record.
+    /// Returns a complete JSON document for each record, as `-o jsonl` prints them.
     pub fn lines(&self) -> Vec<Value> {
         let kind = self.item_kind.unwrap_or(self.kind);
         self.records().iter().map(|fields| with_version_and_kind(kind, fields.clone())).collect()
@@ -78,7 +79,7 @@ fn with_version_and_kind(kind: &str, fields: Value) -> Value {
     joined(json!({"apiVersion": API_VERSION, "kind": kind}), fields)
 }
 
-/// An object with the fields of another one after its own.
+/// Appends the fields of the JSON object `more` to `object`.
 pub fn joined(mut object: Value, more: Value) -> Value {
     if let (Value::Object(fields), Value::Object(more)) = (&mut object, more) {
         fields.extend(more);
@@ -86,12 +87,13 @@ pub fn joined(mut object: Value, more: Value) -> Value {
     object
 }
 
-/// A rate with one digit after the point.
+/// Rounds a rate to one decimal place.
 pub(crate) fn tenths(rate: f64) -> f64 {
     (rate * 10.0).round() / 10.0
 }
 
-/// Bytes as text, else in base64. Those that are `cut` may end within a character.
+/// Returns the bytes as `Ok(text)` if they are UTF-8, and otherwise as `Err(base64)`. If `cut` is
+/// set, the bytes were truncated, and an incomplete last character is dropped.
 pub fn text_or_base64(bytes: &[u8], cut: bool) -> Result<&str, String> {
     let whole = match std::str::from_utf8(bytes) {
         Err(error) if cut && error.error_len().is_none() => error.valid_up_to(),

@@ -1,4 +1,4 @@
-//! `lock acquire`: the request that both programs send, and its answer.
+//! `lock acquire`: the request that `dsctl` and the HTTP gateway both send, and its answer.
 
 use std::time::Duration;
 
@@ -85,7 +85,7 @@ pub struct GrantArgs {
 }
 
 impl GrantArgs {
-    /// The note, and the maximum hold time.
+    /// Validates and returns the note and the maximum hold time.
     pub fn checked(self, backend: &dyn Backend) -> Result<(String, Option<Duration>)> {
         let note = self.note.unwrap_or_default();
         check_note(&note)?;
@@ -98,7 +98,8 @@ impl GrantArgs {
 }
 
 impl AcquireOptions {
-    /// The request for these locks. `meta` describes the session that it opens.
+    /// Validates the options and builds the request for `locks`. `meta` describes the session that
+    /// the request opens.
     pub fn request(
         self,
         backend: &dyn Backend,
@@ -152,7 +153,7 @@ pub struct ModeArgs {
 }
 
 impl ModeArgs {
-    /// The mode.
+    /// Returns the lock mode that the flags select.
     pub const fn mode(self) -> Mode {
         match (self.permits, self.shared) {
             (Some(permits), _) => permits,
@@ -210,7 +211,8 @@ pub struct LockGrant {
 }
 
 impl LockGrant {
-    /// The document of a grant, with the length of its lease and what is left of that.
+    /// Builds the answer from a grant. `ttl` is the length of the lease, and `left` its remaining
+    /// time.
     pub fn of(
         grant: &Grant,
         owner: &Name,
@@ -232,7 +234,7 @@ impl LockGrant {
         }
     }
 
-    /// Adds those of `holders` that have lost this lock.
+    /// Adds the entries of `holders` that were preempted from this lock.
     #[must_use]
     pub fn with_preempted(mut self, holders: &[PreemptedHolder]) -> Self {
         self.preempted = holders.iter().filter(|one| one.name == self.name).cloned().collect();

@@ -1,4 +1,4 @@
-//! `lock convert`: the command that both programs send, and its answer.
+//! `lock convert`: the command that `dsctl` and the HTTP gateway both send, and its answer.
 
 use std::time::Duration;
 
@@ -51,7 +51,8 @@ enum ConvertTo {
 word_parameters!(ConvertTo);
 
 impl Convert {
-    /// The command. If its outcome is `Queued`, the caller waits for the decision.
+    /// Builds the conversion command. If its outcome is `Queued`, the caller must wait for the
+    /// final outcome.
     pub fn command(&self) -> Command {
         let to = match self.to {
             ConvertTo::Shared => Mode::Shared,
@@ -75,7 +76,7 @@ impl Convert {
         Ok(own.map(|own| (own.session, lease(own.shortest_lease_ms()))))
     }
 
-    /// The answer for the decision.
+    /// Converts the final outcome of the conversion into an answer or an error.
     pub async fn answer(&self, backend: &dyn Backend, outcome: &Outcome) -> Result<LockConversion> {
         if let Outcome::Converted(grant) = outcome
             && grant.lock == self.name
@@ -83,7 +84,7 @@ impl Convert {
             return Ok(LockConversion::of(grant));
         }
         let outcome = refusal::with_current_holders(backend, outcome, &self.name).await;
-        Err(refusal::of_token(&outcome, &self.name, self.token, None)
+        Err(refusal::token_refusal_error(&outcome, &self.name, self.token, None)
             .of_request(backend.request_id()))
     }
 }
@@ -100,7 +101,7 @@ pub struct LockConversion {
 }
 
 impl LockConversion {
-    /// The document of a grant.
+    /// Builds the answer from the converted grant.
     pub fn of(grant: &Grant) -> Self {
         Self { name: grant.lock.to_string(), mode: mode(grant.mode), token: Long(grant.token.0) }
     }

@@ -60,7 +60,7 @@ pub struct LockWaitGraph {
 }
 
 impl LockWaitGraph {
-    /// The document of these waits.
+    /// Builds the answer from the edges of the wait-for graph.
     pub fn of(steps: &[CycleStep], more: bool) -> Self {
         Self { items: steps.iter().map(LockWait::of).collect(), more }
     }

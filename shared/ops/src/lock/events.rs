@@ -24,7 +24,7 @@ pub struct Events {
     pub wait: Option<Duration>,
 }
 
-/// The name of the lock that an event is about, if any.
+/// Returns the name of the lock that an event is about, if any.
 pub fn lock_of(event: &Event) -> Option<&str> {
     match &event.kind {
         EventKind::Granted { grant, .. } => Some(grant.lock.as_str()),
@@ -87,7 +87,7 @@ enum Details {
 }
 
 impl LockEvent {
-    /// The document of an event.
+    /// Builds the JSON representation of an event.
     pub fn of(EventDetails { event, note, time_ms }: &EventDetails) -> Self {
         let name = lock_of(event).unwrap_or_default().to_owned();
         let (what, details) = match event.kind.clone() {

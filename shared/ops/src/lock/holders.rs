@@ -1,4 +1,4 @@
-//! The notes and ages of grants, which are read besides their locks.
+//! The notes and ages of grants, which are fetched separately from the locks.
 
 use dsync::api::{LockReply, LockRequest};
 use dsync_core::lock::{HolderDetails, LockView, Token};
@@ -11,7 +11,8 @@ use super::service::query;
 use crate::queue::service::if_supported;
 use crate::{Backend, Result};
 
-/// Locks in one request: with the longest notes, their first holders still fit into its reply.
+/// Maximum number of locks per request, chosen so that their first holders fit into one reply even
+/// with the longest notes.
 const LOCKS_AT_ONCE: usize = 256;
 
 /// The holders of some locks, sorted by lock and token.
@@ -28,8 +29,8 @@ pub(super) struct NoteFields {
 }
 
 impl Holders {
-    /// Reads at most `each` holders of each lock. They only add to an answer, so after a failure there are
-    /// fewer, and none from nodes of an earlier version.
+    /// Fetches at most `each` holders of each lock. The data is optional, so a failed request only
+    /// shortens the result. Nodes of earlier versions return no holders.
     pub async fn read(backend: &dyn Backend, locks: &[Name], each: u32) -> Self {
         let mut all = Vec::new();
         for locks in locks.chunks(LOCKS_AT_ONCE) {
@@ -42,7 +43,7 @@ impl Holders {
         Self(all)
     }
 
-    /// The first holder of each of these locks.
+    /// Fetches the first holder of each lock.
     pub async fn first_of(backend: &dyn Backend, locks: &[LockView]) -> Self {
         let names: Vec<_> = locks.iter().map(|lock| lock.name.clone()).collect();
         Self::read(backend, &names, 1).await

@@ -16,7 +16,7 @@ use crate::parameters::word_parameters;
 use crate::view::{Cell, Table, View};
 use crate::{Answer, Backend, Long, Operation, Parameters, Result, Route};
 
-/// Locks in one request, if the caller wants all.
+/// Page size for listing all locks.
 const PAGE: u32 = 1_000;
 /// Maximum number of pages to fetch for a sorted list. The cluster has no index to sort by.
 const PAGES_MAX: usize = 10;
@@ -89,7 +89,7 @@ impl List {
         Ok(list)
     }
 
-    /// One page, sorted by name, and whether more follow.
+    /// Fetches one page of locks, sorted by name, and returns whether more follow.
     pub async fn page(&self, backend: &dyn Backend) -> Result<(Vec<LockView>, bool)> {
         let Self { prefix, waiting, after, limit, .. } = self.clone();
         let request = LockRequest::List { prefix, waiting, after, limit: limit.unwrap_or(PAGE) };
@@ -120,22 +120,22 @@ impl Operation for List {
     }
 }
 
-/// Number of holders, those that are not listed included.
+/// Returns the number of holders, including those that the view omits.
 pub fn holder_count(lock: &LockView) -> u64 {
     u64::try_from(lock.holders.len()).unwrap_or(u64::MAX) + u64::from(lock.more_holders)
 }
 
-/// Number of waiters, those that are not listed included.
+/// Returns the number of waiters, including those that the view omits.
 pub fn waiter_count(lock: &LockView) -> u64 {
     u64::try_from(lock.waiters.len()).unwrap_or(u64::MAX) + u64::from(lock.more_waiters)
 }
 
-/// The mode of a lock, or that it is free.
+/// Returns a table cell with the mode of the lock, or `free`.
 pub fn mode_cell(lock: &LockView) -> Cell {
     Cell::text(lock.mode.map_or_else(|| "free".to_owned(), mode))
 }
 
-/// The first holder, and the number of the others.
+/// Returns a table cell with the first holder and the number of other holders.
 pub fn owners_cell(lock: &LockView) -> Cell {
     let first = lock.holders.first().map_or("-", |holder| holder.owner.as_str());
     match holder_count(lock) {
@@ -178,7 +178,7 @@ struct LockSummary {
 }
 
 impl LockList {
-    /// The document of these locks.
+    /// Builds the answer from the locks and the details of their first holders.
     pub fn of(locks: &[LockView], more: bool, holders: &Holders) -> Self {
         let item = |lock: &LockView| LockSummary {
             name: lock.name.to_string(),

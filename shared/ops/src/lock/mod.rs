@@ -1,7 +1,7 @@
 //! The verbs of locks.
 //!
-//! Waiting for a lock is each program's own part: `dsctl` renews the lease and listens for signals, HTTP
-//! hands out tickets.
+//! Each program implements waiting for a lock itself: `dsctl` renews the lease and listens for
+//! signals, whereas the HTTP gateway issues tickets.
 
 mod acquire;
 mod convert;

@@ -34,7 +34,7 @@ impl PreemptedHolder {
     }
 }
 
-/// Returns the holders that a request has preempted. They only add to an answer, so the list is
+/// Returns the holders that a request has preempted. The lookup is best effort, so the list is
 /// incomplete if the cluster is slow or fails.
 pub async fn preempted_holders(
     backend: &dyn Backend,
@@ -43,14 +43,14 @@ pub async fn preempted_holders(
 ) -> Vec<PreemptedHolder> {
     let mut found = Vec::new();
     if let (Policy::WoundWait, Err(waiting)) = (request.policy, &pending.grants) {
-        // The queued request is not renewed during the search.
-        let search = search(backend, request, waiting, &mut found);
+        // Limit the search time, because the lease of the queued request is not renewed meanwhile.
+        let search = find_preempted_holders(backend, request, waiting, &mut found);
         tokio::time::timeout(request.waiting / 4, search).await.unwrap_or_default();
     }
     found
 }
 
-async fn search(
+async fn find_preempted_holders(
     backend: &dyn Backend,
     request: &AcquireRequest,
     waiting: &Waiting,

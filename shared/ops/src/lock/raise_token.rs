@@ -30,7 +30,8 @@ impl Operation for RaiseToken {
     type Answer = LockToken;
 
     async fn run(self, backend: &dyn Backend) -> Result<LockToken> {
-        // A million tokens for each second since 1970: no cluster can have issued more.
+        // The default allows a million tokens per second since 1970, more than any cluster can have
+        // issued.
         let by_clock = || Token(unique_numbers::of_clock(human::millis(human::since_1970())));
         let command = Command::RaiseToken { to: self.to.unwrap_or_else(by_clock) };
         let outcome = execute(backend, command).await?;

@@ -16,19 +16,19 @@ use crate::documents::ids::mode;
 use crate::{Backend, Error, Long, Reason, human};
 
 /// Maximum number of holders that a message names.
-const NAMED: usize = 3;
+const NAMED_HOLDERS_MAX: usize = 3;
 /// Maximum number of holders that an error lists.
-const LISTED: u16 = 16;
+const LISTED_HOLDERS_MAX: u16 = 16;
 
-/// The error for an unsuccessful outcome; `what` is the lock, or the locks.
+/// Converts an unsuccessful outcome into an error. `what` names the lock or locks in the message.
 pub fn of(outcome: &Outcome, what: &str) -> Error {
     match outcome {
-        Outcome::WouldBlock { holders, delay } => would_block(what, holders, delay.as_ref()),
+        Outcome::WouldBlock { holders, delay } => would_block_error(what, holders, delay.as_ref()),
         Outcome::Timeout => Error::new(Code::Timeout, format!("{what} was not granted in time"))
             .because(Reason::NotGranted)
             .hint("`dsctl lock show NAME` shows who holds it and who waits")
             .http_hint("GET /v1/lock/show/NAME shows who holds it and who waits"),
-        Outcome::Deadlock(steps) => deadlock(what, steps),
+        Outcome::Deadlock(steps) => deadlock_error(what, steps),
         Outcome::Wounded { lock, by } => {
             Error::new(Code::Wounded, format!("{lock} goes to an older request from {by}"))
                 .hint("release what you hold and try again")
@@ -40,7 +40,7 @@ pub fn of(outcome: &Outcome, what: &str) -> Error {
             };
             Error::new(Code::Conflict, format!("that token does not hold {what}: {now}"))
                 .hint("the lease expired, or the lock was taken away; acquire it again")
-                .with("holders", holder_fields(current))
+                .with("holders", holders_to_json(current))
         }
         Outcome::SessionExpired => {
             let text = format!("{what}: the session has ended, and its locks were released");
@@ -68,8 +68,8 @@ pub fn of(outcome: &Outcome, what: &str) -> Error {
     }
 }
 
-/// The same for a request that was not granted. If others hold its locks, the error has their notes, and how
-/// long they have held them.
+/// Returns the error for an acquire request that was not granted. If others hold the locks, the
+/// error includes their notes and how long they have held the locks.
 pub async fn not_granted(
     backend: &dyn Backend,
     outcome: &Outcome,
@@ -86,7 +86,7 @@ pub async fn not_granted(
         return error;
     }
     let locks: Vec<_> = request.wants.iter().map(|want| want.lock.clone()).collect();
-    let Holders(now) = Holders::read(backend, &locks, LISTED.into()).await;
+    let Holders(now) = Holders::read(backend, &locks, LISTED_HOLDERS_MAX.into()).await;
     let holders: Vec<_> = if let Some(blockers) = blockers {
         let note = |token| now.iter().find(|one| one.holder.token == token).map(NoteFields::of);
         blockers.iter().map(|one| (one, note(one.token).unwrap_or_default())).collect()
@@ -95,18 +95,20 @@ pub async fn not_granted(
             let mut wants = request.wants.iter();
             wants.any(|want| want.lock == one.lock && want.mode.conflicts(one.holder.mode))
         };
-        let blockers = now.iter().filter(blocks).take(LISTED.into());
+        let blockers = now.iter().filter(blocks).take(LISTED_HOLDERS_MAX.into());
         blockers.map(|one| (&one.holder, NoteFields::of(one))).collect()
     };
     if !holders.is_empty() {
         let begin = if blockers.is_some() { "is" } else { "was not granted in time: it is" };
-        error.fault.message = format!("{what} {begin} held by {}", noted_list(&holders));
+        error.fault.message = format!("{what} {begin} held by {}", holder_list_with_notes(&holders));
     }
-    error.with("holders", holders.iter().map(|(one, note)| fields(one, note)).collect())
+    error.with("holders", holders.iter().map(|(one, note)| holder_to_json(one, note)).collect())
 }
 
-/// Checks a refusal that names no holders. Waiters may be the reason, but a busy cluster also stores
-/// refusals without their holders, and returns them like that to a repeated request.
+/// Explains a refusal that lists no holders, using the current state of the locks.
+///
+/// The cause may be earlier waiters. But a busy cluster also stores refusals without their holders,
+/// and returns them in that form when the request is retried.
 async fn explain_without_holders(
     backend: &dyn Backend,
     mut error: Error,
@@ -117,8 +119,8 @@ async fn explain_without_holders(
         let Ok(Some(mut lock)) = find(backend, &want.lock).await else { continue };
         lock.holders.retain(|holder| want.mode.conflicts(holder.mode));
         if !lock.holders.is_empty() && lock.waiters.is_empty() {
-            lock.holders.truncate(LISTED.into());
-            return would_block(&request.what(), &lock.holders, None)
+            lock.holders.truncate(LISTED_HOLDERS_MAX.into());
+            return would_block_error(&request.what(), &lock.holders, None)
                 .of_request(backend.request_id());
         }
         has_waiters |= !lock.waiters.is_empty();
@@ -130,8 +132,8 @@ async fn explain_without_holders(
     error
 }
 
-/// Adds the current holders to the refusal of a token, if it names none. It may have been stored
-/// without them, or before the lock was granted again.
+/// Adds the current holders to a `NotHolder` outcome that lists none. The outcome may have been
+/// stored without them, or before the lock was granted again.
 pub(super) async fn with_current_holders<'a>(
     backend: &dyn Backend,
     outcome: &'a Outcome,
@@ -140,21 +142,23 @@ pub(super) async fn with_current_holders<'a>(
     if matches!(outcome, Outcome::NotHolder { current } if current.is_empty())
         && let Ok(Some(mut lock)) = find(backend, name).await
     {
-        lock.holders.truncate(LISTED.into());
+        lock.holders.truncate(LISTED_HOLDERS_MAX.into());
         return Cow::Owned(Outcome::NotHolder { current: lock.holders });
     }
     Cow::Borrowed(outcome)
 }
 
-/// The error for a refused request by token. If that token still holds the lock, several commands have shared the grant,
-/// and the level that the request was for has ended.
-pub(super) fn of_token(
+/// Returns the error for a refused request that identified its grant by token.
+///
+/// If the token still holds the lock, several nested commands shared the grant, and only the hold
+/// that this request refers to has ended.
+pub(super) fn token_refusal_error(
     outcome: &Outcome,
     name: &Name,
     token: Token,
     session: Option<SessionId>,
 ) -> Error {
-    let (Outcome::NotHolder { current }, Some(_)) = (outcome, still_held(outcome, token)) else {
+    let (Outcome::NotHolder { current }, Some(_)) = (outcome, remaining_holder(outcome, token)) else {
         return of(outcome, name.as_str());
     };
     let what = match session {
@@ -165,7 +169,7 @@ pub(super) fn of_token(
         Code::Conflict,
         format!("{what}; other commands still hold it with token {}", token.0),
     )
-    .with("holders", holder_fields(current))
+    .with("holders", holders_to_json(current))
     .hint(
         "each command that acquires the lock has a lease of its own: give it a longer --ttl, or \
              renew it; use --session to select one of the leases",
@@ -173,13 +177,14 @@ pub(super) fn of_token(
     .http_hint("each nested acquire has its own lease; select one with the session parameter")
 }
 
-/// The grant of a token, if a request with it was refused although it holds the lock.
-pub(super) fn still_held(outcome: &Outcome, token: Token) -> Option<&Holder> {
+/// Returns the holder with `token`, if the outcome is `NotHolder` although that token still holds
+/// the lock.
+pub(super) fn remaining_holder(outcome: &Outcome, token: Token) -> Option<&Holder> {
     let Outcome::NotHolder { current } = outcome else { return None };
     current.iter().find(|holder| holder.token == token)
 }
 
-/// The stored answer belongs to another request with the same id.
+/// Returns the error for a request id that was already used for a different request.
 pub fn id_reused(what: &str) -> Error {
     let text = format!("{what}: this request id was already used for another request");
     Error::new(Code::Conflict, text)
@@ -188,9 +193,9 @@ pub fn id_reused(what: &str) -> Error {
         .http_hint("use an Idempotency-Key again only to repeat the same request")
 }
 
-fn would_block(what: &str, holders: &[Holder], delay: Option<&Delay>) -> Error {
+fn would_block_error(what: &str, holders: &[Holder], delay: Option<&Delay>) -> Error {
     let message = match (holders, delay) {
-        // Not "free": the one who converts a lock holds it.
+        // Do not call the lock "free" here, because a caller that converts the lock holds it.
         ([], Some(delay)) => format!(
             "{what} cannot be granted for another {}: {}",
             human::ms(delay.remaining_ms),
@@ -200,12 +205,12 @@ fn would_block(what: &str, holders: &[Holder], delay: Option<&Delay>) -> Error {
         (some, _) => format!("{what} is held by {}", holder_list(some)),
     };
     Error::new(Code::WouldBlock, message)
-        .with("holders", holder_fields(holders))
+        .with("holders", holders_to_json(holders))
         .hint("wait for it with --wait 30s")
         .http_hint("wait for it with wait=20s")
 }
 
-fn deadlock(what: &str, steps: &[CycleStep]) -> Error {
+fn deadlock_error(what: &str, steps: &[CycleStep]) -> Error {
     let cycle =
         if steps.is_empty() { String::new() } else { format!(": {}", describe_cycle(steps)) };
     Error::new(Code::Deadlock, format!("waiting for {what} would cause a deadlock{cycle}"))
@@ -213,32 +218,32 @@ fn deadlock(what: &str, steps: &[CycleStep]) -> Error {
         .hint("release what you hold and try again, or always take locks in the same order")
 }
 
-/// The first holders by name, and the number of the others.
+/// Formats the first few holders for an error message, followed by the number of remaining ones.
 pub fn holder_list(holders: &[Holder]) -> String {
-    noted_list(&holders.iter().map(|one| (one, NoteFields::default())).collect::<Vec<_>>())
+    holder_list_with_notes(&holders.iter().map(|one| (one, NoteFields::default())).collect::<Vec<_>>())
 }
 
-fn noted_list(holders: &[(&Holder, NoteFields)]) -> String {
+fn holder_list_with_notes(holders: &[(&Holder, NoteFields)]) -> String {
     let one = |(holder, NoteFields { note, held_ms }): &(&Holder, NoteFields)| {
         let left = human::ms(holder.expires_in_ms);
         let held =
             held_ms.map(|held| format!(", granted {} ago", human::ms(held))).unwrap_or_default();
-        // Quoted and escaped, so that it cannot be taken for a part of the message.
+        // Quote and escape the note, so that it cannot be mistaken for part of the message.
         let note = note.as_ref().map(|note| format!(", note {note:?}")).unwrap_or_default();
         format!("{} (token {}, expires in {left}{held}{note})", holder.owner, holder.token.0)
     };
-    let mut parts: Vec<_> = holders.iter().take(NAMED).map(one).collect();
-    if let Some(more @ 1..) = holders.len().checked_sub(NAMED) {
+    let mut parts: Vec<_> = holders.iter().take(NAMED_HOLDERS_MAX).map(one).collect();
+    if let Some(more @ 1..) = holders.len().checked_sub(NAMED_HOLDERS_MAX) {
         parts.push(format!("{more} more"));
     }
     parts.join(", ")
 }
 
-fn holder_fields(holders: &[Holder]) -> Value {
-    holders.iter().map(|one| fields(one, &NoteFields::default())).collect()
+fn holders_to_json(holders: &[Holder]) -> Value {
+    holders.iter().map(|one| holder_to_json(one, &NoteFields::default())).collect()
 }
 
-fn fields(holder: &Holder, note: &NoteFields) -> Value {
+fn holder_to_json(holder: &Holder, note: &NoteFields) -> Value {
     json!({
         "owner": holder.owner,
         "token": Long(holder.token.0),

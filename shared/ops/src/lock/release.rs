@@ -46,11 +46,12 @@ impl Operation for Release {
 }
 
 impl Release {
-    /// The descriptions of the sessions that `dsctl` keeps alive, or has left to the cluster.
+    /// The labels of the sessions that `dsctl` keeps alive itself, or leaves for the cluster to
+    /// expire.
     pub const HELD_BY_DSCTL: [&str; 3] =
         [SELF_RENEWING_LABELS[0], SELF_RENEWING_LABELS[1], "dsctl lock run --hold-at-least"];
 
-    /// The one of those descriptions that a session has.
+    /// Returns the label of the session if it is one of `HELD_BY_DSCTL`.
     pub async fn dsctl_command(
         backend: &dyn Backend,
         id: SessionId,
@@ -59,21 +60,22 @@ impl Release {
         Ok(found.and_then(|view| Self::HELD_BY_DSCTL.into_iter().find(|by| *by == view.meta)))
     }
 
-    /// The answer for the outcome of this request, which may be from an earlier run.
+    /// Converts the outcome of this request into an answer or an error. The outcome may be a stored
+    /// one from an earlier run with the same request id.
     pub async fn answer(&self, backend: &dyn Backend, outcome: &Outcome) -> Result<LockRelease> {
         let name = &self.name;
-        // With another token it is the outcome of another request under the same id, unless the grant of
-        // the session was converted.
+        // A different token means that the outcome belongs to another request with the same id. The
+        // exception is a release by session, because converting a grant can change its token.
         if let Outcome::Released { token, remaining } = *outcome
             && self.token.is_none_or(|asked| asked == token || self.session.is_some())
         {
             return Ok(LockRelease::of(name, token, remaining));
         }
         let outcome = &*refusal::with_current_holders(backend, outcome, name).await;
-        let Some(grant) = self.token.and_then(|token| refusal::still_held(outcome, token)) else {
+        let Some(grant) = self.token.and_then(|token| refusal::remaining_holder(outcome, token)) else {
             return Err(refusal::of(outcome, name.as_str()).of_request(backend.request_id()));
         };
-        let mut error = refusal::of_token(outcome, name, grant.token, self.session);
+        let mut error = refusal::token_refusal_error(outcome, name, grant.token, self.session);
         if self.session.is_none()
             && grant.count > 1
             && Self::dsctl_command(backend, grant.session).await?.is_some()
@@ -102,7 +104,7 @@ pub struct LockRelease {
 }
 
 impl LockRelease {
-    /// The document of a release.
+    /// Builds the answer for a released grant.
     pub fn of(name: &Name, token: Token, remaining: u32) -> Self {
         Self { name: name.to_string(), released: true, token: Long(token.0), remaining }
     }

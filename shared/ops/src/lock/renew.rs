@@ -48,11 +48,12 @@ impl Operation for Renew {
             Some(session) => Command::RenewLevel { lock, token, session, ttl_ms },
             None => Command::Renew { lock, token, ttl_ms },
         };
-        // Under the caller's request id it would get the answer of an earlier renewal, which says nothing
-        // about the lease. A second renewal does no harm.
+        // Use a fresh key. With the caller's request id, the cluster could return the stored
+        // outcome of an earlier renewal, which says nothing about the current lease. Renewing twice
+        // is harmless.
         let outcome = execute_as(backend, new_key(), command).await?;
         let Outcome::Renewed { expires_in_ms, session } = outcome else {
-            let error = refusal::of_token(&outcome, &self.name, token, self.session);
+            let error = refusal::token_refusal_error(&outcome, &self.name, token, self.session);
             return Err(error.of_request(backend.request_id()));
         };
         let token = Long(token.0);

@@ -8,7 +8,7 @@ use dsync_core::protocol::name::Name;
 use super::refusal;
 use crate::{Backend, Error, Result, Served};
 
-/// A backend, for the requests of [`oneshot_acquire`].
+/// Adapts a backend to the interface that [`oneshot_acquire`] uses to send requests.
 #[derive(Clone, Copy)]
 #[expect(missing_debug_implementations, reason = "a backend has nothing to show")]
 pub struct Locks<'a>(pub &'a dyn Backend);
@@ -39,7 +39,7 @@ pub async fn execute(backend: &dyn Backend, command: Command) -> Result<Outcome>
     execute_as(backend, RequestKey::Detached(backend.request_id()), command).await
 }
 
-/// Sends a command under this key.
+/// Sends a command with the given request key.
 pub async fn execute_as(
     backend: &dyn Backend,
     key: RequestKey,
@@ -61,20 +61,20 @@ pub async fn query<T>(
     read(reply).ok_or_else(|| Error::unexpected(&by))
 }
 
-/// The outcome of a request, if it has been decided.
+/// Fetches the outcome of a request, or `None` if it has not been decided.
 pub async fn decided(backend: &dyn Backend, key: RequestKey) -> Result<Option<Outcome>> {
     let reply = backend.lock(LockRequest::Await { key, wait_ms: 0 }).await?.reply;
     let LockReply::Lookup(Lookup::Done(outcome)) = reply else { return Ok(None) };
     Ok(Some(outcome))
 }
 
-/// One lock; `None` if nobody holds it or waits for it.
+/// Fetches a lock. Returns `None` if nobody holds it or waits for it.
 pub async fn find(backend: &dyn Backend, lock: &Name) -> Result<Option<LockView>> {
     let read = |reply| if let LockReply::Lock(lock) = reply { Some(lock) } else { None };
     query(backend, LockRequest::Get { lock: lock.clone() }, read).await
 }
 
-/// One session; `None` if it has ended.
+/// Fetches a session. Returns `None` if it has ended.
 pub async fn session(backend: &dyn Backend, id: SessionId) -> Result<Option<SessionView>> {
     let request = LockRequest::Sessions { after: SessionId(id.0.saturating_sub(1)), limit: 1 };
     let read =

@@ -112,7 +112,7 @@ pub struct Lock {
 }
 
 impl Lock {
-    /// The document of a lock, with the notes of its holders.
+    /// Fetches the notes of the holders and the findings about `lock`, and builds the answer.
     pub async fn read(backend: &dyn Backend, lock: &LockView) -> Self {
         let holders = Holders::read(backend, std::slice::from_ref(&lock.name), u32::MAX).await;
         let mut document = Self::of(lock, &holders);
@@ -124,7 +124,7 @@ impl Lock {
         document
     }
 
-    /// The document of a lock.
+    /// Builds the answer from a lock and the details of its holders.
     pub fn of(lock: &LockView, holders: &Holders) -> Self {
         let holder = |one: &Holder| LockHolder {
             fields: HolderFields::of(one),
@@ -153,7 +153,7 @@ impl Lock {
         }
     }
 
-    /// Holders, then waiters in order.
+    /// Builds a table that lists the holders, followed by the waiters in queue order.
     fn table(&self, document: &Document) -> Table {
         let waits = |one: &LockWaiter| {
             format!("{} #{}", if one.upgrade { "upgrades" } else { "waits" }, one.position)

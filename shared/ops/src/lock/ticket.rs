@@ -1,4 +1,4 @@
-//! Tickets: a caller by HTTP keeps its place in the queue of a lock between two requests.
+//! Tickets, with which an HTTP caller keeps its place in a lock's wait queue between two requests.
 
 use std::time::Duration;
 

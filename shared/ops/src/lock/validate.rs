@@ -27,7 +27,7 @@ pub struct Validate {
 }
 
 impl Validate {
-    /// The grant of the token, if it holds the lock.
+    /// Fetches the holder with this token, or `None` if the token does not hold the lock.
     pub async fn holder(&self, backend: &dyn Backend) -> Result<Option<Holder>> {
         let request = LockRequest::Validate { lock: self.name.clone(), token: self.token };
         let read = |reply| if let LockReply::Valid(holder) = reply { Some(holder) } else { None };
@@ -64,7 +64,7 @@ pub struct LockValidation {
 }
 
 impl LockValidation {
-    /// The document of a grant.
+    /// Builds the answer for a token that still holds its lock.
     pub fn of(name: &Name, holder: &Holder) -> Self {
         Self { name: name.to_string(), valid: true, holder: HolderFields::of(holder) }
     }

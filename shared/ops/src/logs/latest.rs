@@ -1,4 +1,4 @@
-//! The verbs `logs` and `events`, without following.
+//! The verbs `logs` and `events`. Following the log (`--follow`) is not implemented here.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::{Backend, Error, Operation, Parameters, Result, Route, parse};
 
 /// Default number of lines.
 const LINES: usize = 100;
-/// Maximum number of nodes that a request by HTTP names: each costs a page of lines.
+/// Maximum number of nodes that an HTTP request may name. Each node adds a page of log lines.
 const NAMED_MAX: usize = 64;
 
 /// Show the latest log lines of the nodes
@@ -30,7 +30,7 @@ pub struct Logs {
 }
 
 impl Logs {
-    /// The lines that it asks for.
+    /// The filter that selects the requested log lines.
     pub const fn filter(&self) -> LogFilter {
         let level = match self.level {
             Level::Error => LogLevel::Error,
@@ -63,7 +63,7 @@ pub struct Events {
 }
 
 impl Events {
-    /// The lines that it asks for.
+    /// The filter that selects the requested log lines.
     pub const FILTER: LogFilter = LogFilter { level: LogLevel::Trace, kind: Kind::Events };
 }
 
@@ -114,19 +114,20 @@ enum Level {
 
 word_parameters!(Level);
 
-/// The last lines, and where to read on.
+/// The most recent log lines, and the positions from which to continue reading.
 #[derive(Debug)]
 pub struct Latest {
-    /// Sorted by time.
+    /// The log lines, sorted by time.
     pub lines: Vec<Logged>,
-    /// The nodes, each with its position after these lines.
+    /// The nodes, each with its log position after these lines.
     pub sources: Vec<Source>,
-    /// Those of them that did not answer.
+    /// The nodes that did not answer.
     pub unreachable: Vec<UnreachableNode>,
 }
 
 impl Tail {
-    /// Reads the last lines of the nodes. It fails only if none of them answers.
+    /// Fetches the most recent log lines of the nodes. Unreachable nodes cause an error only if no
+    /// node answers.
     pub async fn latest(&self, filter: LogFilter, backend: &dyn Backend) -> Result<Latest> {
         if backend.is_paged() && self.nodes.len() > NAMED_MAX {
             return Err(Error::usage(format!("a request cannot name more than {NAMED_MAX} nodes")));
@@ -154,7 +155,7 @@ impl Tail {
         }
         let failures = failures.iter().map(|(node, fault)| (node.as_str(), fault.message.clone()));
         let unreachable = UnreachableNode::all(failures);
-        Ok(Latest { lines: past(lines, most(self)), sources, unreachable })
+        Ok(Latest { lines: last_lines(lines, line_limit(self)), sources, unreachable })
     }
 
     async fn read(
@@ -170,20 +171,21 @@ impl Tail {
     }
 }
 
-/// Maximum number of lines. --since shows all of that time.
-fn most(args: &Tail) -> usize {
+/// Returns the maximum number of lines to show. With `--since`, the default is unlimited.
+fn line_limit(args: &Tail) -> usize {
     let default = if args.since.is_some() { usize::MAX } else { LINES };
     args.lines.map_or(default, |lines| usize::try_from(lines).unwrap_or(usize::MAX))
 }
 
-/// The last lines, sorted by time; lines of the same node keep their order. Pure.
-fn past(mut lines: Vec<Logged>, most: usize) -> Vec<Logged> {
+/// Sorts the lines by time and returns the last `most` of them. Lines with the same time keep their
+/// order.
+fn last_lines(mut lines: Vec<Logged>, most: usize) -> Vec<Logged> {
     in_order(&mut lines);
     let left_out = lines.len().saturating_sub(most);
     lines.split_off(left_out)
 }
 
-/// Sorts by time; lines with the same time keep their order.
+/// Sorts log lines by time. Lines with the same time keep their order.
 pub fn in_order(lines: &mut [Logged]) {
     lines.sort_by_key(|one| one.line.at_ms);
 }
@@ -194,30 +196,30 @@ mod tests {
 
     use super::*;
 
-    fn sample(node: &str, at_ms: u64) -> Logged {
+    fn sample_line(node: &str, at_ms: u64) -> Logged {
         let (target, message, fields) = Default::default();
         let line = LogLine { seq: 1, at_ms, level: LogLevel::Info, target, message, fields };
         Logged { node: node.to_owned(), line }
     }
 
-    fn times(lines: &[Logged]) -> Vec<(&str, u64)> {
+    fn nodes_and_times(lines: &[Logged]) -> Vec<(&str, u64)> {
         lines.iter().map(|one| (one.node.as_str(), one.line.at_ms)).collect()
     }
 
     #[test]
-    fn the_last_lines_of_all_nodes_are_shown_in_the_order_of_time() {
-        let lines = vec![sample("a", 10), sample("a", 30), sample("b", 20), sample("b", 30)];
-        let all = past(lines.clone(), LINES);
-        assert_eq!(times(&all), [("a", 10), ("b", 20), ("a", 30), ("b", 30)]);
-        assert_eq!(times(&past(lines.clone(), 1)), [("b", 30)]);
-        assert!(past(lines, 0).is_empty());
+    fn last_lines_of_all_nodes_are_sorted_by_time() {
+        let lines = vec![sample_line("a", 10), sample_line("a", 30), sample_line("b", 20), sample_line("b", 30)];
+        let all = last_lines(lines.clone(), LINES);
+        assert_eq!(nodes_and_times(&all), [("a", 10), ("b", 20), ("a", 30), ("b", 30)]);
+        assert_eq!(nodes_and_times(&last_lines(lines.clone(), 1)), [("b", 30)]);
+        assert!(last_lines(lines, 0).is_empty());
     }
 
     #[test]
-    fn all_lines_of_a_time_are_shown_unless_their_number_is_given() {
+    fn since_removes_the_default_line_limit_but_not_an_explicit_one() {
         let of = |since: Option<u64>, lines| {
             let since = since.map(Duration::from_secs);
-            most(&Tail { nodes: Vec::new(), follow: false, since, lines })
+            line_limit(&Tail { nodes: Vec::new(), follow: false, since, lines })
         };
         assert_eq!([of(None, None), of(Some(5), None)], [LINES, usize::MAX]);
         assert_eq!([of(None, Some(9)), of(Some(5), Some(9))], [9, 9]);

@@ -10,26 +10,26 @@ use crate::node::UnreachableNode;
 use crate::view::{Cell, Section, View};
 use crate::{Answer, Long, human};
 
-/// Length of the longest level.
+/// Width of the level column, which is the length of the longest level name.
 const LEVEL_WIDTH: usize = 5;
-/// Enough for the names of most events.
+/// Width of the event column, which fits most event names.
 const EVENT_WIDTH: usize = 15;
 
-/// What to show of a log.
+/// Whether to show a log as lines or as events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Its lines.
+    /// All log lines.
     Lines,
-    /// What they tell of that happened.
+    /// Only the lines that report an event.
     Events,
 }
 
-/// A line and who logged it.
+/// A log line and the node that logged it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Logged {
-    /// NODE_ID.
+    /// NODE_ID of the node that logged the line.
     pub node: String,
-    /// The line.
+    /// The log line.
     pub line: LogLine,
 }
 
@@ -73,15 +73,15 @@ impl Logged {
         }
     }
 
-    /// Its document, without version and kind.
+    /// Returns the JSON fields of the line, without `apiVersion` and `kind`.
     pub fn fields(&self) -> Value {
         serde_json::to_value(self).unwrap_or_default()
     }
 
-    /// One more line in a stream. `width`: of the column with the nodes' names.
+    /// Returns the view of a single line in a stream. `width` is the width of the node name column.
     pub fn view(&self, kind: Kind, width: usize) -> View {
-        let view = View::from(Document::new(kind.of_one(), self.fields()));
-        view.line(cells(kind, self, width)).names([name(kind, self)])
+        let view = View::from(Document::new(kind.item_kind(), self.fields()));
+        view.line(line_cells(kind, self, width)).names([node_or_event_name(kind, self)])
     }
 }
 
@@ -92,7 +92,7 @@ impl Serialize for Logged {
 }
 
 impl Kind {
-    const fn of_one(self) -> &'static str {
+    const fn item_kind(self) -> &'static str {
         match self {
             Self::Lines => "LogLine",
             Self::Events => "NodeEvent",
@@ -115,10 +115,10 @@ pub struct LogLineList {
 
 impl Answer for LogLineList {
     const KIND: &'static str = "LogLineList";
-    const ITEM_KIND: Option<&'static str> = Some(Kind::Lines.of_one());
+    const ITEM_KIND: Option<&'static str> = Some(Kind::Lines.item_kind());
 
     fn view(&self) -> View {
-        list(self.document(), Kind::Lines, &self.items, self.width)
+        list_view(self.document(), Kind::Lines, &self.items, self.width)
     }
 }
 
@@ -137,12 +137,12 @@ pub struct NodeEventList {
 
 impl Answer for NodeEventList {
     const KIND: &'static str = "NodeEventList";
-    const ITEM_KIND: Option<&'static str> = Some(Kind::Events.of_one());
+    const ITEM_KIND: Option<&'static str> = Some(Kind::Events.item_kind());
 
     fn view(&self) -> View {
         let lines = deduplicate_events(&self.items)
-            .map(|one| Section::Line(cells(Kind::Events, one, self.width)));
-        list(self.document(), Kind::Events, &self.items, self.width)
+            .map(|one| Section::Line(line_cells(Kind::Events, one, self.width)));
+        list_view(self.document(), Kind::Events, &self.items, self.width)
             .with_terminal_sections(lines.collect())
     }
 }
@@ -169,29 +169,29 @@ fn deduplicate_events(events: &[Logged]) -> impl Iterator<Item = &Logged> {
     })
 }
 
-fn list(document: Document, kind: Kind, lines: &[Logged], width: usize) -> View {
+fn list_view(document: Document, kind: Kind, lines: &[Logged], width: usize) -> View {
     let view =
-        lines.iter().fold(View::from(document), |view, one| view.line(cells(kind, one, width)));
-    view.names(lines.iter().map(|one| name(kind, one)))
+        lines.iter().fold(View::from(document), |view, one| view.line(line_cells(kind, one, width)));
+    view.names(lines.iter().map(|one| node_or_event_name(kind, one)))
 }
 
-fn name(kind: Kind, one: &Logged) -> String {
+fn node_or_event_name(kind: Kind, one: &Logged) -> String {
     match kind {
         Kind::Lines => one.node.clone(),
         Kind::Events => one.line.event().unwrap_or_default().to_owned(),
     }
 }
 
-fn cells(kind: Kind, one: &Logged, width: usize) -> Vec<Cell> {
+fn line_cells(kind: Kind, one: &Logged, width: usize) -> Vec<Cell> {
     let line = &one.line;
     let what = match kind {
         Kind::Lines => {
             let level = line.level.as_str().to_ascii_uppercase();
             Cell::Padded(level, LEVEL_WIDTH)
         }
-        Kind::Events => Cell::Padded(name(kind, one), EVENT_WIDTH),
+        Kind::Events => Cell::Padded(node_or_event_name(kind, one), EVENT_WIDTH),
     };
-    // Another column already has this value.
+    // Omit fields whose value another column already shows.
     let told = |name: &str, value: &str| match name {
         "event" => kind == Kind::Events,
         "node" => value == one.node,

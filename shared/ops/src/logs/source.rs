@@ -7,20 +7,21 @@ use dsync_core::Fault;
 
 use super::{Kind, Logged};
 use crate::cluster::survey::processes;
-use crate::doctor::observations::ahead;
+use crate::doctor::observations::clock_offset_ms;
 use crate::node::{NodeRef, NodeRoute};
 use crate::{Backend, Error, Result, Served, human};
 
-/// Maximum time for an answer, in addition to the wait that the node is asked for.
-const EACH: Duration = Duration::from_secs(1);
+/// Timeout for a log request, in addition to the time that the node is asked to wait for new lines.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum time for reading the clock of a node, which examines its Redis on that occasion.
-const CLOCK: Duration = Duration::from_millis(1_300);
+/// Timeout for reading a node's clock. It is longer because the node also checks its Redis for that
+/// request.
+const CLOCK_TIMEOUT: Duration = Duration::from_millis(1_300);
 
-/// A clock that differs by more is mentioned.
+/// The user is told if a node's clock differs from the local one by more than this.
 const SKEW_MS: u64 = 1_000;
 
-/// Selects lines.
+/// Selects which log lines to fetch.
 #[derive(Debug, Clone, Copy)]
 pub struct LogFilter {
     /// Minimum level.
@@ -29,16 +30,16 @@ pub struct LogFilter {
     pub kind: Kind,
 }
 
-/// One node.
+/// A node whose log is being read.
 #[derive(Debug)]
 pub struct Source {
     label: String,
-    /// Its address as other nodes report it; empty if the user named the node.
+    /// The node's address as other nodes report it; empty if the user named the node.
     address: String,
     route: NodeRoute,
-    /// It did not answer the last request.
+    /// Whether the node failed to answer the last request.
     pub silent: bool,
-    /// Why asking it again is useless for now.
+    /// The error from looking up the node. The next read returns it without contacting the node.
     refusal: Option<Fault>,
     place: LogPosition,
 }
@@ -46,34 +47,35 @@ pub struct Source {
 /// A position in a node's log.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 struct LogPosition {
-    /// The run of the node; `None` if nothing was read yet.
+    /// The incarnation of the node, which changes on restart; `None` if nothing was read yet.
     incarnation: Option<u64>,
     /// Number of the last line that was read.
     after: u64,
 }
 
-/// How a page continues the lines read so far. Pure.
+/// How a page relates to the lines that were read before it.
 #[derive(Debug, PartialEq, Eq)]
-enum Read {
-    /// It continues them; some lines in between may be missing.
-    On { missed: bool },
+enum Continuation {
+    /// The page continues the earlier lines. `missed` is set if some lines in between were lost.
+    Continues { missed: bool },
     /// The node was restarted, so its line numbers start at 1 again.
-    Anew,
+    Restarted,
 }
 
 impl LogPosition {
-    fn take(&mut self, page: &LogPage) -> Read {
+    fn advance(&mut self, page: &LogPage) -> Continuation {
         let known = self.incarnation.replace(page.incarnation);
         if known.is_some_and(|known| known != page.incarnation) {
             self.after = 0;
-            return Read::Anew;
+            return Continuation::Restarted;
         }
         self.after = page.next;
-        Read::On { missed: page.missed && known.is_some() }
+        Continuation::Continues { missed: page.missed && known.is_some() }
     }
 }
 
-/// The nodes that the user named, or else all known nodes.
+/// Returns a log source for each node that the user named, or for all known nodes if none was
+/// named.
 pub async fn all(named: &[String], backend: &dyn Backend) -> Result<Vec<Source>> {
     if named.is_empty() {
         let said = processes(backend).await?.into_iter();
@@ -87,7 +89,7 @@ pub async fn all(named: &[String], backend: &dyn Backend) -> Result<Vec<Source>>
     named.iter().map(|node| Ok(Source::new(node.clone(), backend.route_to_named(node)?))).collect()
 }
 
-/// Length of the longest name, in characters.
+/// Returns the length of the longest node label, in characters.
 pub fn width(sources: &[Source]) -> usize {
     sources.iter().map(|one| one.label.chars().count()).max().unwrap_or_default()
 }
@@ -98,28 +100,28 @@ impl Source {
         Self { label, address: String::new(), route, silent: false, refusal: None, place }
     }
 
-    /// A known node.
+    /// Creates a log source for a known node.
     pub fn of(known: &NodeRef, backend: &dyn Backend) -> Self {
         let address = known.address.clone();
         Self { address, ..Self::new(known.label().to_owned(), backend.route_to(known)) }
     }
 
-    /// Its address.
+    /// Returns the node's address, which is empty if the user named the node.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// Whether it identified itself when it was looked up.
+    /// Returns whether the node answered when it was looked up.
     pub const fn answered(&self) -> bool {
         self.refusal.is_none()
     }
 
-    /// NODE_ID, or its address until it has answered.
+    /// Returns the node's NODE_ID, or its address until it has answered.
     pub fn label(&self) -> &str {
         &self.label
     }
 
-    /// The lines since the last request; waits up to `wait` for the first one.
+    /// Fetches the lines logged since the last request, waiting up to `wait` for the first one.
     ///
     /// # Cancel safety
     /// Cancel safe: lines that were not returned are returned by the next call.
@@ -132,18 +134,18 @@ impl Source {
         if let Some(fault) = self.refusal.take() {
             return Err(fault);
         }
-        let page = self.page(filter, wait, backend).await?;
-        let page = match self.place.take(&page) {
-            Read::On { missed } => {
+        let page = self.fetch_page(filter, wait, backend).await?;
+        let page = match self.place.advance(&page) {
+            Continuation::Continues { missed } => {
                 if missed {
                     backend
                         .note(&format!("{}: some older lines are no longer available", self.label));
                 }
                 page
             }
-            Read::Anew => {
-                let page = self.page(filter, Duration::ZERO, backend).await?;
-                self.place.take(&page);
+            Continuation::Restarted => {
+                let page = self.fetch_page(filter, Duration::ZERO, backend).await?;
+                self.place.advance(&page);
                 page
             }
         };
@@ -151,8 +153,9 @@ impl Source {
         Ok(page.lines.into_iter().map(of_it).collect())
     }
 
-    /// The lines since the last request that are not older than `age`, by the clock of the node:
-    /// its lines have the times of that clock, however wrong it is.
+    /// Fetches the lines logged since the last request that are not older than `age`. Age is
+    /// measured on the node's clock, because the timestamps come from that clock even if it is
+    /// wrong.
     pub async fn lines_of_last(
         &mut self,
         age: Duration,
@@ -174,17 +177,18 @@ impl Source {
         Ok(lines)
     }
 
-    /// How far the clock of the node is ahead of this machine's; 0 if it does not say.
+    /// Returns how far the node's clock is ahead of the local clock, or 0 if the node does not
+    /// report its time.
     async fn clock_ahead_ms(&self, backend: &dyn Backend) -> i64 {
         let now_ms = || human::millis(human::since_1970());
         let asked = now_ms();
         let request = AdminRequest::Surroundings { writes: false };
-        let served = backend.admin_within(&self.route, request, CLOCK).await;
+        let served = backend.admin_within(&self.route, request, CLOCK_TIMEOUT).await;
         let Ok(Served { reply: AdminReply::Surroundings(around), .. }) = served else { return 0 };
-        ahead(around.wall_ms, asked, now_ms())
+        clock_offset_ms(around.wall_ms, asked, now_ms())
     }
 
-    async fn page(
+    async fn fetch_page(
         &mut self,
         filter: LogFilter,
         wait: Duration,
@@ -197,7 +201,7 @@ impl Source {
             limit: LOGS_MAX,
             wait_ms: human::millis(wait),
         };
-        let served = backend.admin_within(&self.route, request, EACH + wait).await;
+        let served = backend.admin_within(&self.route, request, REQUEST_TIMEOUT + wait).await;
         let Served { reply, by } = served.map_err(Error::into_fault)?;
         self.label = by;
         let AdminReply::Logs(page) = reply else {
@@ -216,16 +220,16 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_is_noticed_and_read_from_the_beginning() {
+    fn log_position_resets_when_the_node_restarts() {
         let mut place = LogPosition::default();
-        // What was dropped before the first look is no loss.
-        assert_eq!(place.take(&page(1, 900, true)), Read::On { missed: false });
+        // Lines that were dropped before the first read do not count as missed.
+        assert_eq!(place.advance(&page(1, 900, true)), Continuation::Continues { missed: false });
         assert_eq!(place, LogPosition { incarnation: Some(1), after: 900 });
-        assert_eq!(place.take(&page(1, 950, true)), Read::On { missed: true });
-        // Though the new run may have logged more than the old one.
-        assert_eq!(place.take(&page(2, 1_000, false)), Read::Anew);
+        assert_eq!(place.advance(&page(1, 950, true)), Continuation::Continues { missed: true });
+        // A restart is detected even if the new run has logged more lines than the old one.
+        assert_eq!(place.advance(&page(2, 1_000, false)), Continuation::Restarted);
         assert_eq!(place, LogPosition { incarnation: Some(2), after: 0 });
-        assert_eq!(place.take(&page(2, 1_000, false)), Read::On { missed: false });
+        assert_eq!(place.advance(&page(2, 1_000, false)), Continuation::Continues { missed: false });
         assert_eq!(place.after, 1_000);
     }
 }

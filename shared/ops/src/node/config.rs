@@ -51,7 +51,7 @@ impl NodeSetting {
 }
 
 impl NodeConfig {
-    /// The document of a node's reply.
+    /// Builds the answer from the settings that a node reported.
     pub fn of(info: &NodeInfo) -> Self {
         Self { items: info.settings.iter().map(NodeSetting::of).collect() }
     }

@@ -24,7 +24,7 @@ pub struct WhichNode {
 }
 
 impl WhichNode {
-    /// What the node says of itself.
+    /// Fetches the `NodeInfo` of the selected node.
     pub async fn info(&self, backend: &dyn Backend) -> Result<NodeInfo> {
         let route = match self.addr.as_ref().or(self.node.as_ref()) {
             Some(node) => backend.route_to_named(node)?,
@@ -114,7 +114,7 @@ struct NodePeer {
 }
 
 impl NodeDetails {
-    /// The document of a node's reply.
+    /// Builds the answer from the information that a node reported.
     pub fn of(info: &NodeInfo) -> Self {
         let peer = |peer: &PeerView| NodePeer {
             node: peer.node.clone(),

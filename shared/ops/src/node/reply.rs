@@ -1,4 +1,4 @@
-//! A node that is known of, and what it answers.
+//! References to nodes, and the replies of nodes.
 
 use std::collections::BTreeSet;
 
@@ -7,26 +7,26 @@ use dsync_core::node::Role;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-/// Longest reason beside a node, in characters.
+/// Maximum length, in characters, of the error message that is shown next to a node.
 const REASON_MAX: usize = 200;
 
-/// A node that is known of.
+/// A node's address, with its name and role if they are known.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeRef {
-    /// NODE_ID, once anyone knows it.
+    /// The node's NODE_ID, if known.
     pub node: Option<String>,
-    /// What it does, once anyone knows it.
+    /// The node's role, if known.
     pub role: Option<Role>,
-    /// Where it is reached.
+    /// The address at which the node is reached.
     pub address: String,
 }
 
 /// A node and its answer.
 #[derive(Debug, Clone)]
 pub struct NodeReply<T> {
-    /// The node.
+    /// The node that was asked.
     pub known: NodeRef,
-    /// Its answer, or why there is none.
+    /// The node's answer, or the reason why it did not answer.
     pub answer: Result<T, Fault>,
 }
 
@@ -40,19 +40,20 @@ pub struct UnreachableNode {
 }
 
 impl UnreachableNode {
-    /// Those with these names and errors.
+    /// Builds the list of unreachable nodes from pairs of name and error message.
     pub fn all<'a>(nodes: impl Iterator<Item = (&'a str, String)>) -> Vec<Self> {
         nodes.map(|(node, error)| Self { node: node.to_owned(), error }).collect()
     }
 }
 
 impl NodeRef {
-    /// Its name, or its address while that is all there is.
+    /// Returns the node's name, or its address if the name is unknown.
     pub fn label(&self) -> &str {
         self.node.as_deref().unwrap_or(&self.address)
     }
 
-    /// Both are one node, as far as can be told. Nodes of two roles may have one name by mistake.
+    /// Returns whether both refer to the same node, as far as is known. Roles are compared too,
+    /// because nodes of different roles may have the same name by mistake.
     pub fn same(&self, other: &Self) -> bool {
         let is_role = self.role.is_none() || other.role.is_none() || self.role == other.role;
         match (&self.node, &other.node) {
@@ -68,7 +69,8 @@ pub fn count_nodes<'a>(all: impl IntoIterator<Item = &'a NodeRef>) -> usize {
 }
 
 impl<T> NodeReply<T> {
-    /// Why it did not answer, in few words: without the name and the address that are beside them anyway.
+    /// Returns a short reason why the node did not answer. The node's name and address are removed,
+    /// because they are shown next to the reason.
     pub fn error(&self) -> Option<String> {
         let fault = self.answer.as_ref().err()?;
         let mut line = fault.message.lines().next().unwrap_or_default();
@@ -76,7 +78,7 @@ impl<T> NodeReply<T> {
             let rest = line.strip_prefix(shown).and_then(|rest| rest.strip_prefix(": "));
             line = rest.unwrap_or(line);
         }
-        // The usual case, as short as it can be said.
+        // Shorten the most common error to its essential words.
         if line.starts_with("connection refused") {
             return Some("connection refused".to_owned());
         }
@@ -92,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reason_leaves_out_what_is_beside_it() {
+    fn error_text_omits_the_node_name_and_address() {
         let reason = |message: &str| {
             let node = Some("a".to_owned());
             let address = "a:8001".to_owned();

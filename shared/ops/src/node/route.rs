@@ -16,7 +16,8 @@ pub struct NodeRoute {
 }
 
 impl NodeRoute {
-    /// Through any node, which forwards only to names and addresses that it knows.
+    /// Creates a route on which any node forwards the request to `target`. Nodes forward only to
+    /// names and addresses that they know.
     pub fn forwarded(target: impl Into<String>) -> Self {
         Self { target: Some(target.into()), ..Self::default() }
     }

@@ -36,7 +36,7 @@ pub struct NodeVersion {
 }
 
 impl NodeVersion {
-    /// The document of a node's reply.
+    /// Builds the answer from the information that a node reported.
     pub fn of(info: &NodeInfo) -> Self {
         Self { node: info.node.clone(), version: info.version.clone() }
     }

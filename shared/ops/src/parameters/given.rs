@@ -1,4 +1,4 @@
-//! Collects the parameters of a request from its path, query and body. Pure.
+//! Collects the parameters of a request from its path, query and body, without any I/O.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -12,14 +12,14 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
 use super::limits::{AtMost, VALUES_MAX, exceeds_value_count};
-use super::types::{LONGEST_MS, text, wrong};
+use super::types::{LONGEST_MS, text, invalid_value_error};
 use super::{Location, Parameter, RawObject, Shape, Spec};
 use crate::{Error, Result};
 
 /// Every route takes this parameter, and then returns only that field of its document, as text.
 const FIELD: &str = "field";
 
-/// The parameters that a request gives, before they have their types.
+/// The raw parameters of a request, before they are parsed into their types.
 #[derive(Debug, Default)]
 pub struct Given {
     values: BTreeMap<&'static str, Value>,
@@ -29,10 +29,14 @@ pub struct Given {
 }
 
 impl Given {
-    /// Reads a request. Its body is a JSON object with more parameters, unless one parameter is the body. An
-    /// unknown parameter is an error: a lock with `tll=30s` would be held for another time than was meant.
+    /// Collects the parameters of a request. The body is a JSON object with further parameters,
+    /// unless the verb takes the whole body as one parameter.
+    ///
+    /// An unknown parameter is an error. Otherwise a typo such as `tll=30s` would silently acquire
+    /// a lock with the wrong lease.
     pub fn of_request(specs: &[Spec], name: String, query: &str, body: &[u8]) -> Result<Self> {
-        // Otherwise different names in Latin-1 would become one.
+        // Reject invalid UTF-8, because lossy decoding would map different Latin-1 names to the
+        // same name.
         if percent_decode_str(query).decode_utf8().is_err() {
             return Err(Error::usage("the query is not UTF-8"));
         }
@@ -49,23 +53,24 @@ impl Given {
             given.body = body.to_vec();
         } else {
             let body = utf8(body);
-            given.add_raw(specs, object(&body)?)?;
+            given.add_raw(specs, parse_body_object(&body)?)?;
         }
         Ok(given)
     }
 
-    /// Reads one object of a list.
-    pub(super) fn of_object(specs: &[Spec], fields: Map<String, Value>) -> Result<Self> {
+    /// Collects the parameters of one object in a list of objects.
+    pub(super) fn from_object(specs: &[Spec], fields: Map<String, Value>) -> Result<Self> {
         let mut given = Self::default();
         given.add_all(specs, fields)?;
         Ok(given)
     }
 
-    /// Reads an object whose fields may be verbatim.
-    pub(crate) fn of_raw_object(specs: &[Spec], fields: RawObject<'_>) -> Result<Self> {
+    /// Collects the parameters of an unparsed JSON object, keeping verbatim fields exactly as
+    /// written.
+    pub(crate) fn from_raw_object(specs: &[Spec], fields: RawObject<'_>) -> Result<Self> {
         let mut given = Self::default();
         let added = if fields.has(FIELD) {
-            Err(unknown(FIELD, specs))
+            Err(unknown_parameter_error(FIELD, specs))
         } else {
             given.add_raw(specs, fields)
         };
@@ -80,29 +85,29 @@ impl Given {
         })
     }
 
-    /// The value of a parameter, or its default.
+    /// Parses the value of the parameter `name`, or its default if it was not given.
     pub fn value<T: Parameter>(&self, specs: &[Spec], name: &str) -> Result<T> {
         let spec = specs.iter().find(|spec| spec.name == name);
-        let spec = spec.ok_or_else(|| unknown(name, specs))?;
+        let spec = spec.ok_or_else(|| unknown_parameter_error(name, specs))?;
         let value = match spec.location {
-            Location::Body => return T::of_body(&self.body).ok_or_else(|| missing(spec)),
+            Location::Body => return T::of_body(&self.body).ok_or_else(|| missing_parameter_error(spec)),
             Location::Path => Some(&self.name),
             Location::Query => self.values.get(name).or(spec.default.as_ref()),
         };
-        // An empty list is the same as none.
+        // Treat an empty list like a missing parameter.
         let is_list = matches!(spec.shape, Shape::List | Shape::Pairs | Shape::Objects);
         match value.filter(|value| !is_list || value.as_array().is_none_or(|all| !all.is_empty())) {
             Some(value) => T::parse(name, value),
-            None => T::absent().filter(|_| !spec.is_required).ok_or_else(|| missing(spec)),
+            None => T::absent().filter(|_| !spec.is_required).ok_or_else(|| missing_parameter_error(spec)),
         }
     }
 
-    /// A parameter as a string, for the gateway's own use.
+    /// Returns a parameter as a string, for the gateway's own use.
     pub fn text(&self, name: &str) -> Result<Option<String>> {
         self.values.get(name).map(|value| text(name, value)).transpose()
     }
 
-    /// The name in the path; empty if the route has none.
+    /// Returns the name in the path, or an empty string if the route has none.
     pub fn name(&self) -> &str {
         self.name.as_str().unwrap_or_default()
     }
@@ -117,7 +122,7 @@ impl Given {
         self.body.hash(hasher);
     }
 
-    /// The only field of the answer that the caller wants.
+    /// Returns the `field` parameter, which selects a single field of the answer.
     pub fn field(&self) -> Result<Option<String>> {
         self.text(FIELD)
     }
@@ -128,22 +133,23 @@ impl Given {
 
     fn add_raw(&mut self, specs: &[Spec], fields: RawObject<'_>) -> Result<()> {
         fields.0.into_iter().try_for_each(|(name, json)| {
-            let value = of_json(specs, &name, json.get())
+            let value = decode_json_value(specs, &name, json.get())
                 .map_err(|want| Error::usage(format!("{name} is not {want}")))?;
             self.add(specs, &name, value, false)
         })
     }
 
-    /// Stores a value under the name of its parameter, in the one form that its type reads.
+    /// Normalizes a value to the form that its type parses, and stores it under the canonical name
+    /// of its parameter.
     fn add(&mut self, specs: &[Spec], name: &str, value: Value, in_query: bool) -> Result<()> {
-        let (own, shape) = find(name, specs)?;
+        let (own, shape) = find_parameter(name, specs)?;
         let value = match shape {
             _ if value.is_null() => return Ok(()),
-            Shape::Duration if name != own => milliseconds(name, &value)?,
-            Shape::List if !value.is_array() => Value::Array(vec![string(name, value)?]),
-            Shape::Pairs => pairs(own, name, value)?,
-            Shape::Objects if in_query => of_json(specs, name, &text(name, &value)?)
-                .map_err(|_| wrong(name, &value, "a list of objects"))?,
+            Shape::Duration if name != own => milliseconds_to_duration_text(name, &value)?,
+            Shape::List if !value.is_array() => Value::Array(vec![require_string(name, value)?]),
+            Shape::Pairs => normalize_pairs(own, name, value)?,
+            Shape::Objects if in_query => decode_json_value(specs, name, &text(name, &value)?)
+                .map_err(|_| invalid_value_error(name, &value, "a list of objects"))?,
             Shape::Scalar | Shape::Duration | Shape::List | Shape::Objects => value,
         };
         let may_repeat = shape == Shape::Pairs || shape == Shape::List && in_query;
@@ -168,8 +174,8 @@ impl Given {
     }
 }
 
-/// The value of a parameter that is given as JSON; the error says what it should be.
-fn of_json(specs: &[Spec], name: &str, json: &str) -> std::result::Result<Value, &'static str> {
+/// Decodes the JSON text of a parameter. On failure, returns a description of the expected value.
+fn decode_json_value(specs: &[Spec], name: &str, json: &str) -> std::result::Result<Value, &'static str> {
     match specs.iter().find(|spec| spec.is_verbatim && spec.name == name) {
         Some(spec) if spec.shape == Shape::Objects => {
             let all: Option<AtMost<&RawValue, VALUES_MAX>> =
@@ -184,8 +190,9 @@ fn of_json(specs: &[Spec], name: &str, json: &str) -> std::result::Result<Value,
     }
 }
 
-/// The parameter that a name belongs to.
-fn find(name: &str, specs: &[Spec]) -> Result<(&'static str, Shape)> {
+/// Returns the canonical name and the shape of the parameter that `name` refers to, such as `ttl`
+/// for `ttl_ms`.
+fn find_parameter(name: &str, specs: &[Spec]) -> Result<(&'static str, Shape)> {
     let matches = |spec: &&Spec| match name.strip_prefix(spec.name) {
         _ if spec.location != Location::Query => false,
         Some("") => true,
@@ -196,11 +203,11 @@ fn find(name: &str, specs: &[Spec]) -> Result<(&'static str, Shape)> {
     match specs.iter().find(matches) {
         Some(spec) => Ok((spec.name, spec.shape)),
         None if name == FIELD => Ok((FIELD, Shape::Scalar)),
-        None => Err(unknown(name, specs)),
+        None => Err(unknown_parameter_error(name, specs)),
     }
 }
 
-fn unknown(name: &str, specs: &[Spec]) -> Error {
+fn unknown_parameter_error(name: &str, specs: &[Spec]) -> Error {
     let cause = Cause::UnknownParameter { name: name.chars().take(64).collect() };
     Error::from_cause(Code::InvalidArgument, cause)
         .hint(format!("this route takes {}", parameter_names(specs)))
@@ -214,7 +221,7 @@ fn parameter_names(specs: &[Spec]) -> String {
     }
 }
 
-fn missing(spec: &Spec) -> Error {
+fn missing_parameter_error(spec: &Spec) -> Error {
     Error::usage(format!("{} is missing", spec.name)).hint(format!(
         "{}: {}",
         spec.name,
@@ -222,19 +229,19 @@ fn missing(spec: &Spec) -> Error {
     ))
 }
 
-fn string(name: &str, value: Value) -> Result<Value> {
-    if value.is_string() { Ok(value) } else { Err(wrong(name, &value, "a list of strings")) }
+fn require_string(name: &str, value: Value) -> Result<Value> {
+    if value.is_string() { Ok(value) } else { Err(invalid_value_error(name, &value, "a list of strings")) }
 }
 
-fn milliseconds(name: &str, value: &Value) -> Result<Value> {
+fn milliseconds_to_duration_text(name: &str, value: &Value) -> Result<Value> {
     match u64::parse(name, value)? {
         ms if ms > LONGEST_MS => Err(Error::usage(format!("{name} is longer than ten years"))),
         ms => Ok(format!("{ms}ms").into()),
     }
 }
 
-/// A list of `[name, value]`.
-fn pairs(own: &str, name: &str, value: Value) -> Result<Value> {
+/// Normalizes any accepted form of name-value pairs to a list of `[name, value]`.
+fn normalize_pairs(own: &str, name: &str, value: Value) -> Result<Value> {
     if let Some(member) = name.strip_prefix(own).and_then(|rest| rest.strip_prefix('.')) {
         return Ok(json!([[member, text(name, &value)?]]));
     }
@@ -242,20 +249,20 @@ fn pairs(own: &str, name: &str, value: Value) -> Result<Value> {
         return Ok(json!([[member, text]]));
     }
     let Value::Object(fields) = value else {
-        return Err(wrong(name, &value, "an object, or NAME=VALUE"));
+        return Err(invalid_value_error(name, &value, "an object, or NAME=VALUE"));
     };
     let pair = |(member, value): (String, Value)| {
         if value.is_string() {
             Ok(json!([member, value]))
         } else {
-            Err(wrong(name, &value, "a string"))
+            Err(invalid_value_error(name, &value, "a string"))
         }
     };
     fields.into_iter().map(pair).collect()
 }
 
-/// The fields of a JSON object; an empty body has none.
-fn object(body: &[u8]) -> Result<RawObject<'_>> {
+/// Splits a JSON request body into its fields. An empty body has no fields.
+fn parse_body_object(body: &[u8]) -> Result<RawObject<'_>> {
     if body.trim_ascii().is_empty() {
         return Ok(RawObject::default());
     }

@@ -89,13 +89,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_counted_at_every_level_but_not_in_texts() {
+    fn json_values_are_counted_at_every_depth_but_not_inside_strings() {
         let json = br#"{"a": [1, [2, 3]], "b,,,,": "\",,,,[\\"}"#;
         assert!(exceeds_value_count(json, 5) && !exceeds_value_count(json, 6));
     }
 
     #[test]
-    fn a_list_ends_at_its_maximum() {
+    fn list_longer_than_the_maximum_is_rejected() {
         let read = |json| serde_json::from_str::<AtMost<u8, 2>>(json).map(Vec::from);
         assert_eq!(read("[1, 2]").unwrap(), [1, 2]);
         assert!(read("[1, 2, 3]").unwrap_err().to_string().contains("more than 2 items"));

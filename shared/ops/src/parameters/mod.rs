@@ -1,4 +1,4 @@
-//! The parameters of a verb, as a query or a JSON object gives them.
+//! Describes the parameters of verbs, and parses them from a query or a JSON object.
 
 mod given;
 mod limits;
@@ -18,8 +18,10 @@ pub(crate) use self::types::word_parameters;
 pub use self::types::{Base64, Object, word, words};
 use crate::Result;
 
-/// The parameters of a verb. It is derived, beside clap's `Args`: each field is a parameter with the field's
-/// name, its doc comment, and clap's default. `#[param(…)]` says where HTTP differs:
+/// The parameters of a verb. This trait is derived alongside clap's `Args`.
+///
+/// Each field becomes a parameter with the field's name, its doc comment, and clap's default.
+/// `#[param(…)]` declares where HTTP differs:
 ///
 /// | attribute | the field is |
 /// |---|---|
@@ -38,36 +40,37 @@ pub trait Parameters: Sized {
     /// What the verb does, in one sentence.
     const ABOUT: &'static str;
 
-    /// Every parameter.
+    /// Returns the specifications of all parameters.
     fn specs() -> &'static [Spec];
 
-    /// Reads them from a request.
+    /// Parses the parameters from the raw values of a request.
     fn read(given: &Given) -> Result<Self>;
 }
 
 /// A type that a parameter can have.
 pub trait Parameter: Sized {
-    /// How it is written.
+    /// How the parameter is written in a request.
     const SHAPE: Shape = Shape::Scalar;
 
-    /// No value has a blank, so a `+` in a query stands for itself.
+    /// Whether values never contain spaces. If so, a `+` in a query is a literal plus sign.
     const HAS_NO_BLANKS: bool = false;
 
-    /// It reads its JSON as it is written: as a string, or for a list as a string for each element.
+    /// Whether the type receives its JSON unparsed: as one string, or for a list as one string per
+    /// element.
     const IS_VERBATIM: bool = false;
 
-    /// Its JSON schema.
+    /// Returns the JSON schema of the parameter.
     fn schema() -> Value;
 
     /// Reads the value of the parameter `name`. In a query, every value is a string.
     fn parse(name: &str, value: &Value) -> Result<Self>;
 
-    /// Its value if it is not given; `None`: it must be given.
+    /// Returns the value to use if the parameter is omitted, or `None` if it is required.
     fn absent() -> Option<Self> {
         None
     }
 
-    /// Its value if it is the body; `None`: this type cannot be.
+    /// Converts a request body into this type. Returns `None` if the type cannot be used as a body.
     fn of_body(_: &[u8]) -> Option<Self> {
         None
     }
@@ -82,35 +85,35 @@ pub enum Shape {
     Duration,
     /// A list; in a query, the name is repeated.
     List,
-    /// Names with values: `header.lang=en`, `header=lang=en`, or an object.
+    /// Name-value pairs: `header.lang=en`, `header=lang=en`, or an object.
     Pairs,
     /// A list of objects, as JSON.
     Objects,
 }
 
-/// Where a request has a parameter.
+/// The part of a request that contains a parameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Location {
     /// In the query, or in a JSON object as the body.
     Query,
     /// At the end of the path.
     Path,
-    /// It is the whole body.
+    /// The whole request body.
     Body,
 }
 
 /// The description of one parameter.
 #[derive(Debug, Clone)]
 pub struct Spec {
-    /// Its name.
+    /// The name of the parameter.
     pub name: &'static str,
-    /// What it means.
+    /// The description of the parameter.
     pub about: &'static str,
-    /// Where it is.
+    /// The part of the request that contains the parameter.
     pub location: Location,
-    /// How it is written.
+    /// How the parameter is written in a request.
     pub shape: Shape,
-    /// A request without it is refused.
+    /// Whether a request must contain the parameter.
     pub is_required: bool,
     has_no_blanks: bool,
     is_verbatim: bool,
@@ -120,7 +123,7 @@ pub struct Spec {
 }
 
 impl Spec {
-    /// A parameter of this type.
+    /// Creates the specification of a parameter of type `T`.
     pub fn of<T: Parameter>(name: &'static str, about: &'static str, location: Location) -> Self {
         let shape = T::SHAPE;
         let is_required = T::absent().is_none();
@@ -155,13 +158,13 @@ impl Spec {
         Self { range: Some(range), ..self }
     }
 
-    /// Makes it required.
+    /// Marks the parameter as required.
     #[must_use]
     pub fn required(self) -> Self {
         Self { is_required: true, ..self }
     }
 
-    /// Its JSON schema.
+    /// Returns the JSON schema of the parameter.
     pub fn schema(&self) -> Value {
         let mut schema = (self.schema)();
         if let (Some(range), Some(fields)) = (&self.range, schema.as_object_mut()) {
@@ -174,7 +177,8 @@ impl Spec {
         schema
     }
 
-    /// What it means, with its default, and with flags spelled as parameters.
+    /// Returns the description for HTTP callers. It includes the default, and spells flags such as
+    /// `--max-hold` as parameters such as `max_hold`.
     pub fn description(&self) -> String {
         let word = |word: &str| match word.strip_prefix("--") {
             Some(flag) => flag.replace('-', "_"),
@@ -192,7 +196,7 @@ impl Spec {
     }
 }
 
-/// The schema of a JSON object with these parameters.
+/// Returns the schema of a JSON object with these parameters.
 pub fn object_schema(specs: &[Spec]) -> Value {
     let own = || specs.iter().filter(|spec| spec.location == Location::Query);
     let property = |spec: &Spec| {

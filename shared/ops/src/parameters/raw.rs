@@ -17,7 +17,7 @@ use crate::{Error, Result};
 pub(crate) struct RawObject<'a>(pub(super) Vec<(String, &'a RawValue)>);
 
 impl RawObject<'_> {
-    /// Whether it has this field with another value than `null`.
+    /// Returns whether the object has this field with a value other than `null`.
     pub(crate) fn has(&self, field: &str) -> bool {
         self.0.iter().any(|(name, value)| name == field && value.get() != "null")
     }
@@ -49,7 +49,7 @@ impl<'de> Visitor<'de> for RawObject<'de> {
     }
 }
 
-/// Any JSON value as text: a string is its content, and any other value stays as it is written.
+/// Any JSON value as text. A string is unquoted, and any other value is kept exactly as written.
 #[derive(Debug)]
 pub(crate) enum Verbatim {
     Null,

@@ -42,12 +42,12 @@ struct Job {
     delay: Option<Duration>,
 }
 
-fn read(query: &str, body: &str) -> Result<Verb> {
+fn parse_request(query: &str, body: &str) -> Result<Verb> {
     Verb::read(&Given::of_request(Verb::specs(), "a/b".to_owned(), query, body.as_bytes())?)
 }
 
 #[test]
-fn a_query_and_a_body_say_the_same() {
+fn query_and_json_body_parse_to_the_same_parameters() {
     for (query, body) in [
         ("ttl=1m30s&token=18446744073709551615&shared&tag=a&tag=b%20c&header.x=1", ""),
         ("ttl=90s&token=18446744073709551615&shared&tag=a&tag=b%20c&header=x=1", ""),
@@ -60,18 +60,18 @@ fn a_query_and_a_body_say_the_same() {
             r#"{"token": 18446744073709551615, "tag": ["a", "b c"], "header.x": "1", "max": null}"#,
         ),
     ] {
-        let verb = read(query, body).unwrap();
+        let verb = parse_request(query, body).unwrap();
         assert_eq!((verb.ttl.as_secs(), verb.token, verb.shared), (90, Some(u64::MAX), true));
         assert_eq!(verb.tags, ["a", "b c"], "{query}");
         assert_eq!(verb.header, [("x".to_owned(), "1".to_owned())], "{query}");
     }
     let saved_by_windows = "\u{feff}{\"token\": 7}\r\n";
-    assert_eq!(read("", saved_by_windows).unwrap().token, Some(7));
+    assert_eq!(parse_request("", saved_by_windows).unwrap().token, Some(7));
 }
 
 #[test]
-fn defaults_and_descriptions_are_those_of_the_command_line() {
-    let verb = read("", " \n").unwrap();
+fn defaults_and_descriptions_come_from_the_clap_attributes() {
+    let verb = parse_request("", " \n").unwrap();
     assert_eq!((verb.ttl.as_secs(), verb.max, verb.shared, verb.watch), (30, 2, false, false));
     assert_eq!(verb.lock.unwrap().as_str(), "a/b");
     assert_eq!(Verb::ABOUT, "A verb");
@@ -81,7 +81,7 @@ fn defaults_and_descriptions_are_those_of_the_command_line() {
 }
 
 #[test]
-fn what_is_wrong_is_named() {
+fn invalid_parameters_produce_descriptive_errors() {
     for (query, body, words) in [
         ("tll=30s", "", "unknown parameter \"tll\" this route takes ttl, max"),
         ("", r#"{"tll": null}"#, "unknown parameter \"tll\""),
@@ -110,16 +110,16 @@ fn what_is_wrong_is_named() {
         ("", r#"{"jobs": [{}]}"#, "jobs[0]: id is missing"),
         ("jobs=a", "", "a list of objects"),
     ] {
-        let fault = read(query, body).unwrap_err().into_fault();
+        let fault = parse_request(query, body).unwrap_err().into_fault();
         let said = format!("{} {}", fault.message, fault.hint.unwrap_or_default());
         assert!(said.contains(words), "{query} {body}: {said}");
     }
 }
 
 #[test]
-fn objects_have_parameters_of_their_own() {
+fn objects_in_a_list_are_parsed_as_nested_parameters() {
     let list = r#"[{"id":"a","delay":"1s"},{"id":7}]"#;
-    for verb in [read("", &format!("{{\"jobs\": {list}}}")), read(&format!("jobs={list}"), "")] {
+    for verb in [parse_request("", &format!("{{\"jobs\": {list}}}")), parse_request(&format!("jobs={list}"), "")] {
         let jobs = verb.unwrap().jobs;
         let jobs: Vec<_> = jobs.iter().map(|Object(job)| (job.id.as_str(), job.delay)).collect();
         assert_eq!(jobs, [("a", Some(Duration::from_secs(1))), ("7", None)]);

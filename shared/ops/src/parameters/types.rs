@@ -1,4 +1,4 @@
-//! The types that parameters have.
+//! Implements parameter parsing for the types that verbs use.
 
 use std::time::Duration;
 
@@ -21,26 +21,28 @@ pub(super) const LONGEST_MS: u64 = LONG_DELAY_MAX_MS;
 
 const NO_CONTROL_CHARS_PATTERN: &str = r"^[^\x00-\x1f\x7f-\x9f]+$";
 
-/// A value as a string. A whole number counts as one, so that an id or a token can be either.
+/// Returns a JSON value as a string. Integers are accepted too, so that an id or a token can be
+/// sent in either form.
 pub(super) fn text(name: &str, value: &Value) -> Result<String> {
     match value {
         Value::String(text) => Ok(text.clone()),
         Value::Number(number) if number.is_i64() || number.is_u64() => Ok(number.to_string()),
-        // It may have been written in another way: 1.10, 1e2, or with more digits.
-        Value::Number(_) => Err(wrong(name, value, "a 64-bit integer: pass it as a string")),
+        // The original spelling of other numbers is lost: it may have been 1.10, 1e2, or had more
+        // digits.
+        Value::Number(_) => Err(invalid_value_error(name, value, "a 64-bit integer: pass it as a string")),
         Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_) => {
-            Err(wrong(name, value, "a string"))
+            Err(invalid_value_error(name, value, "a string"))
         }
     }
 }
 
-pub(super) fn wrong(name: &str, value: &Value, want: &str) -> Error {
+pub(super) fn invalid_value_error(name: &str, value: &Value, want: &str) -> Error {
     let shown: String = value.to_string().chars().take(64).collect();
     Error::usage(format!("{name}: {shown} is not {want}"))
 }
 
-/// A string that one of the parsers of the command line reads.
-fn parsed<T>(
+/// Parses a value with one of the command-line parsers, and adds the parameter name to any error.
+fn parse_with<T>(
     name: &str,
     value: &Value,
     parse: impl FnOnce(&str) -> std::result::Result<T, String>,
@@ -67,9 +69,9 @@ macro_rules! scalars {
 
 scalars! {
     String: {"type": "string"}, |name, value| text(name, value);
-    u32: {"type": "integer", "minimum": 0, "maximum": u32::MAX}, |name, value| number(name, value);
-    u64: {"type": "integer", "minimum": 0}, |name, value| number(name, value);
-    i64: {"type": "integer"}, |name, value| number(name, value);
+    u32: {"type": "integer", "minimum": 0, "maximum": u32::MAX}, |name, value| parse_integer(name, value);
+    u64: {"type": "integer", "minimum": 0}, |name, value| parse_integer(name, value);
+    i64: {"type": "integer"}, |name, value| parse_integer(name, value);
     Name: {"type": "string", "minLength": 1, "maxLength": 255, "pattern": NO_CONTROL_CHARS_PATTERN, "description": "At most 255 bytes, without control characters"},
         |name, value| Ok(Self::parse(name, &text(name, value)?)?);
     LongKey: {"type": "string", "minLength": 1, "maxLength": 1024, "pattern": NO_CONTROL_CHARS_PATTERN, "description": "At most 1024 bytes, without control characters"},
@@ -79,46 +81,46 @@ scalars! {
     Receipt: {"type": "string", "pattern": r"^[^\s\x00-\x1f\x7f-\x9f]{1,128}:[0-9]{1,20}$"}, no_blanks: true,
         |name, value| Ok(Self::parse(&text(name, value)?)?);
     Token: {"type": "string", "pattern": "^[1-9][0-9]{0,19}$"},
-        |name, value| parsed(name, value, parse::token);
+        |name, value| parse_with(name, value, parse::token);
     SessionId: {"type": "string", "pattern": "^[0-9]{1,20}$"},
-        |name, value| parsed(name, value, parse::session);
+        |name, value| parse_with(name, value, parse::session);
     Mode: {"type": "string", "pattern": "^[1-9][0-9]*/[1-9][0-9]*$"},
-        |name, value| parsed(name, value, parse::permits);
+        |name, value| parse_with(name, value, parse::permits);
     parse::Time: {"type": "string", "examples": ["2026-11-25T18:30:00Z"]},
-        |name, value| parsed(name, &decimal(value), parse::time);
+        |name, value| parse_with(name, &float_to_string(value), parse::time);
     parse::RateLimit: {"type": ["string", "number"], "examples": ["1/10s", 50]},
-        |name, value| parsed(name, &decimal(value), parse::rate);
+        |name, value| parse_with(name, &float_to_string(value), parse::rate);
     parse::Priority: {"type": "integer", "minimum": 0, "maximum": 9},
-        |name, value| parsed(name, &whole(value), parse::priority);
+        |name, value| parse_with(name, &exact_float_to_string(value), parse::priority);
     parse::Version: {"type": "string", "pattern": "^[0-9]{1,20}$"},
-        |name, value| number(name, value).map(Self);
+        |name, value| parse_integer(name, value).map(Self);
     Base64: {"type": "string", "contentEncoding": "base64"}, |name, value| {
         let bytes = BASE64_STANDARD.decode(text(name, value)?);
         bytes.map(Self).map_err(|error| Error::usage(format!("{name} is not base64: {error}")))
     };
 }
 
-/// A number with a fraction as a string.
-fn decimal(value: &Value) -> Value {
+/// Converts a floating-point number to a string. Other values are returned unchanged.
+fn float_to_string(value: &Value) -> Value {
     value
         .as_f64()
         .filter(|_| value.is_f64())
         .map_or_else(|| value.clone(), |it| it.to_string().into())
 }
 
-/// The same for a number that must be whole, such as the `5.0` of a table of floats. One that is
-/// too large to be exact stays as it is, and is refused.
-fn whole(value: &Value) -> Value {
+/// Converts a floating-point number to a string, so that `5.0` can be parsed as an integer. A
+/// number that is too large to be exact is returned unchanged, and is rejected later.
+fn exact_float_to_string(value: &Value) -> Value {
     const EXACT_BELOW: f64 = 9_007_199_254_740_992.0;
     if value.as_f64().is_some_and(|it| it.abs() < EXACT_BELOW) {
-        decimal(value)
+        float_to_string(value)
     } else {
         value.clone()
     }
 }
 
-fn number<T: std::str::FromStr>(name: &str, value: &Value) -> Result<T> {
-    parsed(name, &whole(value), |text| {
+fn parse_integer<T: std::str::FromStr>(name: &str, value: &Value) -> Result<T> {
+    parse_with(name, &exact_float_to_string(value), |text| {
         text.parse().map_err(|_| format!("{text:?} is not a whole number in the allowed range"))
     })
 }
@@ -128,7 +130,8 @@ fn number<T: std::str::FromStr>(name: &str, value: &Value) -> Result<T> {
 pub struct Base64(pub Vec<u8>);
 
 impl Base64 {
-    /// The bytes of a parameter that is given either as text under `name`, or under `name_base64`.
+    /// Returns the bytes of a parameter that is given either as text in `name`, or encoded in
+    /// `name_base64`.
     pub fn or_text(encoded: Option<Self>, text: Option<String>, name: &str) -> Result<Vec<u8>> {
         match (text, encoded) {
             (Some(text), None) => Ok(text.into_bytes()),
@@ -158,13 +161,14 @@ impl Parameter for bool {
         json!({"type": "boolean"})
     }
 
-    /// In a query, its name alone is enough. Python writes `True` there, and PHP `1`.
+    /// Parses a flag. In a query, the name alone means true. Also accepts `True` as Python writes
+    /// it, and `1` as PHP does.
     fn parse(name: &str, value: &Value) -> Result<Self> {
         match (value.as_bool(), value.as_str()) {
             (Some(flag), _) => Ok(flag),
             (_, Some("" | "true" | "True" | "1")) => Ok(true),
             (_, Some("false" | "False" | "0")) => Ok(false),
-            _ => Err(wrong(name, value, "true or false")),
+            _ => Err(invalid_value_error(name, value, "true or false")),
         }
     }
 
@@ -180,9 +184,10 @@ impl Parameter for Duration {
         json!({"type": "string", "pattern": "^(0|([0-9]+(ms|s|m|h|d))+)$", "examples": ["30s"]})
     }
 
-    /// Unlike on the command line, a number needs its unit: a program may as well mean milliseconds.
+    /// Parses a duration. Unlike on the command line, the unit is required, because a program could
+    /// mean either seconds or milliseconds.
     fn parse(name: &str, value: &Value) -> Result<Self> {
-        parsed(name, value, |text| match humantime::parse_duration(text) {
+        parse_with(name, value, |text| match humantime::parse_duration(text) {
             Ok(long) if human::millis(long) > LONGEST_MS => {
                 Err(format!("{text:?} is longer than ten years"))
             }
@@ -223,10 +228,10 @@ impl<T: Parameter> Parameter for Vec<T> {
     }
 
     fn parse(name: &str, value: &Value) -> Result<Self> {
-        let all = value.as_array().ok_or_else(|| wrong(name, value, "a list"))?;
+        let all = value.as_array().ok_or_else(|| invalid_value_error(name, value, "a list"))?;
         let one = |(at, one): (usize, &Value)| match T::SHAPE {
             Shape::Objects => T::parse(&format!("{name}[{at}]"), one),
-            Shape::Scalar if !one.is_string() => Err(wrong(name, one, "a list of strings")),
+            Shape::Scalar if !one.is_string() => Err(invalid_value_error(name, one, "a list of strings")),
             Shape::Scalar | Shape::Duration | Shape::List | Shape::Pairs => T::parse(name, one),
         };
         all.iter().enumerate().map(one).collect()
@@ -248,7 +253,7 @@ impl Parameter for (String, String) {
     fn parse(name: &str, value: &Value) -> Result<Self> {
         match value.as_array().map(Vec::as_slice) {
             Some([member, value]) => Ok((text(name, member)?, text(name, value)?)),
-            _ => Err(wrong(name, value, "NAME=VALUE")),
+            _ => Err(invalid_value_error(name, value, "NAME=VALUE")),
         }
     }
 }
@@ -265,8 +270,8 @@ impl<T: Parameters> Parameter for Object<T> {
     }
 
     fn parse(name: &str, value: &Value) -> Result<Self> {
-        let fields = value.as_object().ok_or_else(|| wrong(name, value, "an object"))?;
-        let read = Given::of_object(T::specs(), fields.clone()).and_then(|given| T::read(&given));
+        let fields = value.as_object().ok_or_else(|| invalid_value_error(name, value, "an object"))?;
+        let read = Given::from_object(T::specs(), fields.clone()).and_then(|given| T::read(&given));
         read.map(Self).map_err(|mut error| {
             error.fault.message = format!("{name}: {}", error.fault.message);
             error
@@ -274,15 +279,15 @@ impl<T: Parameters> Parameter for Object<T> {
     }
 }
 
-/// The words of an enum, as the command line has them.
+/// Returns the names of an enum's variants, as they are spelled on the command line.
 pub fn words<T: ValueEnum>() -> Vec<String> {
     let all = T::value_variants().iter().filter_map(T::to_possible_value);
     all.map(|value| value.get_name().to_owned()).collect()
 }
 
-/// Reads one of the words of an enum.
+/// Parses an enum variant from its command-line name.
 pub fn word<T: ValueEnum>(name: &str, value: &Value) -> Result<T> {
-    parsed(name, value, |text| {
+    parse_with(name, value, |text| {
         let unknown = |_| format!("{text:?} is not one of {}", words::<T>().join(", "));
         T::from_str(text, false).map_err(unknown)
     })

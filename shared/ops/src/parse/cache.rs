@@ -1,21 +1,21 @@
-//! Values of the verbs of the cache.
+//! Parsers for the arguments of the cache verbs.
 
 use std::time::Duration;
 
 use dsync::cache::LongKey as Key;
 
-use super::{any_duration, with_hint};
+use super::{unbounded_duration, message_with_hint};
 
 const TTL_MAX: Duration = Duration::from_millis(dsync_core::cache::op::TTL_MAX_MS);
 
-/// A key of the cache.
+/// Parses a cache key.
 pub fn key(text: &str) -> Result<Key, String> {
-    Key::parse("key", text).map_err(with_hint)
+    Key::parse("key", text).map_err(message_with_hint)
 }
 
 /// Parses the time to live of a key, which must be between 1 ms and ten years.
 pub fn ttl_of_key(text: &str) -> Result<Duration, String> {
-    let ttl = any_duration(text)?;
+    let ttl = unbounded_duration(text)?;
     if ttl > TTL_MAX {
         return Err(format!("{text:?} is longer than ten years, the maximum"));
     }
@@ -30,11 +30,11 @@ pub fn ttl_of_key(text: &str) -> Result<Duration, String> {
     Ok(ttl)
 }
 
-/// A version of a key.
+/// The version of a cache key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Version(pub u64);
 
-/// A version of a key.
+/// Parses the version of a cache key.
 pub fn version(text: &str) -> Result<Version, String> {
     text.parse().map(Version).map_err(|_| {
         format!(
@@ -43,12 +43,12 @@ pub fn version(text: &str) -> Result<Version, String> {
     })
 }
 
-/// The number for `incr`.
+/// Parses the signed 64-bit increment of `incr`.
 pub fn signed(text: &str) -> Result<i64, String> {
     text.parse().map_err(|_| format!("{text:?} is not a 64-bit integer; write 1 or -3"))
 }
 
-/// `KEY=VALUE`.
+/// Parses a `KEY=VALUE` pair.
 pub fn key_value(text: &str) -> Result<(Key, String), String> {
     let Some((name, value)) = text.split_once('=') else {
         return Err(format!("{text:?} is not KEY=VALUE; write user/17=ada"));
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_of_keys_say_what_is_good() {
+    fn cache_argument_parsers_accept_only_valid_values() {
         assert_eq!(ttl_of_key("1ms"), Ok(Duration::from_millis(1)));
         for bad in ["0", "0s", "1us", "-1s", "10x"] {
             assert!(ttl_of_key(bad).is_err(), "{bad}");

@@ -1,11 +1,11 @@
-//! Values of the verbs of locks.
+//! Parsers for the arguments of the lock verbs.
 
 use dsync_core::lock::{SessionId, Token};
 use dsync_core::protocol::name::Name;
 
 use super::no_flag;
 
-/// A token: a whole number above 0.
+/// Parses a fencing token, which is a positive integer.
 pub fn token(text: &str) -> Result<Token, String> {
     match text.parse::<u64>() {
         Ok(number) if number > 0 => Ok(Token(number)),
@@ -13,13 +13,13 @@ pub fn token(text: &str) -> Result<Token, String> {
     }
 }
 
-/// The number of a session.
+/// Parses a session id.
 pub fn session(text: &str) -> Result<SessionId, String> {
     let hint = "`dsctl lock acquire -o json` prints it";
     text.parse().map(SessionId).map_err(|_| format!("{text:?} is not a session; {hint}"))
 }
 
-/// A reason: a line of at most 255 bytes.
+/// Parses a reason, which is a single line of at most 255 bytes.
 pub fn reason(text: &str) -> Result<Name, String> {
     no_flag(text)?;
     Name::parse("reason", text.trim()).map_err(|fault| fault.message)

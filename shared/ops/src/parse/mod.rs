@@ -23,16 +23,17 @@ pub use rate::{RateLimit, rate};
 /// Maximum duration. Longer ones are probably typing errors.
 const LONGEST: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
-/// A duration: `500ms`, `30s`, `1m30s`, `2h`, `1d`; a number without a unit means seconds.
+/// Parses a duration of at most a year: `500ms`, `30s`, `1m30s`, `2h` or `1d`. A number without a
+/// unit means seconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    match any_duration(text)? {
+    match unbounded_duration(text)? {
         long if long > LONGEST => Err(format!("{text:?} is longer than a year")),
         some => Ok(some),
     }
 }
 
-/// The same, however long.
-fn any_duration(text: &str) -> Result<Duration, String> {
+/// Parses a duration without an upper limit.
+fn unbounded_duration(text: &str) -> Result<Duration, String> {
     let bad = || format!("{text:?} is not a duration; write 500ms, 30s, 1m30s, 2h or 1d");
     let trimmed = text.trim();
     let is_number = trimmed.ends_with(|c: char| c.is_ascii_digit());
@@ -64,7 +65,7 @@ fn any_duration(text: &str) -> Result<Duration, String> {
 /// Error text for a duration of 0.
 const ZERO: &str = "must be more than 0";
 
-/// A duration above 0.
+/// Parses a duration that must be greater than 0.
 pub fn positive(text: &str) -> Result<Duration, String> {
     match duration(text)? {
         Duration::ZERO => Err(ZERO.to_owned()),
@@ -72,7 +73,8 @@ pub fn positive(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// A lease: 1 ms to 24 h. The lock service has its own minimum.
+/// Parses a lease, which must be greater than 0 and at most 24 h. The lock service enforces its own
+/// minimum.
 pub fn ttl(text: &str) -> Result<Duration, String> {
     match positive(text)? {
         long if long > Duration::from_millis(dsync_core::lock::DAY_MS) => {
@@ -82,7 +84,7 @@ pub fn ttl(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// A wait of at most 24 h.
+/// Parses a wait time of at most 24 h.
 pub fn wait(text: &str) -> Result<Duration, String> {
     match duration(text)? {
         long if long > Duration::from_millis(dsync_core::lock::DAY_MS) => {
@@ -101,19 +103,19 @@ pub fn permits(text: &str) -> Result<Mode, String> {
     if take == 0 || take > of { Err(bad()) } else { Ok(Mode::Permits { take, of }) }
 }
 
-/// A name of a lock or an owner.
+/// Parses a name, such as that of a lock or an owner.
 pub fn name(text: &str) -> Result<Name, String> {
-    Name::parse("name", text).map_err(with_hint)
+    Name::parse("name", text).map_err(message_with_hint)
 }
 
-fn with_hint(fault: dsync_core::Fault) -> String {
+fn message_with_hint(fault: dsync_core::Fault) -> String {
     match fault.hint {
         Some(hint) => format!("{}; {hint}", fault.message),
         None => fault.message,
     }
 }
 
-/// A request id: a UUID or up to 32 hexadecimal digits, not zero.
+/// Parses a request id: a UUID or up to 32 hexadecimal digits, and not zero.
 pub fn request_id(text: &str) -> Result<u128, String> {
     let digits: String = text.trim().chars().filter(|c| *c != '-').collect();
     let plain = !digits.starts_with('+') && digits.len() <= 32;
@@ -130,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_mean_what_they_say() {
+    fn durations_are_parsed_and_invalid_ones_rejected() {
         for (text, ms) in [
             ("0", 0),
             ("0s", 0),
@@ -168,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn permits_are_some_of_all() {
+    fn permits_must_be_between_one_and_the_total() {
         assert_eq!(permits("2/5"), Ok(Mode::Permits { take: 2, of: 5 }));
         for bad in ["", "0", "0/5", "6/5", "a/b", "2/", "-1/2"] {
             assert!(permits(bad).is_err(), "{bad}");

@@ -1,4 +1,4 @@
-//! Values of the verbs of queues.
+//! Parsers for the arguments of the queue verbs.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use dsync_core::queue::{
     DELAY_MAX_MS, JobId, LEASE_MIN_MS, LONG_DELAY_MAX_MS, PRIORITY_MAX, Receipt,
 };
 
-use super::{ZERO, any_duration, duration, ttl};
+use super::{ZERO, unbounded_duration, duration, ttl};
 
 /// Maximum length of an error message or a reason.
 const TEXT_MAX: usize = 8 * 1024;
@@ -16,7 +16,7 @@ const TEXT_MAX: usize = 8 * 1024;
 /// number was probably meant as a year, a date or a time of day.
 const UNIX_SECONDS_MIN: u64 = 1_000_000_000;
 
-/// A delay or a pause: at most 30 days.
+/// Parses a delay or a pause of at most 30 days.
 pub fn delay(text: &str) -> Result<Duration, String> {
     match duration(text)? {
         long if long > Duration::from_millis(DELAY_MAX_MS) => {
@@ -26,9 +26,9 @@ pub fn delay(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// The delay of a new job: at most ten years.
+/// Parses the delay of a new job, which is at most ten years.
 pub fn long_delay(text: &str) -> Result<Duration, String> {
-    match any_duration(text)? {
+    match unbounded_duration(text)? {
         long if long > Duration::from_millis(LONG_DELAY_MAX_MS) => {
             Err(format!("{text:?} is longer than ten years, the maximum"))
         }
@@ -36,12 +36,12 @@ pub fn long_delay(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// A lifetime of a job: at most ten years.
+/// Parses the time to live of a job, which must be greater than 0 and at most ten years.
 pub fn ttl_of_job(text: &str) -> Result<Duration, String> {
     Some(long_delay(text)?).filter(|ttl| !ttl.is_zero()).ok_or_else(|| ZERO.to_owned())
 }
 
-/// A lease of a job: 100 ms to 24 h.
+/// Parses the lease of a job, which must be between 100 ms and 24 h.
 pub fn lease(text: &str) -> Result<Duration, String> {
     match ttl(text)? {
         short if short < Duration::from_millis(LEASE_MIN_MS) => {
@@ -51,22 +51,22 @@ pub fn lease(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// An id of a job.
+/// Parses a job id.
 pub fn job_id(text: &str) -> Result<JobId, String> {
-    JobId::parse(text).map_err(with_hint)
+    JobId::parse(text).map_err(message_with_hint)
 }
 
-/// `ID:TOKEN`.
+/// Parses a receipt of the form `ID:TOKEN`.
 pub fn receipt(text: &str) -> Result<Receipt, String> {
-    Receipt::parse(text).map_err(with_hint)
+    Receipt::parse(text).map_err(message_with_hint)
 }
 
-/// A whole number.
+/// Parses a non-negative integer.
 pub fn whole(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| format!("{text:?} is not a whole number of 0 or more"))
 }
 
-/// A whole number other than 0.
+/// Parses a positive integer.
 pub fn some(text: &str) -> Result<u64, String> {
     match text.parse() {
         Ok(number @ 1..) => Ok(number),
@@ -74,7 +74,7 @@ pub fn some(text: &str) -> Result<u64, String> {
     }
 }
 
-/// `NAME=VALUE`.
+/// Parses a header of the form `NAME=VALUE`.
 pub fn header(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() && !name.chars().any(char::is_control) => {
@@ -84,7 +84,7 @@ pub fn header(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// An error or a reason.
+/// Parses an error message or a reason, of at most 8 KiB.
 pub fn error_text(text: &str) -> Result<String, String> {
     no_flag(text)?;
     if text.len() > TEXT_MAX {
@@ -107,7 +107,7 @@ pub fn no_flag(text: &str) -> Result<(), String> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Priority(pub u8);
 
-/// A priority: 0 to 9.
+/// Parses a priority from 0 to 9.
 pub fn priority(text: &str) -> Result<Priority, String> {
     match text.parse() {
         Ok(priority @ ..=PRIORITY_MAX) => Ok(Priority(priority)),
@@ -119,7 +119,7 @@ pub fn priority(text: &str) -> Result<Priority, String> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Time(pub Duration);
 
-/// A time: `2026-11-25T18:30:00Z`, with `+01:00` instead of `Z`, or
+/// Parses a point in time: `2026-11-25T18:30:00Z`, the same with an offset such as `+01:00`, or
 /// seconds since 1970.
 pub fn time(text: &str) -> Result<Time, String> {
     let bad = || {
@@ -127,19 +127,20 @@ pub fn time(text: &str) -> Result<Time, String> {
             "{text:?} is not a time; write 2026-11-25T18:30:00Z, 2026-11-25T19:30:00+01:00 or seconds since 1970"
         )
     };
-    let (whole, ms) = without_fraction(text.trim()).ok_or_else(bad)?;
+    let (whole, ms) = split_fractional_seconds(text.trim()).ok_or_else(bad)?;
     let seconds = whole.trim_start_matches('@').parse().ok();
     if seconds.is_some_and(|seconds| (1..UNIX_SECONDS_MIN).contains(&seconds)) {
         return Err(format!(
             "{text:?} as seconds since 1970 is decades ago; write a date as 2026-11-25T18:30:00Z"
         ));
     }
-    let seconds = seconds.or_else(|| u64::try_from(rfc3339(&whole)?).ok()).ok_or_else(bad)?;
+    let seconds = seconds.or_else(|| u64::try_from(parse_rfc3339(&whole)?).ok()).ok_or_else(bad)?;
     Ok(Time(Duration::from_secs(seconds).saturating_add(Duration::from_millis(ms))))
 }
 
-/// A time without the fraction of its seconds, and that in milliseconds.
-fn without_fraction(text: &str) -> Option<(String, u64)> {
+/// Splits off the fractional seconds of a time. Returns the remaining text, and the fraction in
+/// milliseconds.
+fn split_fractional_seconds(text: &str) -> Option<(String, u64)> {
     let Some((before, after)) = text.split_once('.') else { return Some((text.to_owned(), 0)) };
     let zone = after.trim_start_matches(|c: char| c.is_ascii_digit());
     let digits = after.strip_suffix(zone).filter(|digits| !digits.is_empty())?;
@@ -147,7 +148,7 @@ fn without_fraction(text: &str) -> Option<(String, u64)> {
 }
 
 /// Parses a date and time with an offset, and returns the seconds since 1970.
-fn rfc3339(text: &str) -> Option<i64> {
+fn parse_rfc3339(text: &str) -> Option<i64> {
     Some(zero_padded(text).parse::<jiff::Timestamp>().ok()?.as_second())
 }
 
@@ -160,7 +161,7 @@ fn zero_padded(text: &str) -> String {
     text.split_inclusive(|c: char| !c.is_ascii_digit()).map(pad).collect()
 }
 
-fn with_hint(fault: Fault) -> String {
+fn message_with_hint(fault: Fault) -> String {
     match fault.hint {
         Some(hint) => format!("{}; {hint}", fault.message),
         None => fault.message,
@@ -172,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_what_the_calendar_says() {
+    fn timestamps_are_parsed_in_all_supported_formats() {
         for (text, seconds) in [
             ("1970-01-01T00:00:00Z", 0),
             ("2000-02-29T12:00:00Z", 951_825_600),
@@ -216,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn leases_delays_and_lifetimes_have_their_bounds() {
+    fn out_of_range_leases_delays_and_ttls_are_rejected() {
         assert!(lease("99ms").is_err() && lease("100ms").is_ok());
         assert!(lease("24h").is_ok() && lease("25h").is_err() && lease("0").is_err());
         assert!(delay("0").is_ok() && delay("30d").is_ok() && delay("31d").is_err());
@@ -225,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_have_a_name_and_perhaps_a_value() {
+    fn headers_require_a_name_but_allow_an_empty_value() {
         assert_eq!(header("a=b=c"), Ok(("a".to_owned(), "b=c".to_owned())));
         assert_eq!(header("a="), Ok(("a".to_owned(), String::new())));
         for bad in ["", "a", "=b", "a\n=b"] {
@@ -234,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_receipt_is_named_with_the_fix() {
+    fn invalid_receipt_error_shows_the_expected_format() {
         let said = receipt("order-17").unwrap_err();
         assert!(said.contains("order-17") && said.contains("ID:TOKEN"), "{said}");
         assert!(job_id("a b").unwrap_err().contains("without"), "names the rule");

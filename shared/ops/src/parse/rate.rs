@@ -1,4 +1,4 @@
-//! Rates of deliveries.
+//! Parses and formats the rate limits of job deliveries.
 
 use std::fmt;
 
@@ -9,21 +9,21 @@ use crate::human;
 
 /// Maximum number of jobs in a rate.
 const JOBS_MAX: u64 = 1_000_000;
-/// Units of time with their milliseconds, the longest first.
+/// Time units and their lengths in milliseconds, longest first.
 const UNITS: [(&str, u64); 5] =
     [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
-/// A limit of the rate; `None`: no limit.
+/// A rate limit. `None` means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RateLimit(pub Option<Rate>);
 
 impl RateLimit {
-    /// Jobs per second, rounded up; 0: no limit.
+    /// Returns the jobs per second, rounded up, or 0 if there is no limit.
     pub fn per_second(self) -> u32 {
         self.0.map_or(0, Rate::per_second)
     }
 
-    /// The rate, unless it is a whole number per second.
+    /// Returns the exact rate if it is not a whole number of jobs per second.
     pub fn fraction(self) -> Option<Rate> {
         self.0.filter(|rate| !(u64::from(rate.jobs) * 1_000).is_multiple_of(rate.per_ms))
     }
@@ -40,7 +40,7 @@ impl fmt::Display for RateLimit {
     }
 }
 
-/// A rate: `50` or `0.5` per second, `100/m` or `1/10s`; 0: no limit.
+/// Parses a rate: `50` or `0.5` per second, `100/m` or `1/10s`. 0 means no limit.
 pub fn rate(text: &str) -> Result<RateLimit, String> {
     let bad = || format!("{text:?} is not a rate; write 50 or 0.5 (per second), 100/m or 1/10s");
     let (number, time) = text.trim().split_once('/').unwrap_or((text.trim(), "s"));
@@ -54,7 +54,7 @@ pub fn rate(text: &str) -> Result<RateLimit, String> {
     if jobs == 0 {
         return Ok(RateLimit(None));
     }
-    let common = greatest_divisor(jobs, scale);
+    let common = greatest_common_divisor(jobs, scale);
     let jobs = jobs / common;
     let per_ms = per_ms.saturating_mul(scale / common);
     let limit = RateLimit(u32::try_from(jobs).ok().map(|jobs| Rate { jobs, per_ms }));
@@ -66,8 +66,8 @@ pub fn rate(text: &str) -> Result<RateLimit, String> {
     Ok(limit)
 }
 
-const fn greatest_divisor(a: u64, b: u64) -> u64 {
-    if b == 0 { a } else { greatest_divisor(b, a % b) }
+const fn greatest_common_divisor(a: u64, b: u64) -> u64 {
+    if b == 0 { a } else { greatest_common_divisor(b, a % b) }
 }
 
 #[cfg(test)]
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_are_exact_and_are_read_as_they_are_shown() {
+    fn rates_round_trip_through_their_display_format() {
         for (text, shown, per_second, is_fraction) in [
             ("0", "0", 0, false),
             ("50", "50/s", 50, false),

@@ -47,7 +47,7 @@ pub struct QueueAudit {
 }
 
 impl QueueAudit {
-    /// The document of these findings.
+    /// Builds the answer from the inconsistencies that the audit found.
     pub fn of(queue: &Name, findings: Vec<String>) -> Self {
         let verdict = if findings.is_empty() { "healthy" } else { "failed" };
         Self { queue: queue.to_string(), verdict, findings }

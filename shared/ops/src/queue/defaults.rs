@@ -30,7 +30,7 @@ impl Operation for Create {
     type Answer = QueueDefaults;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueDefaults> {
-        self.new.set(backend, &[], true).await
+        self.new.update_defaults(backend, &[], true).await
     }
 }
 
@@ -53,7 +53,7 @@ impl Operation for Defaults {
     type Answer = QueueDefaults;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueDefaults> {
-        self.new.set(backend, &self.unset, false).await
+        self.new.update_defaults(backend, &self.unset, false).await
     }
 }
 
@@ -113,7 +113,7 @@ impl NewDefaults {
         })
     }
 
-    async fn set(
+    async fn update_defaults(
         self,
         backend: &dyn Backend,
         unset: &[DefaultArg],
@@ -158,7 +158,7 @@ impl DefaultFields {
     }
 }
 
-/// The columns of the field `defaults`.
+/// Builds a table from the `defaults` field of the document.
 pub(super) fn default_table(document: &Document) -> Table {
     let columns = "lease:defaults.lease_ms,max attempts:defaults.max_attempts,\
                    backoff:defaults.backoff_ms,retention:defaults.retention_ms";

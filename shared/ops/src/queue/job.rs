@@ -1,4 +1,4 @@
-//! What a job consists of: the parameters of a new one, and its payload and headers in documents.
+//! The parameters of a new job, and the JSON representation of a job's payload and headers.
 
 use std::time::Duration;
 
@@ -19,26 +19,28 @@ use crate::parse::{Priority, Time};
 use crate::view::Cell;
 use crate::{Backend, Error, Parameters, Result, human, parse};
 
-/// A job without an id or a payload yet, which leaves all that it can to its queue.
+/// Returns a job with a placeholder id and no payload, which uses the queue's defaults wherever
+/// possible.
 pub fn blank() -> Submission {
     let mut new = dsync::queue::Job::new(Vec::new()).into_submission();
     new.job.id = JobId::random(0);
     new
 }
 
-/// The job, if it meets all rules that do not depend on a queue.
-pub(super) fn checked(job: PushItem) -> Result<PushItem> {
+/// Validates the job against all rules that do not depend on a queue, and returns it.
+pub(super) fn validate_job(job: PushItem) -> Result<PushItem> {
     check(&Command::push_items(vec![job.clone()])).map_err(Error::unsent)?;
     Ok(job)
 }
 
-/// The backoff that begins with this delay.
+/// Returns a backoff whose first delay is `first`.
 pub(super) fn backoff_from(first: Duration) -> Backoff {
     let base_ms = human::millis(first);
     Backoff { base_ms, max_ms: Backoff::default().max_ms.max(base_ms) }
 }
 
-/// The delay from now until an instant, by this machine's clock. Only nodes of an earlier format use it.
+/// Returns the delay from now until `at_ms`, according to this machine's clock. Only nodes of an
+/// earlier format use this delay instead of the absolute time.
 pub fn delay_until(at_ms: u64) -> u64 {
     at_ms.saturating_sub(human::millis(human::since_1970()))
 }
@@ -58,8 +60,9 @@ pub(super) struct Due {
 }
 
 impl Due {
-    /// The delay in milliseconds, and the instant if it stands in for one.
-    pub(super) fn given(&self) -> Result<Option<(u64, Option<u64>)>> {
+    /// Returns the delay in milliseconds, and the absolute due time if the delay was computed from
+    /// one. Returns `None` if neither was given.
+    pub(super) fn delay_and_due_time(&self) -> Result<Option<(u64, Option<u64>)>> {
         let at_ms = match (self.delay, self.at, self.at_ms) {
             (delay, None, None) => return Ok(delay.map(|delay| (human::millis(delay), None))),
             (None, Some(Time(at)), None) => human::millis(at),
@@ -78,9 +81,9 @@ impl Due {
         }
     }
 
-    /// Sets it, if it is given.
+    /// Sets the due time of the job, if one was given.
     pub(super) fn apply(&self, new: &mut Submission) -> Result<()> {
-        if let Some(due) = self.given()? {
+        if let Some(due) = self.delay_and_due_time()? {
             (new.job.delay_ms, new.options.at_ms) = due;
         }
         Ok(())
@@ -117,7 +120,7 @@ pub(super) struct Properties {
 }
 
 impl Properties {
-    /// Sets those that are given.
+    /// Copies the properties that were given into the job.
     pub(super) fn apply(&self, Submission { job, options }: &mut Submission) {
         job.priority = self.priority.map_or(job.priority, |Priority(priority)| priority);
         if let Some(attempts) = self.max_attempts {
@@ -145,7 +148,7 @@ pub struct JobFlags {
 }
 
 impl JobFlags {
-    /// A job with these properties, and without an id or a payload yet.
+    /// Returns a job with these properties, for the caller to add an id and a payload.
     pub fn template(&self) -> Result<Submission> {
         let mut names: Vec<_> = self.headers.iter().map(|(name, _)| name).collect();
         names.sort();
@@ -179,7 +182,7 @@ pub struct JobFields {
 }
 
 impl JobFields {
-    /// A job with these properties, and without an id or a payload yet.
+    /// Returns a job with these properties, for the caller to add an id and a payload.
     pub fn template(&self, backend: &dyn Backend) -> Result<Submission> {
         let mut new = self.flags.template()?;
         self.due.apply(&mut new)?;
@@ -253,7 +256,8 @@ pub struct Payload {
 }
 
 impl Payload {
-    /// One that is truncated may end within a character.
+    /// Encodes a payload as text if it is UTF-8, and otherwise as base64. A truncated payload may
+    /// end in the middle of a character.
     pub fn of(bytes: &[u8], is_truncated: bool) -> Self {
         match text_or_base64(bytes, is_truncated) {
             Ok(text) => Self { payload: Some(text.to_owned()), payload_base64: None },
@@ -266,7 +270,7 @@ impl Payload {
     }
 }
 
-/// Headers as a JSON object.
+/// Converts headers to a JSON object.
 pub fn headers(headers: &[(String, String)]) -> Map<String, Value> {
     headers.iter().map(|(name, value)| (name.clone(), Value::from(value.as_str()))).collect()
 }

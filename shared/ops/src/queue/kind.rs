@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_of_celery_and_django_are_named_also_in_a_cut_payload() {
+    fn celery_and_django_task_names_are_found_in_truncated_payloads() {
         let rest = "x".repeat(9_000);
         let celery =
             format!(r#"{{"body": "W10=", "headers": {{"task": "shop.pay", "a": "{rest}"}}}}"#);

@@ -110,14 +110,14 @@ impl Operation for Limit {
     async fn run(self, backend: &dyn Backend) -> Result<QueueLimits> {
         let queue = &self.queue;
         let change = self.to_settings_change();
-        let (mut limits, mut settings) = current(backend, queue).await?;
+        let (mut limits, mut settings) = fetch_limits_and_settings(backend, queue).await?;
         if self.warn_after.is_some()
             || self.dead_letters.is_some()
             || change.limits(&limits) != limits
             || change.settings(settings) != settings
         {
             update_settings(backend, queue, change, (&limits, settings)).await?;
-            (limits, settings) = current(backend, queue).await.map_err(Error::done)?;
+            (limits, settings) = fetch_limits_and_settings(backend, queue).await.map_err(Error::done)?;
         }
         let mut answer = QueueLimits::of(queue, &limits, settings.as_ref());
         if let Some(report) = report(backend, queue, None).await.map_err(Error::done)? {
@@ -127,14 +127,16 @@ impl Operation for Limit {
     }
 }
 
-/// The limits, and the settings unless the format of the cluster has none.
-async fn current(backend: &dyn Backend, queue: &Name) -> Result<(Limits, Option<Settings>)> {
+/// Fetches the limits and settings of a queue. The settings are `None` if the cluster's format does
+/// not support them.
+async fn fetch_limits_and_settings(backend: &dyn Backend, queue: &Name) -> Result<(Limits, Option<Settings>)> {
     let limits = find(backend, queue).await?.map(|reply| reply.found.limits).unwrap_or_default();
     let details = if_supported(details(backend, queue).await)?;
     Ok((limits, details.map(|found| found.and_then(|all| all.settings).unwrap_or_default())))
 }
 
-/// The rate that is in force.
+/// Returns the effective rate limit: the exact rate from the settings, or else the per-second rate
+/// from the limits.
 pub fn rate_of(limits: &Limits, settings: &Settings) -> RateLimit {
     let whole = Rate { jobs: limits.rate_per_s, per_ms: 1_000 };
     RateLimit(settings.rate.or((whole.jobs > 0).then_some(whole)))
@@ -209,7 +211,7 @@ impl LimitFields {
     }
 }
 
-/// The columns of the field `limits`.
+/// Builds a table from the `limits` field of the document.
 pub(super) fn limit_table(document: &Document) -> Table {
     let columns = "max jobs:limits.max_jobs,overflow:limits.overflow,\
                    max in flight:limits.max_in_flight,rate per second:limits.rate_per_s,\
@@ -250,7 +252,7 @@ pub struct QueueLimits {
 }
 
 impl QueueLimits {
-    /// The document of these limits.
+    /// Builds the answer from the limits and settings of a queue.
     pub fn of(queue: &Name, limits: &Limits, settings: Option<&Settings>) -> Self {
         Self { queue: queue.to_string(), limits: LimitFields::of(limits, settings) }
     }
@@ -272,7 +274,7 @@ mod tests {
     use crate::parameters::Given;
 
     #[test]
-    fn what_is_not_given_stays() {
+    fn omitted_limits_keep_their_values() {
         let query = "max_jobs=0&overflow=drop-oldest";
         let given = Given::of_request(Limit::specs(), "q".to_owned(), query, b"").unwrap();
         let now = Limits { max_jobs: 5, rate_per_s: 7, dedup_ms: 9, ..Limits::default() };

@@ -12,7 +12,7 @@ use super::stats::{Counts, DEFAULT_PAUSE_LABELS, RateFields, Rates, state_cell, 
 use crate::view::{Look, Table, View};
 use crate::{Answer, Backend, Operation, Parameters, Result, Route};
 
-/// Queues in one request, if the caller wants all.
+/// Page size for listing all queues.
 const PAGE: u32 = 1_000;
 
 /// List the queues
@@ -32,7 +32,7 @@ pub struct List {
 }
 
 impl List {
-    /// One page, sorted by name, and whether more follow.
+    /// Fetches one page of queues, sorted by name, and returns whether more follow.
     pub async fn page(&self, backend: &dyn Backend) -> Result<QueryReply<(Vec<Stats>, bool)>> {
         let prefix = self.prefix.clone();
         let after = self.after.clone();
@@ -47,7 +47,7 @@ impl List {
         query(backend, page, read).await
     }
 
-    /// All queues that the caller gets, and whether more follow.
+    /// Fetches all matching queues, or only one page over HTTP. Also returns whether more follow.
     pub async fn fetch(mut self, backend: &dyn Backend) -> Result<(Vec<Stats>, bool)> {
         let mut all = Vec::new();
         loop {
@@ -98,7 +98,8 @@ impl QueueList {
         Ok(self)
     }
 
-    /// The document of these queues; with rates if it is printed repeatedly.
+    /// Builds the answer from the statistics of the queues. `rates` is given when the list is
+    /// printed repeatedly.
     pub fn of(queues: &[Stats], more: bool, rates: Option<&Rates>) -> Self {
         let item =
             |stats| QueueSummary { counts: Counts::of(stats), rate: RateFields::of(stats, rates) };

@@ -1,4 +1,4 @@
-//! `queue peek`: jobs, without popping them.
+//! `queue peek`: shows jobs without popping them.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use crate::parameters::word_parameters;
 use crate::view::{Cell, Look, Section, Table, View};
 use crate::{Answer, Backend, Either, Error, Operation, Parameters, Result, Route, parse};
 
-/// Jobs in one request, if the caller wants more than one page.
+/// Number of jobs per request when fetching several pages.
 pub(super) const PAGE: u32 = 100;
 
 /// Show jobs without popping them
@@ -84,7 +84,7 @@ impl Operation for Peek {
         }
         let state = State::from(self.state);
         if state == State::Leased
-            && let Some(list) = if_supported(self.leased(backend).await)?
+            && let Some(list) = if_supported(self.list_leased_jobs(backend).await)?
         {
             return Ok(Either::First(list));
         }
@@ -93,8 +93,9 @@ impl Operation for Peek {
 }
 
 impl Peek {
-    /// The leased jobs with their receipts, which only a scan has.
-    async fn leased(&self, backend: &dyn Backend) -> Result<QueueJobViewList> {
+    /// Lists the leased jobs. It uses a scan instead of a peek, because only a scan returns the
+    /// receipts.
+    async fn list_leased_jobs(&self, backend: &dyn Backend) -> Result<QueueJobViewList> {
         let read = |result| {
             if let QueryResult::Scan { items, next } = result { Some((items, next)) } else { None }
         };
@@ -108,7 +109,7 @@ impl Peek {
             let scan = Query::Scan { queue, state: State::Leased, cursor, whole: false };
             let page;
             (page, next) = query(backend, scan, read).await?.found;
-            let summary = |job: &JobDetails| JobSummary::with(&job.view, JobFacts::detailed(job));
+            let summary = |job: &JobDetails| JobSummary::with_facts(&job.view, JobFacts::detailed(job));
             items.extend(page.iter().skip(skip).map(summary));
             skip = skip.saturating_sub(page.len());
         }
@@ -120,7 +121,7 @@ impl Peek {
         Ok(QueueJobViewList { items, queue: self.queue.to_string(), more })
     }
 
-    /// One page of the jobs in a state, and whether more follow.
+    /// Fetches one page of the jobs in `state`, and returns whether more follow.
     pub async fn page(
         backend: &dyn Backend,
         queue: &Name,
@@ -136,7 +137,7 @@ impl Peek {
     }
 }
 
-/// One job; an error if it does not exist.
+/// Fetches one job. Fails if it does not exist.
 pub(super) async fn job(backend: &dyn Backend, queue: &Name, id: &JobId) -> Result<JobView> {
     let id = super::django_id::resolve(backend, queue, id).await?;
     let read = |result| if let QueryResult::Job(job) = result { Some(job) } else { None };
@@ -147,7 +148,7 @@ pub(super) async fn job(backend: &dyn Backend, queue: &Name, id: &JobId) -> Resu
     })
 }
 
-/// The first jobs in a state; an error if the queue does not exist.
+/// Fetches up to `max` jobs in `state`, after skipping `skip`. Fails if the queue does not exist.
 pub(super) async fn jobs(
     backend: &dyn Backend,
     queue: &Name,
@@ -170,7 +171,7 @@ pub(super) async fn jobs(
         }
     };
     if all.is_empty() {
-        // An empty state is not the same as a missing queue.
+        // No jobs were found. Report an error if that is because the queue does not exist.
         get(backend, queue).await?;
     }
     let mut list = QueueJobViewList::of(queue, &all, more);
@@ -180,7 +181,7 @@ pub(super) async fn jobs(
     Ok(list)
 }
 
-/// True if only the beginning of the payload is there.
+/// Returns true if the view contains only the beginning of the payload.
 pub fn is_truncated(job: &JobView) -> bool {
     usize::try_from(job.payload_bytes).is_ok_and(|all| all > job.payload.len())
 }
@@ -198,10 +199,10 @@ pub struct JobSummary {
 
 impl JobSummary {
     pub(super) fn of(job: &JobView) -> Self {
-        Self::with(job, JobFacts::of(job))
+        Self::with_facts(job, JobFacts::of(job))
     }
 
-    fn with(job: &JobView, facts: JobFacts) -> Self {
+    fn with_facts(job: &JobView, facts: JobFacts) -> Self {
         Self { id: job.id.to_string(), state: job.state.as_str(), facts }
     }
 }
@@ -268,13 +269,14 @@ impl JobFacts {
         Self { receipt, leased_for_ms: job.leased_for_ms, waits_for, ..Self::of(&job.view) }
     }
 
-    /// The cause of a dead letter, with its last error.
-    pub(super) fn why_dead(&self) -> String {
+    /// Returns the cause of a dead letter, followed by its last error.
+    pub(super) fn cause_and_last_error(&self) -> String {
         let last = self.errors.last().filter(|error| !error.is_empty());
         self.cause.iter().chain(last).map(String::as_str).collect::<Vec<_>>().join(": ")
     }
 
-    /// The lines for people, with `more` before the history and the content.
+    /// Returns the fields for human-readable output. `more` is inserted before the cause, errors,
+    /// headers and payload.
     pub(super) fn fields(&self, more: Vec<(&'static str, Cell)>) -> Vec<(&'static str, Cell)> {
         let mut fields = vec![
             ("priority", Cell::Number(u64::from(self.priority))),
@@ -358,7 +360,7 @@ pub struct QueueJobViewList {
 }
 
 impl QueueJobViewList {
-    /// The document of these jobs.
+    /// Builds the answer from a list of jobs.
     pub fn of(queue: &Name, jobs: &[JobView], more: bool) -> Self {
         Self { items: jobs.iter().map(JobSummary::of).collect(), queue: queue.to_string(), more }
     }
@@ -401,7 +403,8 @@ impl Answer for QueueJobViewList {
         let columns = "ID:id,STATE:state,PRIORITY:priority,ATTEMPTS,AGE:age_ms,TIME,\
                        BYTES:payload_bytes,PAYLOAD";
         let table = self.fill(Table::of(document.records(), columns), "TIME");
-        // Last, so that the other columns of `-o plain` keep their places.
+        // The delivery columns come last, so that the other columns of `-o plain` keep their
+        // positions.
         let delivery = "RECEIPT:receipt,CONSUMER:consumer,LEASED FOR:leased_for_ms";
         let has_receipts = self.items.iter().any(|job| job.facts.receipt.is_some());
         let table = if has_receipts {
@@ -438,7 +441,7 @@ pub struct QueueJobView {
 }
 
 impl QueueJobView {
-    /// The document of a job.
+    /// Builds the answer for a single job.
     pub fn of(queue: &Name, job: &JobView) -> Self {
         Self { job: JobSummary::of(job), queue: queue.to_string() }
     }

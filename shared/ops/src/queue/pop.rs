@@ -64,9 +64,9 @@ impl Operation for Pop {
     const ROUTE: Route = Route::post("/v1/queue/pop/{name}");
     type Answer = QueueJobList;
 
-    /// Sends one request, so `wait` is at most what a node allows for one.
+    /// Sends a single pop request, so `wait` is limited to what a node allows per request.
     async fn run(self, backend: &dyn Backend) -> Result<QueueJobList> {
-        // To a node, 0 means the default.
+        // Reject a lease of 0, because a node would interpret it as the default lease.
         if self.lease.is_some_and(|lease| human::millis(lease) == 0) {
             return Err(Error::usage("a lease cannot be 0 ms long").hint("use 100 ms to 24 h"));
         }
@@ -138,7 +138,7 @@ struct QueueJob {
 }
 
 impl QueueJobList {
-    /// The document of an outcome.
+    /// Builds the answer from the outcome of a pop.
     pub fn of(queue: &Name, popped: &Popped) -> Self {
         let item = |job: &Delivery| QueueJob {
             id: job.receipt.id.to_string(),

@@ -6,7 +6,7 @@ use dsync_core::queue::Command;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::service::{execute, find, no_queue};
+use super::service::{execute, find, no_queue_error};
 use crate::view::View;
 use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, Verdict, parse};
 
@@ -72,12 +72,13 @@ impl Confirmed {
             return Err(Error::usage(text).hint("nothing was removed; repeat the queue's name"));
         }
         let exists = find(backend, &queue).await?.is_some();
-        // An earlier run with this id may have deleted it, and then its answer is due.
+        // If the caller chose the request id, an earlier run may have deleted the queue. Send the
+        // command anyway to get the stored outcome.
         if !exists && !backend.has_chosen_id() {
-            return Err(no_queue(&queue));
+            return Err(no_queue_error(&queue));
         }
         match execute(backend, &queue, command).await?.moved()? {
-            0 if !exists => Err(no_queue(&queue)),
+            0 if !exists => Err(no_queue_error(&queue)),
             jobs => Ok(QueueChange::of(&queue, action, jobs)),
         }
     }
@@ -104,7 +105,7 @@ pub struct QueueChange {
 }
 
 impl QueueChange {
-    /// The document of this many jobs.
+    /// Builds the answer for an action that affected `jobs` jobs.
     pub fn of(queue: &Name, action: &'static str, jobs: u64) -> Self {
         Self { queue: queue.to_string(), action, jobs, failed: None, next: None, missing: None }
     }

@@ -11,7 +11,7 @@ use dsync_core::queue::{
 
 use super::fence::FenceFlags;
 use super::job::{DurabilityArg, JobFields, blank};
-use super::jobs::{Generation, until_ended};
+use super::jobs::{Generation, wait_until_ended};
 use super::pushed::{QueuePush, QueuePushList, SentJob, durability_not_reached};
 use super::reader::{JobText, read_job};
 use super::repetition;
@@ -65,17 +65,19 @@ impl Operation for Push {
             )));
         }
         if id.is_none() {
-            // It can meet only its own repetition.
+            // A generated id can only collide with a retry of this push, which must keep the
+            // existing job.
             new.options.if_exists = IfExists::Keep;
         }
-        // The id follows from the request id, so that a retry does not add a second job.
+        // The default job id is derived from the request id, so that a retry does not add a second
+        // job.
         (new.job.id, new.job.payload) = (id.unwrap_or_else(|| JobId::random(request_id)), payload);
         if wait.is_some() && new.options.retention_ms.is_none() {
-            new.options.retention_ms = retention_for_a_wait(backend, &queue).await?;
+            new.options.retention_ms = retention_for_awaited_job(backend, &queue).await?;
         }
         let sent = SentJob::of(&new);
         let wanted = fields.durability.map(Into::into);
-        let Pushes { mut pushed, reached, mistaken, generation } =
+        let PushOutcome { mut pushed, reached, mistaken, generation } =
             push(backend, &queue, vec![new.into()], wait.is_some(), wanted).await?;
         if !mistaken.is_empty() {
             return Err(id_reused(queue.as_str()));
@@ -89,7 +91,7 @@ impl Operation for Push {
         answer.note = sent.note(&pushed).inspect(|note| backend.note(note));
         answer.generation = generation.map(|generation| generation.to_string());
         if let Some(wait) = wait {
-            let job = until_ended(backend, &queue, &sent.id, generation, wait).await.map_err(
+            let job = wait_until_ended(backend, &queue, &sent.id, generation, wait).await.map_err(
                 |mut error| {
                     error.fault.message =
                         format!("job {} is pushed; {}", sent.id, error.fault.message);
@@ -102,8 +104,9 @@ impl Operation for Push {
     }
 }
 
-/// The retention that a job needs so that a producer sees its end; `None`: the queue has one.
-async fn retention_for_a_wait(backend: &dyn Backend, queue: &Name) -> Result<Option<u64>> {
+/// Returns the retention that a job needs so that a waiting producer can see its result, or `None`
+/// if the queue already has a retention.
+async fn retention_for_awaited_job(backend: &dyn Backend, queue: &Name) -> Result<Option<u64>> {
     let own = details(backend, queue).await?.and_then(|found| found.settings?.retention_ms);
     Ok(own.is_none_or(|ms| ms == 0).then_some(DEFAULT_RETENTION_MS))
 }
@@ -141,7 +144,7 @@ impl Operation for PushBatch {
         let jobs = self.jobs.iter().zip(0..).map(read).collect::<Result<Vec<_>>>()?;
         let sent: Vec<_> = jobs.iter().map(|item| SentJob::of(&item.submission)).collect();
         let wanted = self.durability.map(Into::into);
-        let Pushes { mut pushed, reached, mistaken, generation } =
+        let PushOutcome { mut pushed, reached, mistaken, generation } =
             push(backend, &self.queue, jobs, self.awaited, wanted).await?;
         for (_, one) in pushed.iter_mut().enumerate().filter(|(at, _)| mistaken.contains(at)) {
             *one = Pushed::Refused("the request id was already used for another job".to_owned());
@@ -156,16 +159,17 @@ impl Operation for PushBatch {
         for (_, item) in list.items.iter_mut().enumerate().filter(|(at, _)| mistaken.contains(at)) {
             item.code = Some(Reason::RequestIdReused.as_str());
         }
-        let error = repetition::after(&pushed, id_reused(self.queue.as_str()));
+        let error = repetition::mark_done_if_pushed(&pushed, id_reused(self.queue.as_str()));
         Err(batch::with_items(error, &list.items).with("failed", list.failed.into()))
     }
 }
 
-/// What became of the jobs of a push.
-struct Pushes {
+/// The outcome of a push request.
+struct PushOutcome {
     pushed: Vec<Pushed>,
     reached: Durability,
-    /// The indexes of the duplicates that are none: the request id was used for other jobs.
+    /// The indexes of jobs that were wrongly reported as duplicates, because the request id was
+    /// already used for different jobs.
     mistaken: Vec<usize>,
     /// The generation of the pushed job, if the push is awaited and the nodes report generations.
     generation: Option<Generation>,
@@ -177,8 +181,8 @@ async fn push(
     jobs: Vec<PushItem>,
     is_awaited: bool,
     durability: Option<Durability>,
-) -> Result<Pushes> {
-    let named_by_request = repetition::named_by_request(backend, &jobs);
+) -> Result<PushOutcome> {
+    let named_by_request = repetition::jobs_with_derived_ids(backend, &jobs);
     let count = jobs.len();
     let command = match jobs.as_slice() {
         _ if !is_awaited => Command::push_items(jobs),
@@ -189,9 +193,9 @@ async fn push(
     if let (Outcome::Pushed(pushed), generation) = reply.outcome.with_generation()
         && pushed.len() == count
     {
-        let mistaken = repetition::mistaken(backend, queue, &named_by_request, &pushed).await?;
+        let mistaken = repetition::find_false_duplicates(backend, queue, &named_by_request, &pushed).await?;
         let generation = (generation > 0).then_some(Generation(generation));
-        return Ok(Pushes { pushed, reached: reply.durability, mistaken, generation });
+        return Ok(PushOutcome { pushed, reached: reply.durability, mistaken, generation });
     }
     Err(Error::unexpected(&reply.served_by))
 }

@@ -1,4 +1,4 @@
-//! What became of pushed jobs: their documents, notes and errors.
+//! The answers, warnings and errors that report the outcome of a push.
 
 use dsync::api::Durability;
 use dsync_core::Code;
@@ -12,7 +12,7 @@ use crate::documents::ids::hex_id;
 use crate::view::{Look, View};
 use crate::{Answer, Error, Reason, Verdict, batch};
 
-/// What is kept of a job while it is sent, to explain its outcome.
+/// The properties of a submitted job that are needed to explain the outcome of its push.
 #[derive(Debug)]
 pub struct SentJob {
     pub(super) id: JobId,
@@ -21,7 +21,7 @@ pub struct SentJob {
 }
 
 impl SentJob {
-    /// Notes that of a job.
+    /// Copies the relevant properties from a submission.
     pub fn of(Submission { job, options }: &Submission) -> Self {
         Self {
             id: job.id.clone(),
@@ -30,11 +30,11 @@ impl SentJob {
         }
     }
 
-    /// The error, if the outcome is one.
+    /// Returns an error if the outcome means that the job was refused.
     pub fn refusal(&self, queue: &Name, pushed: &Pushed) -> Option<Error> {
         match pushed {
             Pushed::Refused(limit) => Some(queue_full(queue, limit)),
-            Pushed::StaleFence(largest) => Some(stale_fence(queue, *largest)),
+            Pushed::StaleFence(largest) => Some(stale_fence_error(queue, *largest)),
             Pushed::Duplicate { state } if self.refuses_duplicate => {
                 let text = format!("{queue}: job {} exists: it is {}", self.id, state.as_str());
                 let error = Error::new(Code::Conflict, text).because(Reason::JobExists);
@@ -44,7 +44,7 @@ impl SentJob {
         }
     }
 
-    /// A warning, if the push has succeeded but the job will not run.
+    /// Returns a warning if the push succeeded but the job will not run.
     pub fn note(&self, pushed: &Pushed) -> Option<&'static str> {
         if *pushed == (Pushed::Duplicate { state: State::Dead }) && !self.refuses_duplicate {
             return Some(
@@ -58,7 +58,7 @@ impl SentJob {
     }
 }
 
-/// The error for a full queue.
+/// Returns the error for a push to a full queue.
 pub fn queue_full(queue: &Name, limit: &str) -> Error {
     Error::new(Code::LimitReached, format!("{queue}: {limit}"))
         .because(Reason::QueueFull)
@@ -70,7 +70,7 @@ pub fn queue_full(queue: &Name, limit: &str) -> Error {
         .retryable()
 }
 
-fn stale_fence(queue: &Name, largest: u64) -> Error {
+fn stale_fence_error(queue: &Name, largest: u64) -> Error {
     Error::new(Code::Conflict, format!("{queue} has seen the larger fencing token {largest}"))
         .because(Reason::StaleFence)
         .with("fence", largest.to_string().into())
@@ -78,7 +78,8 @@ fn stale_fence(queue: &Name, largest: u64) -> Error {
         .http_hint("the lock was lost; if that token is wrong, POST /v1/queue/clear-fence/QUEUE")
 }
 
-/// The error if a push is less durable than was asked. Its jobs are in the queue nevertheless.
+/// Returns an error if a push did not reach the requested durability. The jobs are in the queue
+/// nevertheless.
 pub fn durability_not_reached(
     wanted: Option<Durability>,
     reached: Durability,
@@ -126,7 +127,7 @@ pub struct QueuePush {
 }
 
 impl QueuePush {
-    /// The document of an outcome.
+    /// Builds the answer from the outcome of pushing one job.
     pub fn of(queue: &Name, id: &JobId, pushed: &Pushed, durability: Durability) -> Self {
         let (status, state) = match pushed {
             Pushed::Created => ("created", None),
@@ -179,7 +180,7 @@ pub struct QueuePushList {
 }
 
 impl QueuePushList {
-    /// The document of these outcomes.
+    /// Builds the answer from the outcome of each job in a batch.
     pub(super) fn of(queue: &Name, jobs: &[SentJob], all: &[Pushed], reached: Durability) -> Self {
         let item = |(job, pushed): (&SentJob, &Pushed)| {
             let refusal = job.refusal(queue, pushed);
@@ -244,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_push_that_is_less_durable_than_asked_is_done_and_fails() {
+    fn insufficient_durability_is_an_error_that_reports_the_push_as_done() {
         let memory = Durability::Memory;
         let replica = Durability::Replica;
         let shortfall = |wanted, reached| durability_not_reached(wanted, reached, "the job is", 1);

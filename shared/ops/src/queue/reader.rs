@@ -1,4 +1,4 @@
-//! Reads a job that is written as a JSON object: a line of a file, or an element of a batch. Pure.
+//! Parses a job from a JSON object, which is a line of a file or an element of a batch.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use dsync_core::protocol::name::Name;
 use dsync_core::queue::{History, IfExists, JobId, PushItem, Standing, Submission};
 use serde_json::Value;
 
-use super::job::{Due, IfExistsArg, Properties, checked};
+use super::job::{Due, IfExistsArg, Properties, validate_job};
 use crate::parameters::{Base64, Given, Parameter, RawObject, Shape, Verbatim, word_parameters};
 use crate::{Error, Parameters, Result, human};
 
@@ -57,7 +57,7 @@ enum StandingArg {
 
 word_parameters!(StandingArg);
 
-/// A job of a batch, as it is written.
+/// The unparsed JSON text of one job in a batch.
 #[derive(Debug)]
 pub(super) struct JobText(pub(super) String);
 
@@ -74,24 +74,26 @@ impl Parameter for JobText {
     }
 }
 
-/// Reads a job. What it omits is taken from `template`, and a missing id is made of `id_bits`.
+/// Parses a job. Omitted fields are taken from `template`, and a missing id is generated from
+/// `id_bits`.
 ///
-/// All rules are checked, so that one job cannot make a node refuse a whole batch.
+/// The job is fully validated here, so that one invalid job cannot make a node refuse a whole
+/// batch.
 pub fn read_job(json: &str, template: &Submission, id_bits: u128) -> Result<PushItem> {
     if !json.trim_start().starts_with('{') {
         return Err(Error::usage("the job is not a JSON object"));
     }
-    let fields: RawObject<'_> = serde_json::from_str(json).map_err(|error| in_words(&error))?;
-    // An empty object is given too, and removes the headers of the template.
+    let fields: RawObject<'_> = serde_json::from_str(json).map_err(|error| json_syntax_error(&error))?;
+    // An empty `headers` object counts as given, and removes the headers of the template.
     let has_headers = fields.has("headers");
-    let given = Given::of_raw_object(JobObject::specs(), fields)?;
-    JobObject::read(&given)?.job(template.clone(), has_headers, id_bits)
+    let given = Given::from_raw_object(JobObject::specs(), fields)?;
+    JobObject::read(&given)?.into_push_item(template.clone(), has_headers, id_bits)
 }
 
 impl JobObject {
-    fn job(self, mut new: Submission, has_headers: bool, id_bits: u128) -> Result<PushItem> {
+    fn into_push_item(self, mut new: Submission, has_headers: bool, id_bits: u128) -> Result<PushItem> {
         new.job.payload = match (self.payload, self.payload_base64) {
-            // A table with both columns has `null` in one of them.
+            // A row exported from a table with both payload columns has `null` in one of them.
             (None | Some(Verbatim::Null), Some(Base64(bytes))) => bytes,
             (Some(payload), None) => payload.into_bytes(),
             (None, None) => {
@@ -110,7 +112,8 @@ impl JobObject {
             new.job.headers = self.headers;
         }
         new.options.if_exists = match (&self.id, self.if_exists) {
-            // A job without an id can meet only its own repetition.
+            // A generated id can only collide with a retry of this push, which must keep the
+            // existing job.
             (None, _) => IfExists::Keep,
             (Some(_), given) => given.map_or(new.options.if_exists, Into::into),
         };
@@ -124,12 +127,13 @@ impl JobObject {
             StandingArg::Begun => Standing::Begun,
         });
         let redrive_ttl_ms = self.redrive_ttl.map_or(0, human::millis);
-        checked(PushItem { redrive_ttl_ms, standing, ..new.into() })
+        validate_job(PushItem { redrive_ttl_ms, standing, ..new.into() })
     }
 }
 
-/// Removes serde's "at line 1 column 7", which would be mistaken for a line of the file.
-fn in_words(error: &serde_json::Error) -> Error {
+/// Converts a JSON syntax error, and removes serde's "at line 1 column 7", which would be mistaken
+/// for a line number in the file.
+fn json_syntax_error(error: &serde_json::Error) -> Error {
     let text = error.to_string();
     let text = text.split(" at line ").next().unwrap_or_default();
     Error::usage(format!("cannot parse the job: {text} (column {})", error.column()))
@@ -142,7 +146,7 @@ mod tests {
     use super::*;
     use crate::queue::JobFlags;
 
-    fn read(line: &str) -> Result<Submission> {
+    fn parse_with_template(line: &str) -> Result<Submission> {
         let query = "priority=3&header.from=flags";
         let flags =
             JobFlags::read(&Given::of_request(JobFlags::specs(), String::new(), query, b"")?)?;
@@ -152,23 +156,23 @@ mod tests {
     }
 
     #[test]
-    fn a_payload_is_taken_as_it_is_written() {
+    fn json_payloads_are_kept_verbatim() {
         for raw in
             [r#"{"z": 1,  "a":[1.10, 1e999]}"#, "123456789012345678901234567890", "null", "[]"]
         {
-            let new = read(&format!(r#"{{"payload": {raw} }}"#)).unwrap();
+            let new = parse_with_template(&format!(r#"{{"payload": {raw} }}"#)).unwrap();
             assert_eq!(new.job.payload, raw.as_bytes());
         }
-        assert_eq!(read(r#"{"payload":"h\u00e9\n"}"#).unwrap().job.payload, "hé\n".as_bytes());
+        assert_eq!(parse_with_template(r#"{"payload":"h\u00e9\n"}"#).unwrap().job.payload, "hé\n".as_bytes());
         assert_eq!(
-            read(r#"{"payload":null,"payload_base64":"AP8="}"#).unwrap().job.payload,
+            parse_with_template(r#"{"payload":null,"payload_base64":"AP8="}"#).unwrap().job.payload,
             [0, 255]
         );
     }
 
     #[test]
-    fn what_a_job_omits_comes_from_the_template() {
-        let Submission { job, options } = read(r#"{"payload":"a","priority":null}"#).unwrap();
+    fn omitted_job_fields_come_from_the_template() {
+        let Submission { job, options } = parse_with_template(r#"{"payload":"a","priority":null}"#).unwrap();
         assert_eq!((job.id, job.priority, job.headers.len()), (JobId::random(0xff), 3, 1));
         assert_eq!(
             (options.at_ms, options.if_exists, options.history),
@@ -178,8 +182,8 @@ mod tests {
     }
 
     #[test]
-    fn every_field_is_read() {
-        let Submission { job, options } = read(
+    fn job_fields_are_parsed_from_json() {
+        let Submission { job, options } = parse_with_template(
             r#"{"payload":"a","id":17,"priority":5.0,"delay":"5m","max_attempts":0,"backoff_ms":5.0,
                 "backoff_max_ms":9,"ttl":"400d","headers":{},"group":7,"time_limit_ms":8,"retention":"1s",
                 "if_exists":"again","consumer":"w","attempts":2,"errors":["e"],"cause":"rejected"}"#,
@@ -202,13 +206,13 @@ mod tests {
         for at in
             [r#""at":"2026-11-25T18:30:00.5Z""#, r#""at":1795631400.5"#, r#""at_ms":1795631400500"#]
         {
-            let new = read(&format!(r#"{{"payload":"a",{at}}}"#)).unwrap();
+            let new = parse_with_template(&format!(r#"{{"payload":"a",{at}}}"#)).unwrap();
             assert_eq!(new.options.at_ms, Some(1_795_631_400_500), "{at}");
         }
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn invalid_jobs_produce_descriptive_errors() {
         let large = format!(r#"{{"payload":"{}"}}"#, "x".repeat(PAYLOAD_MAX + 1));
         for (line, words) in [
             ("nonsense", "not a JSON object"),
@@ -233,7 +237,7 @@ mod tests {
             (r#"{"payload":"a","headers":{"n":1}}"#, "headers"),
             (large.as_str(), "524288"),
         ] {
-            let said = read(line).unwrap_err().into_fault().message;
+            let said = parse_with_template(line).unwrap_err().into_fault().message;
             assert!(said.contains(words), "{words}: {said}");
         }
     }

@@ -1,4 +1,4 @@
-//! Tells the repetition of a push or a pop from another request with the same request id.
+//! Distinguishes a retry of a push or a pop from a different request that reuses its request id.
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
@@ -12,10 +12,11 @@ use crate::lock::refusal::id_reused;
 use crate::{Backend, Error, Result};
 
 /// Maximum number of jobs that are looked up at the same time.
-const AT_ONCE: usize = 32;
+const CONCURRENT_LOOKUPS: usize = 32;
 
-/// The jobs whose id follows from a request id that the caller chose, each with its index.
-pub(super) fn named_by_request(
+/// Returns the jobs whose id was derived from a caller-supplied request id, each with its index in
+/// the batch.
+pub(super) fn jobs_with_derived_ids(
     backend: &dyn Backend,
     jobs: &[PushItem],
 ) -> Vec<(usize, Submission)> {
@@ -32,9 +33,9 @@ pub(super) fn named_by_request(
     named.map(|(at, (job, _))| (at, job.clone())).collect()
 }
 
-/// The indexes of those among these jobs that were taken for duplicates, though the queue has another job under their
-/// id. Of a job that is done, a queue keeps only the id.
-pub(super) async fn mistaken(
+/// Returns the indexes of the jobs that were reported as duplicates although the stored job with
+/// that id is different. Jobs that are done cannot be compared, because only their id is kept.
+pub(super) async fn find_false_duplicates(
     backend: &dyn Backend,
     queue: &Name,
     jobs: &[(usize, Submission)],
@@ -43,36 +44,36 @@ pub(super) async fn mistaken(
     let is_stored = |at: usize| matches!(pushed.get(at), Some(Pushed::Duplicate { state }) if *state != State::Done);
     let duplicates: Vec<_> = jobs.iter().filter(|(at, _)| is_stored(*at)).collect();
     let mut mistaken = Vec::new();
-    for some in duplicates.chunks(AT_ONCE) {
-        let lookups: Vec<_> = some.iter().map(|(_, job)| differs(backend, queue, job)).collect();
-        let differ = try_join_all(lookups).await.map_err(|error| after(pushed, error))?;
+    for some in duplicates.chunks(CONCURRENT_LOOKUPS) {
+        let lookups: Vec<_> = some.iter().map(|(_, job)| differs_from_stored_job(backend, queue, job)).collect();
+        let differ = try_join_all(lookups).await.map_err(|error| mark_done_if_pushed(pushed, error))?;
         let others = some.iter().zip(differ).filter(|(_, differs)| *differs);
         mistaken.extend(others.map(|((at, _), _)| *at));
     }
     Ok(mistaken)
 }
 
-/// An error that follows a push, which may have added jobs.
-pub(super) fn after(pushed: &[Pushed], error: Error) -> Error {
+/// Marks `error` as having had an effect if the preceding push added any job.
+pub(super) fn mark_done_if_pushed(pushed: &[Pushed], error: Error) -> Error {
     if pushed.iter().any(Pushed::is_accepted) { error.done() } else { error }
 }
 
-/// Whether the queue has another job under the id of this one.
-async fn differs(backend: &dyn Backend, queue: &Name, new: &Submission) -> Result<bool> {
+/// Returns whether the queue holds a different job with the same id as `new`.
+async fn differs_from_stored_job(backend: &dyn Backend, queue: &Name, new: &Submission) -> Result<bool> {
     let read = |result| if let QueryResult::Job(job) = result { Some(job) } else { None };
     let lookup = Query::Job { queue: queue.clone(), id: new.job.id.clone() };
-    Ok(query(backend, lookup, read).await?.found.is_some_and(|stored| !is_same(&stored, new)))
+    Ok(query(backend, lookup, read).await?.found.is_some_and(|stored| !is_same_job(&stored, new)))
 }
 
-/// Compares what the producer has chosen. Times are left out: a delay that stands in for an instant
-/// shrinks with each repetition.
-fn is_same(stored: &JobView, Submission { job, options }: &Submission) -> bool {
+/// Compares the fields that the producer chose. Times are ignored, because a delay that was
+/// computed from an absolute time shrinks with each retry.
+fn is_same_job(stored: &JobView, Submission { job, options }: &Submission) -> bool {
     let is_given = |(name, _): &&(String, String)| {
         ![GROUP_HEADER, TIMEOUT_HEADER].contains(&name.as_str()) && !is_trace_header(name)
     };
     let stored_group = stored.headers.iter().find(|(name, _)| name == GROUP_HEADER);
     let has_group = |group: &Name| stored_group.is_some_and(|(_, own)| own == group.as_str());
-    // A view has only the beginning of the payload.
+    // A `JobView` contains only the beginning of the payload.
     job.payload.starts_with(&stored.payload)
         && u32::try_from(job.payload.len()) == Ok(stored.payload_bytes)
         && stored.headers.iter().filter(is_given).eq(job.headers.iter().filter(is_given))
@@ -81,7 +82,8 @@ fn is_same(stored: &JobView, Submission { job, options }: &Submission) -> bool {
         && (options.default_attempts || stored.max_attempts == job.max_attempts)
 }
 
-/// Checks that these jobs, which a queue may have remembered for the request id, are what this pop asks for.
+/// Fails if the popped jobs do not fit the parameters of this pop. That happens if the queue
+/// replays the outcome of a different pop with the same request id.
 pub(super) fn check_pop(queue: &Name, max: u32, ack: bool, popped: &Popped) -> Result<()> {
     let are_too_many = u32::try_from(popped.jobs.len()).is_ok_and(|count| count > max);
     let are_leased = popped.jobs.iter().any(|job| job.lease_ms > 0);

@@ -19,7 +19,7 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// The ring, as a node reports it.
+    /// Fetches the partition ring from a queue node.
     pub async fn fetch(&self, backend: &dyn Backend) -> Result<api::Ring> {
         let request = QueueRequest::Ring { queue: self.key.clone() };
         let Served { reply, by } = backend.queue(request, Call::of(backend)).await?;
@@ -63,7 +63,7 @@ struct QueueRingMember {
 }
 
 impl QueueRing {
-    /// The document of a ring.
+    /// Builds the answer from the ring that a node reported.
     pub fn of(ring: api::Ring, queue: Option<Name>) -> Self {
         let api::Ring { store, mut members, partition, owner } = ring;
         members.sort_by(|a, b| a.node.cmp(&b.node));

@@ -1,4 +1,4 @@
-//! Finds jobs by a text. There is no index, so one request looks at a bounded number of them.
+//! Searches jobs for a text. There is no index, so each request scans a bounded number of jobs.
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{JobLookup, JobView, Query, State};
@@ -12,13 +12,14 @@ use super::service::get;
 use crate::view::View;
 use crate::{Answer, Backend, Operation, Parameters, Result, Route};
 
-/// Jobs that one request looks at.
-const LOOKED_AT: u32 = 1_000;
-/// Jobs in one request to the queue.
+/// Maximum number of jobs that one search request scans.
+const SCANNED_MAX: u32 = 1_000;
+/// Number of jobs fetched from the queue at a time.
 const PAGE: u32 = 100;
 /// Maximum number of matches in an answer.
 const MATCHES: usize = 50;
-/// More characters than any searched field has, so a text that is cut here still matches nothing.
+/// Maximum length of a search text. It exceeds the length of every searched field, so a text that
+/// is truncated to it still matches nothing.
 const TEXT_MAX: usize = 16 * 1024;
 
 /// A text to search for, ignoring case. The work for each job does not depend on its length.
@@ -52,9 +53,11 @@ pub(super) async fn fetch_payload_for_kind(
     Ok(())
 }
 
-/// Shows `look` up to 1 000 jobs in a state, while it returns true. Returns where to go on, if jobs may remain.
+/// Calls `look` for up to 1 000 jobs in `state`, until it returns false. Returns the position at
+/// which to continue, if jobs may remain.
+///
 /// With `needs_kinds`, a job's whole payload is fetched if its kind cannot be determined otherwise.
-pub(super) async fn look_through(
+pub(super) async fn scan_jobs(
     backend: &dyn Backend,
     queue: &Name,
     state: State,
@@ -62,11 +65,11 @@ pub(super) async fn look_through(
     needs_kinds: bool,
     mut look: impl FnMut(&JobView) -> bool + Send,
 ) -> Result<Option<u32>> {
-    let end = skip.saturating_add(LOOKED_AT);
+    let end = skip.saturating_add(SCANNED_MAX);
     while skip < end {
         let (jobs, more) = Peek::page(backend, queue, state, skip, PAGE.min(end - skip)).await?;
         if jobs.is_empty() {
-            // An empty state is not the same as a missing queue.
+            // No jobs were found. Report an error if that is because the queue does not exist.
             return get(backend, queue).await.map(|_| None);
         }
         for mut job in jobs {
@@ -106,23 +109,23 @@ impl Operation for Search {
     type Answer = QueueJobMatches;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueJobMatches> {
-        let texts = [SearchText::new(&self.contains), SearchText::new(&escaped(&self.contains))];
+        let texts = [SearchText::new(&self.contains), SearchText::new(&escape_non_ascii(&self.contains))];
         let mut items = Vec::new();
         let look = |job: &JobView| {
             let has_room = items.len() < MATCHES;
-            if has_room && mentions(job, &texts) {
+            if has_room && job_contains_any(job, &texts) {
                 items.push(JobSummary::of(job));
             }
             has_room
         };
         let next =
-            look_through(backend, &self.queue, self.state.into(), self.skip, false, look).await?;
+            scan_jobs(backend, &self.queue, self.state.into(), self.skip, false, look).await?;
         Ok(QueueJobMatches { items, queue: self.queue.into(), next })
     }
 }
 
-/// The text as it stands in JSON that is kept to ASCII, as Python writes it.
-fn escaped(text: &str) -> String {
+/// Escapes non-ASCII characters as `\uXXXX`, the way Python writes them in JSON.
+fn escape_non_ascii(text: &str) -> String {
     let unit = |unit: u16| match u8::try_from(unit) {
         Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),
         Ok(_) | Err(_) => format!("\\u{unit:04x}"),
@@ -130,8 +133,8 @@ fn escaped(text: &str) -> String {
     text.encode_utf16().take(TEXT_MAX).map(unit).collect()
 }
 
-/// Whether the job contains one of the texts.
-fn mentions(job: &JobView, texts: &[SearchText]) -> bool {
+/// Returns whether any searched field of the job contains one of the texts.
+fn job_contains_any(job: &JobView, texts: &[SearchText]) -> bool {
     let payload = String::from_utf8_lossy(&job.payload);
     let decoded = super::kind::decode_celery_envelope(&job.payload).unwrap_or_default();
     let headers = job.headers.iter().flat_map(|(name, value)| [name, value]);

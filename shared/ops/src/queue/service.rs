@@ -14,26 +14,26 @@ use crate::{Backend, Call, Error, Result, Served, human};
 /// The reply to a command that the queue did not refuse.
 #[derive(Debug)]
 pub struct CommandReply {
-    /// What it did.
+    /// The outcome of the command.
     pub outcome: Outcome,
-    /// How durable that is.
+    /// The durability that the command reached.
     pub durability: Durability,
     /// NODE_ID of the node that answered.
     pub served_by: String,
 }
 
 impl CommandReply {
-    /// The error if the outcome does not belong to the command.
+    /// Returns the error for an outcome that does not match the command.
     pub fn unexpected(&self) -> Error {
         Error::unexpected(&self.served_by)
     }
 
-    /// Checks that a setting was changed.
+    /// Checks that the outcome is `Set`, which confirms a change of a setting.
     pub fn set(&self) -> Result<()> {
         if self.outcome == Outcome::Set { Ok(()) } else { Err(self.unexpected()) }
     }
 
-    /// How many jobs were moved or removed.
+    /// Returns the number of jobs that the command moved or removed.
     pub fn moved(&self) -> Result<u64> {
         if let Outcome::Moved(jobs) = self.outcome { Ok(jobs) } else { Err(self.unexpected()) }
     }
@@ -48,7 +48,8 @@ pub async fn execute(
     execute_as(backend, queue, command, Call::of(backend), None).await
 }
 
-/// Sends a command. The rules that need no queue are checked first, and a refusal is an error.
+/// Validates and sends a command. If the queue refuses the command, the refusal is returned as an
+/// error.
 pub async fn execute_as(
     backend: &dyn Backend,
     queue: &Name,
@@ -105,7 +106,7 @@ pub async fn update_settings(
 /// The reply to a query.
 #[derive(Debug, Clone)]
 pub struct QueryReply<T> {
-    /// What was found.
+    /// The result of the query.
     pub found: T,
     /// The node in charge of the queue, or of all queues if there is one.
     pub owner: Option<String>,
@@ -113,7 +114,7 @@ pub struct QueryReply<T> {
     pub store: String,
 }
 
-/// Sends a query. `read` picks the result that belongs to it.
+/// Sends a query. `read` extracts the value from the expected result variant.
 pub async fn query<T>(
     backend: &dyn Backend,
     query: Query,
@@ -125,7 +126,7 @@ pub async fn query<T>(
     Ok(QueryReply { found, owner, store })
 }
 
-/// The counts of a queue; `None` if it does not exist.
+/// Fetches the statistics of a queue. Returns `None` if the queue does not exist.
 pub async fn find(backend: &dyn Backend, queue: &Name) -> Result<Option<QueryReply<Stats>>> {
     let read = |result| if let QueryResult::Stats(stats) = result { Some(stats) } else { None };
     let QueryReply { found, owner, store } =
@@ -133,12 +134,13 @@ pub async fn find(backend: &dyn Backend, queue: &Name) -> Result<Option<QueryRep
     Ok(found.map(|found| QueryReply { found, owner, store }))
 }
 
-/// The counts of a queue; an error if it does not exist.
+/// Fetches the statistics of a queue. Fails if the queue does not exist.
 pub async fn get(backend: &dyn Backend, queue: &Name) -> Result<QueryReply<Stats>> {
-    find(backend, queue).await?.ok_or_else(|| no_queue(queue))
+    find(backend, queue).await?.ok_or_else(|| no_queue_error(queue))
 }
 
-/// The settings, fences and further counts of a queue; `None` if it does not exist.
+/// Fetches the settings, fences and additional counts of a queue. Returns `None` if the queue does
+/// not exist.
 pub async fn details(backend: &dyn Backend, queue: &Name) -> Result<Option<QueueDetails>> {
     let read = |result| if let QueryResult::Details(all) = result { Some(all) } else { None };
     Ok(query(backend, Query::Details { queue: queue.clone() }, read).await?.found)
@@ -164,7 +166,8 @@ pub async fn report(
     Ok(report.map(|report| report.merge_newer_findings()))
 }
 
-/// The result of a request; `None` if the cluster has a format that does not know it.
+/// Maps an `Incompatible` error, which means that the cluster does not support the request yet, to
+/// `None`.
 pub fn if_supported<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.fault.code == Code::Incompatible => Ok(None),
@@ -172,7 +175,7 @@ pub fn if_supported<T>(result: Result<T>) -> Result<Option<T>> {
     }
 }
 
-pub(super) fn no_queue(queue: &Name) -> Error {
+pub(super) fn no_queue_error(queue: &Name) -> Error {
     Error::new(Code::NotFound, format!("there is no queue {queue}"))
         .hint("`dsctl queue list` lists the queues; a queue is created by its first job")
         .http_hint("a queue is created by its first job")

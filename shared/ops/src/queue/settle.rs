@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Maximum number of stale receipts that a message names.
-const NAMED: usize = 20;
+const NAMED_RECEIPTS_MAX: usize = 20;
 
 /// Acknowledge jobs as done
 #[derive(Debug, Args, Parameters)]
@@ -203,7 +203,7 @@ struct Receipts {
 }
 
 impl Receipts {
-    /// Sends the command for all receipts. A stale one does not affect the others.
+    /// Sends the command for all receipts. A stale receipt does not affect the others.
     async fn settle(
         &self,
         backend: &dyn Backend,
@@ -212,7 +212,8 @@ impl Receipts {
     ) -> Result<QueueReceiptList> {
         let size = if backend.is_paged() { usize::MAX } else { BATCH_MAX };
         let mut batches = Vec::new();
-        // Jobs that return go to the head of the queue, so the last ones go first.
+        // Returned jobs go to the head of the queue, so send the batches in reverse to keep their
+        // order.
         for batch in self.receipts.chunks(size).rev() {
             let reply = execute(backend, &self.queue, command(batch.to_vec())).await?;
             let Outcome::Settled(results) = &reply.outcome else { return Err(reply.unexpected()) };
@@ -281,7 +282,7 @@ pub struct QueueReceipt {
 }
 
 impl QueueReceiptList {
-    /// The document of these results.
+    /// Builds the answer from the result for each receipt.
     pub fn of(queue: &Name, verb: &'static str, results: &[(&Receipt, Settled)]) -> Self {
         let item = |(receipt, settled): &(&Receipt, Settled)| {
             let result = match settled {
@@ -295,12 +296,12 @@ impl QueueReceiptList {
         Self { items: results.iter().map(item).collect(), queue: queue.to_string(), verb, failed }
     }
 
-    /// The error that names the stale receipts, if there are any.
-    fn stale(&self) -> Option<Error> {
+    /// Returns an error that lists the stale receipts, if there are any.
+    fn stale_receipts_error(&self) -> Option<Error> {
         let Self { items, queue, verb, .. } = self;
         let stale: Vec<_> = items.iter().filter(|one| one.result == "stale").collect();
-        let mut names: Vec<_> = stale.iter().take(NAMED).map(|one| one.receipt.clone()).collect();
-        if let Some(more @ 1..) = stale.len().checked_sub(NAMED) {
+        let mut names: Vec<_> = stale.iter().take(NAMED_RECEIPTS_MAX).map(|one| one.receipt.clone()).collect();
+        if let Some(more @ 1..) = stale.len().checked_sub(NAMED_RECEIPTS_MAX) {
             names.push(format!("{more} more"));
         }
         let names = names.join(", ");
@@ -343,11 +344,11 @@ impl Answer for QueueReceiptList {
     }
 
     fn verdict(&self) -> Verdict {
-        self.stale().map_or(Verdict::Done, Verdict::Failed)
+        self.stale_receipts_error().map_or(Verdict::Done, Verdict::Failed)
     }
 
     fn batch_error(&self) -> Option<Error> {
-        let error = self.stale().filter(|_| self.failed == self.items.len())?;
+        let error = self.stale_receipts_error().filter(|_| self.failed == self.items.len())?;
         Some(batch::with_items(error, &self.items))
     }
 }
@@ -359,14 +360,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stale_receipts_are_named_and_the_others_counted() {
+    fn stale_receipt_error_lists_stale_receipts_and_counts_successes() {
         let queue = Name::parse("queue", "mails").unwrap();
         let receipts: Vec<_> =
             (0..31).map(|at| Receipt::parse(&format!("job-{at}:{at}")).unwrap()).collect();
         let fault = |verb, stale: usize, done: usize| {
             let result = |at| if at < stale { Settled::Stale } else { Settled::Done };
             let results: Vec<_> = receipts.iter().zip((0..stale + done).map(result)).collect();
-            QueueReceiptList::of(&queue, verb, &results).stale().map(Error::into_fault)
+            QueueReceiptList::of(&queue, verb, &results).stale_receipts_error().map(Error::into_fault)
         };
         assert_eq!(fault("ack", 0, 2), None);
         let one = fault("ack", 1, 0).unwrap();

@@ -88,7 +88,7 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// The counts out of all that is known of a queue.
+    /// Extracts the job counts from the statistics of a queue.
     pub fn of(stats: &core::Stats) -> Self {
         let core::Stats { ready, delayed, leased, dead, oldest_ms, bytes, .. } = *stats;
         let queue = stats.queue.to_string();
@@ -116,9 +116,9 @@ struct Totals {
 /// Jobs per second since the previous sample.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Rate {
-    /// Jobs that were pushed.
+    /// Jobs pushed per second.
     pub pushed: f64,
-    /// Jobs that were acknowledged.
+    /// Jobs acknowledged per second.
     pub acked: f64,
 }
 
@@ -148,7 +148,7 @@ pub(super) fn with_rates(table: Table, document: &Document, has_rates: bool) -> 
     if has_rates { table.beside(Table::of(document.records(), columns)) } else { table }
 }
 
-/// Whether a queue is open, or why it is paused.
+/// Returns a table cell that shows whether a queue is open or paused, and the reason for a pause.
 pub fn state_cell(paused: Option<&str>) -> Cell {
     match paused {
         Some("") => Cell::State("paused".to_owned(), Severity::Bad),
@@ -186,7 +186,8 @@ impl QueueStats {
         Ok(self)
     }
 
-    /// The document of a queue; with rates if it is printed repeatedly.
+    /// Builds the answer from the statistics of a queue. `rates` is given when the statistics are
+    /// printed repeatedly.
     pub fn of(reply: &QueryReply<core::Stats>, rates: Option<&Rates>) -> Self {
         let QueryReply { found: stats, owner, store } = reply;
         Self {
@@ -359,7 +360,8 @@ struct SeenFence {
 }
 
 impl Queue {
-    /// The document of a queue; without details if the format of the cluster has none.
+    /// Builds the answer from the statistics and details of a queue. `details` is `None` if the
+    /// cluster's format does not support them.
     pub fn of(reply: &QueryReply<core::Stats>, details: Option<&core::QueueDetails>) -> Self {
         let settings = details.map(|details| details.settings.unwrap_or_default());
         let limits = LimitFields::of(&reply.found.limits, settings.as_ref());

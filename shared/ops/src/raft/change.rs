@@ -12,7 +12,7 @@ use crate::view::View;
 use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, Served, human};
 
 const COLUMNS: &str = "NODE:node,RESULT:message,SERVED BY:served_by,ROLE:role";
-/// A node whose syncs take this long loses an election to one with a fast disk.
+/// A node whose fsync takes at least this long loses elections to nodes with fast disks.
 const SLOW_SYNC_US: u64 = 200_000;
 
 /// Transfer leadership to a node
@@ -32,7 +32,7 @@ impl Operation for Transfer {
 
     async fn run(self, backend: &dyn Backend) -> Result<RaftTransfer> {
         let request = AdminRequest::RaftTransfer { to: self.node.clone() };
-        Ok(RaftTransfer { change: change(backend, request, self.node, self.of).await? })
+        Ok(RaftTransfer { change: apply_to_groups(backend, request, self.node, self.of).await? })
     }
 }
 
@@ -69,7 +69,7 @@ impl Operation for Replace {
 
     async fn run(self, backend: &dyn Backend) -> Result<RaftReplacement> {
         let request = AdminRequest::RaftReplace { node: self.node.clone() };
-        Ok(RaftReplacement { change: change(backend, request, self.node, self.of).await? })
+        Ok(RaftReplacement { change: apply_to_groups(backend, request, self.node, self.of).await? })
     }
 }
 
@@ -120,7 +120,7 @@ async fn refuse_slow_target(backend: &dyn Backend, role: Role, node: &str) -> Re
     Err(Error::new(Code::Unavailable, text).hint("choose another node, or repair its disk first"))
 }
 
-async fn change(
+async fn apply_to_groups(
     backend: &dyn Backend,
     request: AdminRequest,
     node: String,
@@ -132,7 +132,7 @@ async fn change(
         Vec::new()
     };
     if groups.is_empty() {
-        groups.push(group_route::of_node(&node, of.role(), backend).await?);
+        groups.push(group_route::route_to_group_of_node(&node, of.role(), backend).await?);
     }
     let mut done = Vec::new();
     let mut served_by = String::new();

@@ -1,7 +1,7 @@
 //! Finds the node of a Raft group that a request goes to: the leader, if there is one.
 //!
-//! Questions about all nodes can go to any endpoint. Requests that read or change the state of one
-//! group must reach a node of that group, and not another node that answered first.
+//! Queries about all nodes can go to any endpoint. Requests that read or change the state of one
+//! group must reach a node of that group, not whichever node answers first.
 
 use dsync_core::Code;
 use dsync_core::node::Role;
@@ -14,18 +14,19 @@ use crate::{Backend, Error, Result};
 /// A group, and the connection to one of its nodes.
 #[derive(Debug)]
 pub struct GroupRoute {
-    /// The role of its nodes.
+    /// The role of the group's nodes.
     pub role: Role,
-    /// To the leader, or else to any of its nodes.
+    /// The route to the leader, or to any reachable node of the group if there is no leader.
     pub route: NodeRoute,
 }
 
-/// The group of this role; without a role that of the lock nodes, or else of the queue nodes.
+/// Returns the route to the Raft group of `role`. Without a role, uses the first Raft group that
+/// exists, in the order lock, queue, cache.
 ///
 /// # Errors
 /// `WrongRole`: the nodes have no Raft group. `Unavailable`: none of its nodes answers.
 pub async fn of(role: Option<Role>, backend: &dyn Backend) -> Result<GroupRoute> {
-    place(&group::group(backend, role).await?, backend)
+    route_to_group(&group::group(backend, role).await?, backend)
 }
 
 /// Returns a route to every Raft group if any node has all roles, because a change to such a node
@@ -40,14 +41,14 @@ pub async fn all_groups_if_colocated(backend: &dyn Backend) -> Result<Vec<GroupR
         return Ok(Vec::new());
     }
     let groups = group::groups(backend, None).await?;
-    groups.iter().filter(|group| !group.elsewhere).map(|group| place(group, backend)).collect()
+    groups.iter().filter(|group| !group.elsewhere).map(|group| route_to_group(group, backend)).collect()
 }
 
-/// The group that a node belongs to.
+/// Returns the route to the Raft group that `node` belongs to.
 ///
 /// # Errors
 /// Those of [`of`]. `InvalidArgument`: `named` is another role.
-pub(super) async fn of_node(
+pub(super) async fn route_to_group_of_node(
     node: &str,
     named: Option<Role>,
     backend: &dyn Backend,
@@ -59,9 +60,9 @@ pub(super) async fn of_node(
         named,
         &backend.spell("role"),
     )?;
-    let Some(role) = role else { return place(group::main(&groups)?, backend) };
+    let Some(role) = role else { return route_to_group(group::first_raft_group(&groups)?, backend) };
     match groups.into_iter().find(|group| group.role == role) {
-        Some(found) => place(group::main(&[found])?, backend),
+        Some(found) => route_to_group(group::first_raft_group(&[found])?, backend),
         None => of(Some(role), backend).await,
     }
 }
@@ -70,7 +71,7 @@ pub(super) async fn of_node(
 ///
 /// # Errors
 /// `InvalidArgument`: it has another one.
-pub(super) async fn is_of(node: &str, named: Option<Role>, backend: &dyn Backend) -> Result<()> {
+pub(super) async fn check_node_role(node: &str, named: Option<Role>, backend: &dyn Backend) -> Result<()> {
     if named.is_some() {
         let groups = group::groups(backend, None).await?;
         agreed(
@@ -89,12 +90,13 @@ fn role_of_node(groups: &[Group], node: &str, named: Option<Role>) -> Option<Rol
     roles.clone().find(|role| Some(*role) == named).or_else(|| roles.next())
 }
 
-fn place(group: &Group, backend: &dyn Backend) -> Result<GroupRoute> {
-    Ok(GroupRoute { role: group.role, route: backend.route_to(chosen(group)?) })
+fn route_to_group(group: &Group, backend: &dyn Backend) -> Result<GroupRoute> {
+    Ok(GroupRoute { role: group.role, route: backend.route_to(choose_target_node(group)?) })
 }
 
-/// The leader; without a leader any node, which then reports that. Pure.
-fn chosen(group: &Group) -> Result<&NodeRef> {
+/// Chooses the node to send a request to: the leader, or else any reachable node, which will then
+/// report that there is no leader.
+fn choose_target_node(group: &Group) -> Result<&NodeRef> {
     let leader = verdict::leader(group);
     let name = leader.as_ref().ok().map(|status| status.node.as_str());
     let answering = || group.replies.iter().filter(|one| one.answer.is_ok());
@@ -117,7 +119,8 @@ fn chosen(group: &Group) -> Result<&NodeRef> {
     }
 }
 
-/// The role, if the known one and the one that the caller named in `parameter` are the same. Pure.
+/// Returns the node's known role, or else the role that the caller named in `parameter`. Fails if
+/// the two differ.
 pub fn agreed(
     what: &str,
     known: Option<Role>,
@@ -146,14 +149,14 @@ mod tests {
     fn reply(node: &str, leads: bool) -> NodeReply<RaftStatus> {
         let (state, ack) = if leads { ("leader", Some(5)) } else { ("follower", None) };
         let status = RaftStatus { state: state.to_owned(), quorum_ack_age_ms: ack, ..status(node) };
-        NodeReply { known: known(node), answer: Ok(status) }
+        NodeReply { known: node_ref(node), answer: Ok(status) }
     }
 
-    fn silent(node: &str) -> NodeReply<RaftStatus> {
-        NodeReply { known: known(node), answer: Err(Fault::unavailable("connection refused")) }
+    fn unreachable_reply(node: &str) -> NodeReply<RaftStatus> {
+        NodeReply { known: node_ref(node), answer: Err(Fault::unavailable("connection refused")) }
     }
 
-    fn known(node: &str) -> NodeRef {
+    fn node_ref(node: &str) -> NodeRef {
         let address = format!("{node}:9001");
         NodeRef { node: Some(node.to_owned()), role: Some(Role::Queue), address }
     }
@@ -163,19 +166,19 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_is_asked_or_anyone_that_answers() {
-        let led = group(vec![silent("a"), reply("b", false), reply("c", true)]);
-        assert_eq!(chosen(&led).unwrap().label(), "c");
-        let leaderless = group(vec![silent("a"), reply("b", false)]);
-        assert_eq!(chosen(&leaderless).unwrap().label(), "b");
-        let down = chosen(&group(vec![silent("a")])).unwrap_err();
+    fn requests_go_to_the_leader_or_else_to_any_reachable_node() {
+        let led = group(vec![unreachable_reply("a"), reply("b", false), reply("c", true)]);
+        assert_eq!(choose_target_node(&led).unwrap().label(), "c");
+        let leaderless = group(vec![unreachable_reply("a"), reply("b", false)]);
+        assert_eq!(choose_target_node(&leaderless).unwrap().label(), "b");
+        let down = choose_target_node(&group(vec![unreachable_reply("a")])).unwrap_err();
         assert!(down.fault.message.contains("0 of 1 queue nodes answered"), "{down:?}");
-        let unknown = chosen(&group(Vec::new())).unwrap_err();
+        let unknown = choose_target_node(&group(Vec::new())).unwrap_err();
         assert!(unknown.fault.message.contains("no queue node is known"), "{unknown:?}");
     }
 
     #[test]
-    fn a_role_that_is_not_the_one_of_the_node_is_refused() {
+    fn role_parameter_that_contradicts_the_node_is_rejected() {
         let lock = Some(Role::Lock);
         let queue = Some(Role::Queue);
         assert_eq!(agreed("a is", queue, None, "--role").unwrap(), queue);

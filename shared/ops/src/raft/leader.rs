@@ -81,7 +81,7 @@ pub(super) struct RaftMember {
 }
 
 impl RaftLeadership {
-    fn of(role: Role, leader: &RaftStatus) -> Self {
+    fn from_status(role: Role, leader: &RaftStatus) -> Self {
         let node = leader.node.clone();
         let address = leader.address.clone();
         Self {
@@ -94,9 +94,9 @@ impl RaftLeadership {
 }
 
 impl RaftLeader {
-    /// The document of these groups; an error if the first that has Raft has no leader.
+    /// Builds the answer from the groups. Fails if the first group that uses Raft has no leader.
     pub fn of(groups: &[Group]) -> Result<Self> {
-        let first = group::main(groups)?;
+        let first = group::first_raft_group(groups)?;
         let leader = verdict::leader(first).map_err(|why| {
             Error::new(Code::Unavailable, why)
                 .hint(
@@ -106,12 +106,12 @@ impl RaftLeader {
                 .retryable()
         })?;
         let of_group = |group: &Group| match verdict::led(group) {
-            Ok(leader) => RaftGroupLeader::Led(RaftLeadership::of(group.role, leader)),
+            Ok(leader) => RaftGroupLeader::Led(RaftLeadership::from_status(group.role, leader)),
             Err(error) => {
                 RaftGroupLeader::Leaderless { role: group.role.as_str(), leader: (), error }
             }
         };
-        let first = RaftLeadership::of(first.role, leader);
+        let first = RaftLeadership::from_status(first.role, leader);
         Ok(Self { first, groups: groups.iter().map(of_group).collect() })
     }
 }

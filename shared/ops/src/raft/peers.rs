@@ -37,22 +37,24 @@ impl Operation for Peers {
 /// One peer, reachable or not.
 #[derive(Debug, Clone)]
 pub struct Peer<'a> {
-    /// NODE_ID, or its address while that is all there is.
+    /// The peer's NODE_ID, or its address if the name is unknown.
     pub node: &'a str,
-    /// Its status, if it answered.
+    /// The peer's Raft status, if it answered.
     pub status: Option<&'a RaftStatus>,
-    /// Number of entries by which its log is shorter than the longest.
+    /// Number of entries by which the peer's log is shorter than the longest log in the group.
     pub lag: Option<u64>,
     role: Role,
     address: &'a str,
     id: Option<RaftId>,
     voter: bool,
-    /// It answers, and under the id that votes: a node that lost its data comes back under another.
+    /// Whether the peer answered and, if its name is a voter's, has that voter's Raft id. A node
+    /// that lost its data comes back with a different id.
     up: bool,
     error: Option<String>,
 }
 
-/// The peers of a group, with what the others know of the silent ones.
+/// Returns the peers of a group. Details of unreachable peers are taken from the replies of the
+/// others.
 pub fn peers_of<'a>(group: &'a Group) -> Vec<Peer<'a>> {
     if group.elsewhere {
         return Vec::new();
@@ -84,7 +86,7 @@ pub fn peers_of<'a>(group: &'a Group) -> Vec<Peer<'a>> {
         }
     };
     let mut rows: Vec<_> = replies.iter().map(peer).collect();
-    // Of two processes with one name, only one votes.
+    // If two processes have the same name, only the one with the voter's Raft id is a voter.
     let up: Vec<&str> = rows.iter().filter(|row| row.up).map(|row| row.node).collect();
     for row in rows.iter_mut().filter(|row| !row.up && up.contains(&row.node)) {
         row.voter = false;
@@ -92,8 +94,8 @@ pub fn peers_of<'a>(group: &'a Group) -> Vec<Peer<'a>> {
     rows
 }
 
-/// Processes that have the name of a running voter.
-fn twins<'a>(rows: &'a [Peer<'_>]) -> impl Iterator<Item = String> + 'a {
+/// Returns a warning for each non-voting process that has the same name as a voter.
+fn duplicate_name_warnings<'a>(rows: &'a [Peer<'_>]) -> impl Iterator<Item = String> + 'a {
     let is_twin = |row: &&Peer<'_>| {
         !row.voter
             && rows.iter().any(|one| one.voter && (one.role, one.node) == (row.role, row.node))
@@ -107,8 +109,8 @@ fn twins<'a>(rows: &'a [Peer<'_>]) -> impl Iterator<Item = String> + 'a {
     })
 }
 
-/// How many voters of a group are down, and how many more may fail.
-fn line(group: &Group, one_of_several: bool) -> String {
+/// Returns a sentence that says how many voters of a group are down, and how many more may fail.
+fn describe_group_health(group: &Group, one_of_several: bool) -> String {
     if group.elsewhere {
         return format!("{}.", group::no_raft_text(group.role));
     }
@@ -124,7 +126,7 @@ fn line(group: &Group, one_of_several: bool) -> String {
     let rows = peers_of(group);
     let voters = rows.iter().filter(|row| row.voter).count();
     let led = verdict::leader(group).is_ok();
-    let counts = |row: &&Peer<'_>| row.up && (!led || row.status.is_some_and(verdict::follows));
+    let counts = |row: &&Peer<'_>| row.up && (!led || row.status.is_some_and(verdict::is_in_contact_with_leader));
     let up = rows.iter().filter(|row| row.voter).filter(counts).count();
     let summary = verdict::summary(voters, voters - up, led);
     if one_of_several { format!("{}: {summary}", group.role) } else { summary }
@@ -174,7 +176,7 @@ struct RaftPeer {
 }
 
 impl RaftPeer {
-    fn of(peer: Peer<'_>) -> Self {
+    fn from_peer(peer: Peer<'_>) -> Self {
         let status = peer.status;
         Self {
             id: peer.id.map(Long),
@@ -204,8 +206,9 @@ impl RaftPeer {
         Cell::State(self.state.clone(), severity)
     }
 
-    /// For a leader its quorum, for a follower its leader, and otherwise why it does not answer.
-    fn last_heard(&self) -> String {
+    /// Returns the text of the LAST CONTACT column: the time since a leader heard from a quorum,
+    /// the time since a follower heard from its leader, or why the peer did not answer.
+    fn last_contact_text(&self) -> String {
         if self.state == "leader" {
             let quorum = |age| format!("quorum {}", human::ms(age));
             return self.quorum_ack_age_ms.map_or_else(|| "no quorum yet".to_owned(), quorum);
@@ -216,13 +219,13 @@ impl RaftPeer {
 }
 
 impl RaftPeers {
-    /// The document of these groups; an error if none of them has Raft.
+    /// Builds the answer from the groups. Fails if none of them uses Raft.
     pub fn of(groups: &[Group]) -> Result<Self> {
-        group::main(groups)?;
+        group::first_raft_group(groups)?;
         let rows: Vec<_> = groups.iter().flat_map(peers_of).collect();
-        let lines = groups.iter().map(|group| line(group, groups.len() > 1));
-        let notes = lines.chain(twins(&rows)).collect();
-        Ok(Self { items: rows.into_iter().map(RaftPeer::of).collect(), notes })
+        let lines = groups.iter().map(|group| describe_group_health(group, groups.len() > 1));
+        let notes = lines.chain(duplicate_name_warnings(&rows)).collect();
+        Ok(Self { items: rows.into_iter().map(RaftPeer::from_peer).collect(), notes })
     }
 }
 
@@ -236,7 +239,7 @@ impl Answer for RaftPeers {
                        COMMITTED:committed,APPLIED:applied,LAG:lag,LAST CONTACT,ROLE:role";
         let table = Table::of(document.records(), columns)
             .fill("STATE", self.items.iter().map(RaftPeer::state_cell))
-            .fill("LAST CONTACT", self.items.iter().map(|one| Cell::text(one.last_heard())))
+            .fill("LAST CONTACT", self.items.iter().map(|one| Cell::text(one.last_contact_text())))
             .style_columns("COMMITTED,APPLIED,ADDRESS", Look::Spare);
         self.notes.iter().fold(View::from(document).table(table), View::note).named("node")
     }

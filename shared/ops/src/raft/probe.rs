@@ -11,7 +11,8 @@ use super::{OfRole, group_route};
 use crate::view::{Cell, Table, View};
 use crate::{Answer, Backend, Error, Long, Operation, Parameters, Result, Route, Served, human};
 
-/// Maximum number of writes of one request by HTTP, whose response is due within a fixed time.
+/// Maximum number of writes per HTTP request, because the response must be sent within a fixed
+/// time.
 const COUNT_MAX: u32 = 100;
 
 /// Measure the stages of a write: flushed, acknowledged, committed, applied, replied
@@ -27,7 +28,7 @@ pub struct Probe {
 }
 
 impl Probe {
-    /// Measures this many writes that change nothing, and calls `progress` after each.
+    /// Measures `count` no-op writes, and calls `progress` after each one.
     pub async fn measure(
         &self,
         backend: &dyn Backend,
@@ -104,7 +105,7 @@ struct RaftAcknowledgement {
 }
 
 impl RaftProbe {
-    /// The reply of a leader, which arrived after `replied_us`.
+    /// Builds the timings of one write from the leader's reply, which arrived after `replied_us`.
     pub fn of(role: Role, probe: api::Probe, leader: String, replied_us: u64) -> Self {
         let acked = probe.acked_us.into_iter().map(|(node, us)| RaftAcknowledgement { node, us });
         Self {

@@ -5,7 +5,7 @@ use std::fmt;
 use dsync_core::compat::released_texts;
 use dsync_core::node::Role;
 
-/// What a restore has brought back.
+/// The number and kind of items that were restored from a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Restored {
     /// The role of the nodes.
@@ -15,13 +15,14 @@ pub struct Restored {
 }
 
 impl Restored {
-    /// The answer of a node, for a backup of that log index. It is a text, which clients of every
-    /// release can read.
+    /// Formats a node's reply for restoring the backup with log index `index`. The reply is plain
+    /// text, so that clients of every release can read it.
     pub fn report(self, index: u64) -> String {
         released_texts::format_restore_reply(index, self.count, &self.item_noun())
     }
 
-    /// Reads a [`report`](Self::report); `None` for that of a release that does not count.
+    /// Parses a [`report`](Self::report). Returns `None` if it comes from a release that does not
+    /// include the count.
     pub fn in_report(role: Role, report: &str) -> Option<Self> {
         Some(Self { role, count: released_texts::restored_count(report)? })
     }

@@ -16,7 +16,7 @@ pub struct OfRole {
 }
 
 impl OfRole {
-    /// The role, if the caller named one.
+    /// Returns the role, if the caller specified one.
     pub fn role(self) -> Option<Role> {
         self.role.map(Role::from)
     }

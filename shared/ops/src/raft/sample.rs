@@ -1,9 +1,9 @@
-//! A status for the tests of this crate and of `dsctl` to modify.
+//! A Raft status fixture for the tests of this crate and of `dsctl`.
 
 use dsync::api::{RaftStatus, Replication};
 use dsync_core::node::ClusterId;
 
-/// A follower in a cluster of three nodes.
+/// Returns the status of a follower in a cluster of three nodes.
 pub fn status(node: &str) -> RaftStatus {
     let voter = |n: u64| (format!("node-lock-{n}"), format!("127.0.0.1:800{n}"), n << 32 | 1);
     RaftStatus {

@@ -30,16 +30,16 @@ impl Operation for Status {
 
     async fn run(self, backend: &dyn Backend) -> Result<RaftDetails> {
         let status = match &self.node {
-            Some(node) => of_node(node, self.of.role(), backend).await?,
-            None => of_leader(self.of.role(), backend).await?,
+            Some(node) => fetch_node_status(node, self.of.role(), backend).await?,
+            None => fetch_leader_status(self.of.role(), backend).await?,
         };
         Ok(RaftDetails::of(status))
     }
 }
 
-/// The Raft status of the named node.
-async fn of_node(node: &str, role: Option<Role>, backend: &dyn Backend) -> Result<RaftStatus> {
-    group_route::is_of(node, role, backend).await?;
+/// Fetches the Raft status of the named node.
+async fn fetch_node_status(node: &str, role: Option<Role>, backend: &dyn Backend) -> Result<RaftStatus> {
+    group_route::check_node_role(node, role, backend).await?;
     let route = backend.route_to_named(node)?.with_role(role);
     let served = backend.admin_at(&route, AdminRequest::RaftStatus).await;
     let Served { reply, by } = served.map_err(|error| {
@@ -48,8 +48,8 @@ async fn of_node(node: &str, role: Option<Role>, backend: &dyn Backend) -> Resul
     if let AdminReply::Raft(status) = reply { Ok(*status) } else { Err(Error::unexpected(&by)) }
 }
 
-/// The Raft status of the leader; without a leader, of any node.
-async fn of_leader(role: Option<Role>, backend: &dyn Backend) -> Result<RaftStatus> {
+/// Fetches the Raft status of the leader, or of any reachable node if there is no leader.
+async fn fetch_leader_status(role: Option<Role>, backend: &dyn Backend) -> Result<RaftStatus> {
     let group = group::group(backend, role).await?;
     let why = match verdict::leader(&group) {
         Ok(leader) => return Ok(leader.clone()),
@@ -152,7 +152,7 @@ struct RaftElectionTimeout {
 }
 
 impl RaftDetails {
-    /// The document of a node's reply.
+    /// Builds the answer from the Raft status that a node reported.
     pub fn of(status: RaftStatus) -> Self {
         let member = |(node, address, id): (String, String, RaftId)| RaftMember {
             id: Long(id),

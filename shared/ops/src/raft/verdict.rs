@@ -1,4 +1,4 @@
-//! Decides which node is the leader, and how many more failures the group tolerates. Pure.
+//! Decides which node is the leader, and how many more failures the group tolerates. Does no I/O.
 //!
 //! An isolated node keeps reporting its old leader, and an isolated leader reports itself. So a
 //! node counts as the leader only if it says so itself, in the highest known term, and if a quorum
@@ -9,23 +9,24 @@ use dsync::api::RaftStatus;
 use super::group::{Group, no_raft_text};
 use crate::human;
 
-/// The leader, or a sentence that says why there is none.
+/// Returns the status of the leader, or a sentence that explains why there is none.
 pub fn leader(group: &Group) -> Result<&RaftStatus, String> {
     let replies = &group.replies;
     let answers: Vec<&RaftStatus> =
         replies.iter().filter_map(|one| one.answer.as_ref().ok()).collect();
-    // A node with the data of another cluster counts other terms, and may lead that one.
+    // Consider only the cluster to which most nodes belong. A node with the data of another cluster
+    // has unrelated terms, and may be the leader of that cluster.
     let size = |of: &RaftStatus| answers.iter().filter(|one| one.cluster == of.cluster).count();
     let most = answers.iter().filter(|one| one.cluster.is_some()).map(|one| size(one)).max();
     let own =
         answers.iter().copied().filter(|one| one.cluster.is_none() || Some(size(one)) == most);
     let highest = own.clone().map(|status| status.term).max().unwrap_or(0);
     let claims: Vec<&RaftStatus> = own.filter(|status| status.state == "leader").collect();
-    if let Some(leader) = claims.iter().copied().find(|claim| objection(claim, highest).is_none()) {
+    if let Some(leader) = claims.iter().copied().find(|claim| why_claim_is_invalid(claim, highest).is_none()) {
         return Ok(leader);
     }
     let mut parts: Vec<String> =
-        claims.iter().filter_map(|claim| objection(claim, highest)).collect();
+        claims.iter().filter_map(|claim| why_claim_is_invalid(claim, highest)).collect();
     if answers.len() < replies.len() || claims.is_empty() {
         let answered = answers.len();
         let all = replies.len();
@@ -38,13 +39,15 @@ pub fn leader(group: &Group) -> Result<&RaftStatus, String> {
     Err(format!("no leader; {}", parts.join("; ")))
 }
 
-/// The same for a group that may have no Raft.
+/// Returns the status of the leader, or the reason why there is none. Also handles groups that use
+/// Redis instead of Raft.
 pub fn led(group: &Group) -> Result<&RaftStatus, String> {
     if group.elsewhere { Err(no_raft_text(group.role)) } else { leader(group) }
 }
 
-/// Why a node that claims to be the leader is not counted as one.
-fn objection(claim: &RaftStatus, highest: u64) -> Option<String> {
+/// Returns the reason why a node that claims to be the leader is not counted as one, or `None` if
+/// the claim is valid.
+fn why_claim_is_invalid(claim: &RaftStatus, highest: u64) -> Option<String> {
     let name = &claim.node;
     if claim.term < highest {
         let term = claim.term;
@@ -60,13 +63,15 @@ fn objection(claim: &RaftStatus, highest: u64) -> Option<String> {
     }
 }
 
-/// Whether a node leads, or hears the leader: one that is only up cannot replace another.
-pub(super) fn follows(status: &RaftStatus) -> bool {
+/// Returns whether a node is the leader or has recently heard from it. A node that is running but
+/// cut off from the leader does not help to tolerate a failure.
+pub(super) fn is_in_contact_with_leader(status: &RaftStatus) -> bool {
     let patience = 2 * status.election_timeout_ms.1;
     status.state == "leader" || status.leader_contact_age_ms.is_some_and(|age| age <= patience)
 }
 
-/// The line below the table of peers: what has failed and what may still fail.
+/// Returns the summary below the table of peers: how many voters are down, and how many more may
+/// fail.
 pub fn summary(voters: usize, down: usize, led: bool) -> String {
     let quorum = voters / 2 + 1;
     let up = voters.saturating_sub(down);
@@ -104,31 +109,31 @@ mod tests {
         super::leader(&group).cloned()
     }
 
-    fn known(node: &str) -> NodeRef {
+    fn node_ref(node: &str) -> NodeRef {
         let address = format!("{node}:8001");
         NodeRef { node: Some(node.to_owned()), role: Some(Role::Lock), address }
     }
 
-    fn says(node: &str, state: &str, term: u64, ack: Option<u64>) -> NodeReply<RaftStatus> {
+    fn status_reply(node: &str, state: &str, term: u64, ack: Option<u64>) -> NodeReply<RaftStatus> {
         let status =
             RaftStatus { state: state.to_owned(), term, quorum_ack_age_ms: ack, ..status(node) };
-        NodeReply { known: known(node), answer: Ok(status) }
+        NodeReply { known: node_ref(node), answer: Ok(status) }
     }
 
-    fn down(node: &str) -> NodeReply<RaftStatus> {
+    fn unreachable_reply(node: &str) -> NodeReply<RaftStatus> {
         let fault = Fault::unavailable(format!("{node}:8001: connection refused"));
-        NodeReply { known: known(node), answer: Err(fault) }
+        NodeReply { known: node_ref(node), answer: Err(fault) }
     }
 
     #[test]
-    fn a_leader_with_a_fresh_quorum_in_the_highest_term_counts() {
-        let replies = [says("a", "leader", 3, Some(12)), says("b", "follower", 3, None), down("c")];
+    fn leader_with_a_recent_quorum_in_the_highest_term_is_accepted() {
+        let replies = [status_reply("a", "leader", 3, Some(12)), status_reply("b", "follower", 3, None), unreachable_reply("c")];
         assert_eq!(leader(&replies).unwrap().node, "a");
     }
 
     #[test]
-    fn an_isolated_leader_does_not_count() {
-        let replies = [says("a", "leader", 3, Some(4_600)), down("b"), down("c")];
+    fn isolated_leader_is_rejected() {
+        let replies = [status_reply("a", "leader", 3, Some(4_600)), unreachable_reply("b"), unreachable_reply("c")];
         assert_eq!(
             leader(&replies).unwrap_err(),
             "no leader; a claims to lead, but its last quorum acknowledgement is 4.6 s old; 1 of 3 lock nodes answered; b: connection refused; c: connection refused"
@@ -136,10 +141,10 @@ mod tests {
     }
 
     #[test]
-    fn an_old_term_does_not_count() {
-        let replies = [says("a", "leader", 3, Some(10)), says("b", "leader", 4, Some(10))];
+    fn leader_of_an_old_term_is_rejected() {
+        let replies = [status_reply("a", "leader", 3, Some(10)), status_reply("b", "leader", 4, Some(10))];
         assert_eq!(leader(&replies).unwrap().node, "b");
-        let replies = [says("a", "leader", 3, Some(10)), says("b", "candidate", 4, None)];
+        let replies = [status_reply("a", "leader", 3, Some(10)), status_reply("b", "candidate", 4, None)];
         assert_eq!(
             leader(&replies).unwrap_err(),
             "no leader; a claims to lead term 3, but term 4 has begun"
@@ -147,14 +152,14 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_nobody_acknowledged_does_not_count() {
-        let replies = [says("a", "leader", 3, None)];
+    fn leader_without_a_quorum_acknowledgement_is_rejected() {
+        let replies = [status_reply("a", "leader", 3, None)];
         assert!(leader(&replies).unwrap_err().contains("no quorum has acknowledged it yet"));
         assert_eq!(leader(&[]).unwrap_err(), "no leader; 0 of 0 lock nodes answered");
     }
 
     #[test]
-    fn the_summary_counts_what_may_still_fail() {
+    fn summary_reports_how_many_more_voters_may_fail() {
         let lines: Vec<_> = [
             (3, 0, true),
             (3, 1, true),

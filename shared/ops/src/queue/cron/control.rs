@@ -8,7 +8,8 @@ use dsync_core::schedule::ScheduleChange;
 use super::{QueueScheduleChange, change};
 use crate::{Backend, Operation, Parameters, Result, Route, parse};
 
-/// Declares a verb that takes only the name of a schedule, and sends the change that it is named after.
+/// Declares a verb that takes only a queue and a schedule name, and sends the `ScheduleChange`
+/// variant with the same name as the verb.
 macro_rules! verb {
     ($(#[$attribute:meta])* $verb:ident, $route:literal, $alias:literal) => {
         #[derive(Debug, Args, Parameters)]

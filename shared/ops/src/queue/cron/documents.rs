@@ -1,4 +1,4 @@
-//! Schedules in documents and tables.
+//! The JSON and table representations of schedules.
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{JobId, Submission};
@@ -52,8 +52,8 @@ pub(super) struct ScheduleFields {
     headers: Map<String, Value>,
 }
 
-/// A time as in the ids of the jobs.
-fn time(ms: u64) -> String {
+/// Formats a time as it appears in the ids of scheduled jobs: in UTC, omitting zero milliseconds.
+fn format_schedule_time(ms: u64) -> String {
     human::utc(ms).replace(".000Z", "Z")
 }
 
@@ -73,8 +73,8 @@ impl ScheduleFields {
             missed: view.schedule.missed.as_str(),
             no_overlap: view.schedule.forbids_overlap(),
             paused: view.is_paused,
-            next: view.next_ms.iter().copied().map(time).collect(),
-            last: view.last_ms.map(time),
+            next: view.next_ms.iter().copied().map(format_schedule_time).collect(),
+            last: view.last_ms.map(format_schedule_time),
             problem: view.problem.clone(),
             payload: Payload::of(&job.payload, false),
             priority: job.priority,
@@ -88,7 +88,7 @@ impl ScheduleFields {
         }
     }
 
-    pub(super) fn when(&self) -> Cell {
+    pub(super) fn timing_cell(&self) -> Cell {
         let cron = self.expression.as_ref().zip(self.tz.as_ref());
         let cron = cron.map(|(expression, zone)| format!("{expression} {zone}"));
         Cell::or_none(
@@ -97,15 +97,15 @@ impl ScheduleFields {
         )
     }
 
-    pub(super) fn next(&self) -> Cell {
+    pub(super) fn next_time_cell(&self) -> Cell {
         Cell::or_none(self.next.first(), Cell::text)
     }
 
-    pub(super) fn overlap(&self) -> Cell {
+    pub(super) fn overlap_cell(&self) -> Cell {
         Cell::or_none(self.no_overlap.then_some("never"), Cell::text)
     }
 
-    pub(super) fn state(&self) -> Cell {
+    pub(super) fn state_cell(&self) -> Cell {
         match &self.problem {
             Some(problem) => Cell::text(format!("overdue: {problem}")),
             None => Cell::text(if self.paused { "paused" } else { "active" }),
@@ -157,7 +157,7 @@ impl Answer for QueueScheduleChange {
         }
         let table =
             Table::of(document.records(), "QUEUE:queue,SCHEDULE:schedule,STATUS:status,NEXT")
-                .fill("NEXT", self.fields.iter().map(ScheduleFields::next));
+                .fill("NEXT", self.fields.iter().map(ScheduleFields::next_time_cell));
         let view = View::from(document).table(table).named("schedule");
         if self.fields.is_none() && self.status == ScheduleStatus::Unchanged.as_str() {
             return view.note(format!("there is no schedule {}", self.schedule));

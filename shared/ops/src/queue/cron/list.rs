@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::documents::ScheduleFields;
-use super::{all, page};
+use super::{all, fetch_page};
 use crate::view::{Look, Section, Table, View};
 use crate::{Answer, Backend, Operation, Parameters, Result, Route, parse};
 
@@ -31,7 +31,7 @@ impl Operation for List {
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueScheduleList> {
         let (views, more) = if backend.is_paged() {
-            page(backend, &self.queue, self.after).await?
+            fetch_page(backend, &self.queue, self.after).await?
         } else {
             (all(backend, &self.queue).await?, false)
         };
@@ -71,12 +71,12 @@ impl Answer for QueueScheduleList {
         let all = || self.items.iter().map(|item| &item.fields);
         let table =
             Table::of(document.records(), "SCHEDULE:schedule,WHEN,NEXT,LAST:last,STATE,PAYLOAD")
-                .fill("WHEN", all().map(ScheduleFields::when))
-                .fill("NEXT", all().map(ScheduleFields::next))
-                .fill("STATE", all().map(ScheduleFields::state))
+                .fill("WHEN", all().map(ScheduleFields::timing_cell))
+                .fill("NEXT", all().map(ScheduleFields::next_time_cell))
+                .fill("STATE", all().map(ScheduleFields::state_cell))
                 .fill("PAYLOAD", all().map(|fields| fields.payload.cell()));
         let overlap = Table::of(document.records(), "OVERLAP")
-            .fill("OVERLAP", all().map(ScheduleFields::overlap));
+            .fill("OVERLAP", all().map(ScheduleFields::overlap_cell));
         let wider = table.clone().beside(overlap).style_columns("OVERLAP", Look::IfAny);
         let wider = vec![Section::Table(wider)];
         View::from(document).table(table).with_terminal_sections(wider).named("schedule")

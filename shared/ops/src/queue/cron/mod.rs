@@ -33,7 +33,7 @@ macro_rules! cron_verbs {
     };
 }
 
-async fn ask(
+async fn send_schedule_request(
     backend: &dyn Backend,
     queue: &Name,
     request: ScheduleRequest,
@@ -67,29 +67,30 @@ pub async fn change(
         _ => error,
     };
     let request = ScheduleRequest::Change { name: name.clone(), change };
-    let Served { reply, by } = ask(backend, queue, request).await.map_err(explained)?;
+    let Served { reply, by } = send_schedule_request(backend, queue, request).await.map_err(explained)?;
     let ScheduleReply::Changed { status, schedule } = reply else {
         return Err(Error::unexpected(&by));
     };
     Ok(QueueScheduleChange::of(queue, name, &status, schedule.as_deref()))
 }
 
-/// The schedules after a name, and whether more follow.
-async fn page(
+/// Fetches one page of the schedules whose names sort after `after`, and returns whether more
+/// follow.
+async fn fetch_page(
     backend: &dyn Backend,
     queue: &Name,
     after: Option<JobId>,
 ) -> Result<(Vec<ScheduleView>, bool)> {
-    let Served { reply, by } = ask(backend, queue, ScheduleRequest::List { after }).await?;
+    let Served { reply, by } = send_schedule_request(backend, queue, ScheduleRequest::List { after }).await?;
     let ScheduleReply::Page { items, more } = reply else { return Err(Error::unexpected(&by)) };
     Ok((items, more))
 }
 
-/// All schedules of a queue, sorted by name.
+/// Fetches all schedules of a queue, sorted by name.
 pub async fn all(backend: &dyn Backend, queue: &Name) -> Result<Vec<ScheduleView>> {
     let mut all: Vec<ScheduleView> = Vec::new();
     loop {
-        let (items, more) = page(backend, queue, all.last().map(|one| one.name.clone())).await?;
+        let (items, more) = fetch_page(backend, queue, all.last().map(|one| one.name.clone())).await?;
         all.extend(items);
         if !more {
             return Ok(all);

@@ -10,11 +10,11 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::queue::kind;
-use crate::queue::search::look_through;
+use crate::queue::search::scan_jobs;
 use crate::view::View;
 use crate::{Answer, Backend, Operation, Parameters, Result, Route};
 
-/// A longer word is no code of an error, but an id.
+/// Maximum length of an error code. A longer word that contains digits is treated as an id.
 const CODE_MAX: usize = 10;
 
 /// Group up to 1 000 dead letters by their kind and their last error, oldest first
@@ -37,12 +37,12 @@ impl Operation for Errors {
         let mut groups = BTreeMap::<_, Vec<String>>::new();
         let look = |job: &JobView| {
             groups
-                .entry((kind::job_kind(job), without_numbers(&error_summary_or_cause(job))))
+                .entry((kind::job_kind(job), mask_numbers(&error_summary_or_cause(job))))
                 .or_default()
                 .push(job.id.to_string());
             true
         };
-        let next = look_through(backend, &self.queue, State::Dead, self.skip, false, look).await?;
+        let next = scan_jobs(backend, &self.queue, State::Dead, self.skip, false, look).await?;
         let mut items: Vec<_> = groups
             .into_iter()
             .map(|((job_kind, error), ids)| QueueErrorGroup { job_kind, error, ids })
@@ -62,9 +62,9 @@ pub(super) fn error_summary_or_cause(job: &JobView) -> String {
     }
 }
 
-/// The error with `#` for each word that has a digit, as these differ from job to job. Statuses such as 404 or 550
-/// stay, and so do names and codes such as S3 or ORA-00942.
-pub(super) fn without_numbers(error: &str) -> String {
+/// Replaces each word that contains a digit with `#`, because such words differ from job to job.
+/// Keeps statuses such as 404 or 550, and names and codes such as S3 or ORA-00942.
+pub(super) fn mask_numbers(error: &str) -> String {
     let is_status =
         |word: &str| word.len() == 3 && word.parse().is_ok_and(|n: u16| (400..600).contains(&n));
     let is_code =
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_of_many_languages_are_told_by_what_they_have_in_common() {
+    fn errors_from_various_languages_reduce_to_a_summary_without_numbers() {
         for (error, group) in [
             ("Traceback:\n  File \"a.py\", line 1\nKeyError: order 17\n", "KeyError: order #"),
             ("Error: card declined\n    at pay (shop.js:7:3)", "Error: card declined"),
@@ -127,7 +127,7 @@ mod tests {
             ("\x1b[31mError\x1b[0m: S3 took 2500ms", "Error: S3 took #"),
             ("订单17不存在", "订单#不存在"),
         ] {
-            assert_eq!(without_numbers(&failure::summary(error)), group);
+            assert_eq!(mask_numbers(&failure::summary(error)), group);
         }
     }
 }

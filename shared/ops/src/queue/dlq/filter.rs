@@ -5,9 +5,9 @@ use dsync_core::protocol::name::Name;
 use dsync_core::queue::{JobView, State};
 use dsync_core::work::failure;
 
-use super::errors::{error_summary_or_cause, without_numbers};
+use super::errors::{error_summary_or_cause, mask_numbers};
 use crate::queue::kind;
-use crate::queue::search::{SearchText, look_through};
+use crate::queue::search::{SearchText, scan_jobs};
 use crate::{Backend, Error, Parameters, Result};
 
 /// Conditions that a dead letter must all meet.
@@ -57,7 +57,7 @@ impl Filter {
                 wants_more = !matches(job) || accept(job);
                 wants_more
             };
-            match look_through(backend, queue, State::Dead, skip, self.kind.is_some(), visit)
+            match scan_jobs(backend, queue, State::Dead, skip, self.kind.is_some(), visit)
                 .await?
             {
                 Some(next) if wants_more && !backend.is_paged() => skip = next,
@@ -72,6 +72,6 @@ impl Filter {
 fn has_error(job: &JobView, text: &SearchText) -> bool {
     let error = error_summary_or_cause(job);
     let forms =
-        [without_numbers(&error), error, failure::last_error_summary(job).unwrap_or_default()];
+        [mask_numbers(&error), error, failure::last_error_summary(job).unwrap_or_default()];
     forms.iter().any(|form| text.is_in(&form.to_lowercase()))
 }

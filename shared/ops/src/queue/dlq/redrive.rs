@@ -14,7 +14,8 @@ use crate::{Backend, Call, Error, Operation, Parameters, Result, Route, parse};
 
 /// Maximum number of dead letters in one request.
 const BATCH: u32 = 1_000;
-/// Up to this many are moved one by one, to report which ids are not dead letters.
+/// Up to this many dead letters are moved one at a time, so that the error can say which ids are
+/// not dead letters.
 const ONE_BY_ONE: usize = 100;
 
 /// Put dead letters back into the queue, with their attempts reset
@@ -34,7 +35,7 @@ impl Operation for Redrive {
     type Answer = QueueChange;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueChange> {
-        self.of.take(backend, "redriven", |ids, max| Command::Redrive { ids, max }).await
+        self.of.redrive_or_purge(backend, "redriven", |ids, max| Command::Redrive { ids, max }).await
     }
 }
 
@@ -53,11 +54,12 @@ impl Operation for Purge {
     type Answer = QueueChange;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueChange> {
-        self.of.take(backend, "removed", |ids, max| Command::PurgeDead { ids, max }).await
+        self.of.redrive_or_purge(backend, "removed", |ids, max| Command::PurgeDead { ids, max }).await
     }
 }
 
-/// Makes the command for these ids, or without ids for at most that many of the oldest.
+/// Builds the command for the given ids. With no ids, the command applies to the oldest dead
+/// letters, up to the given number.
 type MakeCommand = fn(Vec<JobId>, u32) -> Command;
 
 /// Some or all dead letters of a queue.
@@ -84,8 +86,9 @@ struct DeadLetters {
 }
 
 impl DeadLetters {
-    /// Moves the named dead letters, or all that exist now. Later ones are not moved.
-    async fn take(
+    /// Redrives or purges the selected dead letters: those that match the filter, those named by
+    /// id, or all that exist now.
+    async fn redrive_or_purge(
         mut self,
         backend: &dyn Backend,
         action: &'static str,
@@ -126,7 +129,7 @@ impl DeadLetters {
         let mut moved = 0;
         let mut missed = Vec::new();
         for ids in self.ids.chunks(size) {
-            let some = step(backend, &self.queue, command(ids.to_vec(), BATCH), 0).await?;
+            let some = send_move_command(backend, &self.queue, command(ids.to_vec(), BATCH), 0).await?;
             moved += some;
             if size == 1 && some == 0 {
                 missed.extend(ids.first());
@@ -136,7 +139,7 @@ impl DeadLetters {
         let failed = u64::try_from(self.ids.len()).unwrap_or(u64::MAX).saturating_sub(moved);
         answer.failed = Some(failed);
         if failed > 0 {
-            answer.missing = Some(self.missing(action, moved, &missed));
+            answer.missing = Some(self.missing_ids_error(action, moved, &missed));
         }
         Ok(answer)
     }
@@ -161,11 +164,11 @@ impl DeadLetters {
         };
         let next = self.filter.scan(backend, &self.queue, self.skip, accept).await?;
         if ids.is_empty() {
-            check_right(backend, &self.queue, command).await?;
+            check_permission(backend, &self.queue, command).await?;
         }
         let mut moved = 0;
         for batch in ids.chunks(BATCH_MAX) {
-            moved += step(backend, &self.queue, command(batch.to_vec(), BATCH), 0).await?;
+            moved += send_move_command(backend, &self.queue, command(batch.to_vec(), BATCH), 0).await?;
         }
         let mut answer = QueueChange::of(&self.queue, action, moved);
         // The matches have left the list, so the remaining dead letters have moved forward.
@@ -174,8 +177,9 @@ impl DeadLetters {
         Ok(answer)
     }
 
-    /// The error if some ids were not dead letters; `missed` lists them if they are known.
-    fn missing(&self, action: &str, moved: u64, missed: &[&JobId]) -> Error {
+    /// Returns the error for ids that were not dead letters. `missed` lists those ids if they are
+    /// known.
+    fn missing_ids_error(&self, action: &str, moved: u64, missed: &[&JobId]) -> Error {
         let queue = &self.queue;
         let names =
             |ids: &[&JobId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
@@ -201,9 +205,11 @@ impl DeadLetters {
     }
 }
 
-/// Moves as many of the oldest dead letters as there were `before`. Under an id of the caller the commands
-/// must not depend on that number, or a retry would be another request: then the last one may also move
-/// letters that have come since.
+/// Moves the oldest dead letters, up to the number that existed in `before`.
+///
+/// If the caller chose the request id, the commands must not depend on that number, or a retry
+/// would be a different request. In that case the last command may also move dead letters that
+/// arrived later.
 async fn move_oldest(backend: &dyn Backend, before: &Stats, command: MakeCommand) -> Result<u64> {
     let is_chosen = backend.has_chosen_id();
     let gone = |stats: &Stats| stats.totals.redriven + stats.totals.purged;
@@ -213,16 +219,17 @@ async fn move_oldest(backend: &dyn Backend, before: &Stats, command: MakeCommand
         let max = if is_chosen || backend.is_paged() { BATCH } else { left.min(BATCH) };
         if max == 0 {
             if number == 0 {
-                check_right(backend, &before.queue, command).await?;
+                check_permission(backend, &before.queue, command).await?;
             }
             break;
         }
-        let some = step(backend, &before.queue, command(Vec::new(), max), number).await?;
+        let some = send_move_command(backend, &before.queue, command(Vec::new(), max), number).await?;
         moved += some;
         if some == 0 || backend.is_paged() || is_chosen && some < u64::from(max) {
             break;
         }
-        // The answers to a retry count letters that were gone before.
+        // On a retry, the stored replies count dead letters that were already moved, so use the
+        // queue's totals to decide when to stop.
         if is_chosen
             && gone(&get(backend, &before.queue).await?.found) >= gone(before) + before.dead.max(1)
         {
@@ -232,15 +239,18 @@ async fn move_oldest(backend: &dyn Backend, before: &Stats, command: MakeCommand
     Ok(moved)
 }
 
-/// Sends the command for an id that no job has. Only the node knows the caller's role, so without
-/// this a caller who may not change dead letters would succeed whenever there are none to change.
-async fn check_right(backend: &dyn Backend, queue: &Name, command: MakeCommand) -> Result<()> {
+/// Checks the caller's permission by sending the command for an id that no job has.
+///
+/// Only the node knows the caller's role, so otherwise an unauthorized caller would succeed
+/// whenever there is nothing to change.
+async fn check_permission(backend: &dyn Backend, queue: &Name, command: MakeCommand) -> Result<()> {
     let unused = JobId::parse(&format!("unused-{:032x}", backend.request_id()))?;
-    step(backend, queue, command(vec![unused], 1), 0).await.map(drop)
+    send_move_command(backend, queue, command(vec![unused], 1), 0).await.map(drop)
 }
 
-/// Sends one command. Equal commands of a run have different numbers.
-async fn step(backend: &dyn Backend, queue: &Name, command: Command, number: u128) -> Result<u64> {
+/// Sends one command and returns the number of moved jobs. `number` gives otherwise identical
+/// commands of one run different request ids.
+async fn send_move_command(backend: &dyn Backend, queue: &Name, command: Command, number: u128) -> Result<u64> {
     backend.renew_time();
     let call = Call::with_id(backend.request_id() ^ (number << 96));
     execute_as(backend, queue, command, call, None).await?.moved()
@@ -251,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn which_were_moved_and_which_were_not_is_said() {
+    fn missing_ids_error_lists_the_moved_and_the_missing_ids() {
         let parsed = |ids: &[&str]| ids.iter().map(|id| JobId::parse(id).unwrap()).collect();
         let said = |ids: &[&str], missed: &[&str]| {
             let queue = Name::parse("queue", "q").unwrap();
@@ -259,7 +269,7 @@ mod tests {
             let missed: Vec<JobId> = parsed(missed);
             let letters =
                 DeadLetters { queue, ids: parsed(ids), all: false, filter: Filter::NONE, skip: 0 };
-            letters.missing("redriven", moved, &missed.iter().collect::<Vec<_>>()).into_fault()
+            letters.missing_ids_error("redriven", moved, &missed.iter().collect::<Vec<_>>()).into_fault()
         };
         let some = said(&["a", "j1", "zz"], &["j1"]);
         assert_eq!(some.message, "q: a, zz were redriven; j1 is not a dead letter");

@@ -68,12 +68,13 @@ impl Operation for Reschedule {
     type Answer = QueueJobChange;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueJobChange> {
-        let Some((delay_ms, at_ms)) = self.due.given()? else {
+        let Some((delay_ms, at_ms)) = self.due.delay_and_due_time()? else {
             let delay = backend.spell("delay");
             let at = backend.spell("at");
             return Err(Error::usage(format!("give {delay} or {at}")));
         };
-        // A delay that stands in for an instant would make each repetition another request.
+        // Omit a delay that was computed from an absolute time. It changes with every retry, which
+        // would make the retry a different request.
         let delay_ms = if at_ms.is_some() { 0 } else { delay_ms };
         self.job.change(backend, JobChange::Reschedule { delay_ms, at_ms }).await
     }
@@ -129,7 +130,7 @@ impl NamedJob {
             return Err(Error::new(Code::NotFound, text).with("state", state.into()));
         };
         if !is_changed {
-            let text = format!("{queue}: job {id} is {}: {}", state.as_str(), rule(&change, state));
+            let text = format!("{queue}: job {id} is {}: {}", state.as_str(), refusal_reason(&change, state));
             let error = Error::new(Code::Conflict, text).because(Reason::WrongState);
             return Err(error.with("state", state.as_str().into()));
         }
@@ -143,8 +144,8 @@ impl NamedJob {
     }
 }
 
-/// Why a change is not possible in a state.
-const fn rule(change: &JobChange, state: State) -> &'static str {
+/// Returns the reason why `change` is not allowed for a job in `state`.
+const fn refusal_reason(change: &JobChange, state: State) -> &'static str {
     match (change, state) {
         (JobChange::ForceRelease { .. }, State::Leased) => {
             "the current delivery has a different receipt"

@@ -5,7 +5,7 @@ mod show;
 mod status;
 
 pub use change::{Cancel, ForceRelease, QueueJobChange, Reschedule, Run};
-pub(super) use show::{Generation, send_lookup, until_ended};
+pub(super) use show::{Generation, send_lookup, wait_until_ended};
 pub use show::{QueueJobEnd, Show, Wait};
 pub use status::QueueJobStatus;
 

@@ -20,7 +20,7 @@ use crate::queue::service::{query, report};
 use crate::view::View;
 use crate::{Answer, Backend, Error, Operation, Parameters, Result, Route, Verdict, parse};
 
-/// The pause between two lookups of a wait doubles from the first to the longest.
+/// The initial pause between lookups while waiting for a job. It doubles up to `LONGEST_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
@@ -112,7 +112,7 @@ impl Operation for Wait {
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueJobEnd> {
         let NamedJob { queue, id } = self.job.resolve(backend).await?;
-        let job = until_ended(backend, &queue, &id, self.generation, self.wait).await?;
+        let job = wait_until_ended(backend, &queue, &id, self.generation, self.wait).await?;
         Ok(QueueJobEnd { job })
     }
 }
@@ -141,7 +141,7 @@ impl Answer for QueueJobEnd {
     }
 }
 
-/// What a queue knows of a job; an error if that is nothing.
+/// Fetches the status of a job. Fails if the queue has no record of it.
 pub(super) async fn status(
     backend: &dyn Backend,
     queue: &Name,
@@ -178,8 +178,9 @@ fn status_from_lookup(queue: &Name, id: &JobId, found: JobLookup) -> Result<Queu
     }
 }
 
-/// The job when it has ended, or as it is after `wait`. A failover does not end the wait.
-pub(in crate::queue) async fn until_ended(
+/// Polls until the job ends or `wait` elapses, and returns its status. Retryable errors, such as
+/// those during a failover, do not end the wait.
+pub(in crate::queue) async fn wait_until_ended(
     backend: &dyn Backend,
     queue: &Name,
     id: &JobId,

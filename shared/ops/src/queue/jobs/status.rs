@@ -1,4 +1,4 @@
-//! The document of one job, before and after its end.
+//! The status of a job, both while it is in its queue and after it has ended.
 
 use dsync_core::Code;
 use dsync_core::protocol::name::Name;
@@ -14,7 +14,7 @@ use crate::{Answer, Error, Reason, human};
 
 /// The full status of a job.
 #[derive(Debug, Serialize, JsonSchema)]
-// A push has it as a field, without the version and kind of the document with this name.
+// The schema needs its own name, because a push embeds this type without `apiVersion` and `kind`.
 #[schemars(rename = "JobStatus")]
 pub struct QueueJobStatus {
     /// Name of the queue.
@@ -79,7 +79,7 @@ struct End {
 }
 
 impl QueueJobStatus {
-    /// The document of a job that is in its queue.
+    /// Builds the status of a job that is still in its queue.
     pub fn present(queue: &Name, job: &JobDetails) -> Self {
         let present = Present {
             facts: JobFacts::detailed(job),
@@ -108,7 +108,7 @@ impl QueueJobStatus {
         }
     }
 
-    /// The document of a job that is done or cancelled.
+    /// Builds the status of a job that is done or cancelled.
     pub fn ended(queue: &Name, id: &JobId, end: JobEnd) -> Self {
         let (result, result_base64) =
             match end.result.as_ref().map(|all| text_or_base64(&all.0, false)) {
@@ -130,7 +130,7 @@ impl QueueJobStatus {
         }
     }
 
-    /// Its result; empty if it has none.
+    /// Returns the result of the job, or an empty slice if it has none.
     pub fn result(&self) -> &[u8] {
         self.ended.as_ref().map_or(&[], |ended| &ended.bytes)
     }
@@ -139,7 +139,8 @@ impl QueueJobStatus {
         self.ended.is_some() || self.state == "dead"
     }
 
-    /// The error for a caller that has waited for the job.
+    /// Returns the error to report to a caller that waited for the job, or `None` if the job is
+    /// done.
     pub fn why_not_done(&self) -> Option<Error> {
         let Self { queue, id, state, .. } = self;
         let error = |code, what: &str| Error::new(code, format!("{queue}: job {id} {what}"));
@@ -147,7 +148,7 @@ impl QueueJobStatus {
             ("done", _) => return None,
             (_, None) => error(Code::Conflict, "was cancelled").because(Reason::JobCancelled),
             ("dead", Some(job)) => {
-                error(Code::Conflict, &format!("is a dead letter: {}", job.facts.why_dead()))
+                error(Code::Conflict, &format!("is a dead letter: {}", job.facts.cause_and_last_error()))
                     .because(Reason::JobDead)
                     .hint("`dsctl queue dlq redrive QUEUE ID` runs it again")
             }
@@ -170,14 +171,14 @@ impl Present {
             ("time limit", self.time_limit_ms.map(Cell::Ms)),
             ("expires in", self.ttl_left_ms.map(Cell::Ms)),
         ];
-        self.facts.fields(known(fields))
+        self.facts.fields(non_empty_fields(fields))
     }
 }
 
 impl End {
     fn fields(&self) -> Vec<(&'static str, Cell)> {
         let result = Cell::text_or_base64(self.result.as_deref(), self.result_base64.as_deref());
-        known([
+        non_empty_fields([
             ("ended ago", self.ended_ms_ago.map(Cell::Ms)),
             ("kept for", self.kept_ms.map(Cell::Ms)),
             ("result", Some(result)),
@@ -185,7 +186,7 @@ impl End {
     }
 }
 
-fn known<const N: usize>(fields: [(&'static str, Option<Cell>); N]) -> Vec<(&'static str, Cell)> {
+fn non_empty_fields<const N: usize>(fields: [(&'static str, Option<Cell>); N]) -> Vec<(&'static str, Cell)> {
     fields.into_iter().filter_map(|(name, cell)| Some((name, cell?))).collect()
 }
 
