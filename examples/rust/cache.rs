@@ -1,4 +1,4 @@
-//! Sets a key, reads it at another node, counts, and changes only what it has read:
+//! Sets a key, reads it through another node, updates it conditionally, and increments a counter:
 //!
 //! ```text
 //! cargo run -p dsync --example cache -- 127.0.0.1:7001 127.0.0.1:7002
@@ -21,27 +21,29 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let set = Set::new("ada").ttl(Duration::from_secs(60)).tag("examples")?;
     let changed = here.set("example/user", &set).await?;
     println!("set at {}: version {}", changed.served_by, changed.version);
-    // Whatever node is asked: the acknowledged value, or a newer one.
+    // Every node returns the acknowledged value, or a newer one.
     let read = there.get("example/user").await?;
-    tell(&read);
-    tell(&there.get("example/user").await?);
+    print_read(&read);
+    print_read(&there.get("example/user").await?);
 
-    // Nobody else's change is overwritten.
+    // The version condition keeps this write from overwriting another client's change.
     match here.set("example/user", Set::new("bob").if_version(read.version)).await {
         Ok(changed) => println!("changed: version {}", changed.version),
         Err(CacheError::Unmet { version, .. }) => println!("somebody was faster: {version:?}"),
         Err(other) => return Err(other.into()),
     }
-    tell(&there.get("example/user").await?);
+    print_read(&there.get("example/user").await?);
 
-    println!("visits: {}", count(&here, "example/visits").await?);
+    println!("visits: {}", increment_with_retry(&here, "example/visits").await?);
     println!("{} keys deleted", there.invalidate_prefix("example/").await?);
     Ok(())
 }
 
-/// Adds one. The answer may get lost: the same change under the same id is made once, as long as
-/// nobody else counts here. Where others do, an unknown outcome stays unknown.
-async fn count(cache: &CacheClient, key: &str) -> Result<i64, CacheError> {
+/// Increments a counter, and retries with the same request id if the reply is lost.
+///
+/// The retry is applied at most once, provided that no other client changes the counter. If others
+/// do, the outcome of the first attempt cannot be determined.
+async fn increment_with_retry(cache: &CacheClient, key: &str) -> Result<i64, CacheError> {
     match cache.increment(key, 1).await {
         Err(CacheError::Unknown { request_id, fault }) => {
             println!("once more: {fault}");
@@ -51,7 +53,7 @@ async fn count(cache: &CacheClient, key: &str) -> Result<i64, CacheError> {
     }
 }
 
-fn tell(read: &Read) {
+fn print_read(read: &Read) {
     let text = read.as_bytes().map(String::from_utf8_lossy);
     println!("{} has {text:?}, version {}, {:?}", read.served_by, read.version, read.source);
 }

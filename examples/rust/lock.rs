@@ -1,4 +1,4 @@
-//! Takes a lock, works under it and gives it back:
+//! Acquires a lock, works while holding it, and releases it:
 //!
 //! ```text
 //! cargo run -p dsync --example lock -- 127.0.0.1:8001,127.0.0.1:8002 deploy/prod
@@ -24,7 +24,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let guard = session.acquire(&lock, &how).await?;
     println!("{lock} is ours; our fencing token is {}", guard.token().0);
 
-    // What the lock protects: it looks at the token before every write.
+    // Represents the protected resource, which checks the fencing token before every write.
     let resource = FencingGuard::new();
     tokio::select! {
         () = work(&resource, guard.token()) => println!("done"),

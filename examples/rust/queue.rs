@@ -18,7 +18,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let queue = args.next().unwrap_or_else(|| "mails".to_owned());
     let client = Client::connect(&endpoints)?;
 
-    // The id is that of the thing that the job is about: whoever pushes it twice gets one job.
+    // Deriving the id from the job's subject makes a repeated push add no second job.
     let producer = Producer::new(&client, &queue)?;
     for number in 1..=3 {
         let job = Job::new(format!("hello {number}")).id(&format!("greeting-{number}"))?;
@@ -41,7 +41,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(worked?)
 }
 
-/// Any error with `?` is tried again later; what can never work is rejected.
+/// Handles one job. Errors returned with `?` are retried later, so permanent failures are rejected.
 async fn work(job: Delivered) -> Result<(), Failure> {
     let text = std::str::from_utf8(job.payload()).map_err(Failure::reject)?;
     println!("{} (delivery {}): {text}", job.id(), job.attempt());

@@ -247,7 +247,7 @@ pub struct PeerView {
     pub address: String,
     /// NODE_ID, if known.
     pub node: Option<String>,
-    /// Time since the last successful greeting.
+    /// Time since the last successful exchange of hellos with the peer.
     pub last_hello_ms_ago: Option<u64>,
     /// The last error.
     pub last_error: Option<String>,

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_header_comes_back_and_anything_else_is_named() {
+    fn header_round_trips_and_invalid_headers_are_explained() {
         let header = Header { format: FORMAT, role: Role::Queue, index: u64::MAX, t_ms: u64::MAX };
         let mut bytes = header.write().unwrap();
         assert!(bytes.len() <= HEADER_MAX);

@@ -8,7 +8,7 @@
 //! - A call is retried within its timeout if it was not executed, or if a repetition is harmless:
 //!   it has the same request id, and comes while the cluster still knows that id.
 //! - If an endpoint cannot reach the role that a call needs, the client tries the next endpoint.
-//! - A single endpoint may be a load balancer: there, the other node is a new connection.
+//! - A single endpoint may be a load balancer, so the client reconnects to reach another node.
 //! - The client belongs to the cluster of the first node that it meets (per role). It refuses nodes
 //!   of other clusters, so that locks never come from two clusters, and nodes that have no cluster
 //!   yet, because they may form another one.
@@ -47,13 +47,13 @@ pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of the calls of sessions, producers and consumers, unless [`Client::timeout`] sets one.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// When a client stops looking for a node before the timeout of a call.
+/// The condition under which a client stops looking for a node before the call times out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum GivesUp {
     Never,
-    /// Nothing listens at any endpoint.
+    /// Give up if every endpoint refuses the connection.
     IfAllRefuse,
-    /// Every endpoint has failed, in whatever way.
+    /// Give up if every endpoint has failed, for any reason.
     IfAllFail,
 }
 
@@ -62,7 +62,7 @@ enum GivesUp {
 pub struct ClientConfig {
     /// `host:port` of any nodes of any role.
     pub endpoints: Vec<String>,
-    /// Timeout of one connection attempt, including the greeting.
+    /// Timeout of one connection attempt, including the handshake.
     pub connect_timeout: Duration,
     /// The client's name in the logs of the nodes.
     pub name: String,
@@ -105,7 +105,7 @@ impl Client {
     /// Creates a client that connects on the first call, and waits for nodes that are not listening
     /// yet.
     pub fn new(config: ClientConfig, net: Net) -> Self {
-        Self::of(Routes::new(config, net, Plane::Client))
+        Self::from_routes(Routes::new(config, net, Plane::Client))
     }
 
     /// Use [`Self::connect`] instead; this constructor is for nodes.
@@ -113,15 +113,15 @@ impl Client {
     /// Creates a client for a node that forwards the requests of its own clients. `name` is its
     /// NODE_ID, and its connections have the limits for nodes.
     pub fn forwarding(config: ClientConfig, net: Net) -> Self {
-        Self::of(Routes::new(config, net, Plane::Forward))
+        Self::from_routes(Routes::new(config, net, Plane::Forward))
     }
 
-    fn of(routes: Routes) -> Self {
+    fn from_routes(routes: Routes) -> Self {
         Self { routes: Arc::new(routes), gives_up: GivesUp::Never, timeout: None }
     }
 
-    /// A copy of this client with its own connections, for use on another runtime.
-    pub(crate) fn anew(&self) -> Self {
+    /// Returns a copy of this client with its own connections, for use on another runtime.
+    pub(crate) fn with_new_connections(&self) -> Self {
         let client = Self::new(self.routes.config.clone(), Arc::clone(&self.routes.net));
         match self.cluster(Role::Lock) {
             Some(cluster) => client.expect_cluster(Role::Lock, cluster),
@@ -152,7 +152,7 @@ impl Client {
         self
     }
 
-    /// The time limit of a call that does not wait.
+    /// Returns the timeout of a call that is not a long poll.
     pub(crate) fn call_timeout(&self) -> Duration {
         self.timeout.unwrap_or(CALL_TIMEOUT)
     }
@@ -164,7 +164,7 @@ impl Client {
         self
     }
 
-    /// The cluster id for this role, once the client has connected to one of its nodes.
+    /// Returns the cluster id for this role, once the client has connected to one of its nodes.
     #[doc(hidden)]
     pub fn cluster(&self, role: Role) -> Option<ClusterId> {
         self.routes.cluster(role)
@@ -207,7 +207,7 @@ impl Client {
 
     /// Use [`Self::config`] to read the client's name; this method is for low-level connections.
     ///
-    /// Returns the greeting that this client sends, for
+    /// Returns the handshake message that this client sends, for
     /// [`NodeConnection::open`](crate::NodeConnection::open).
     pub fn hail(&self) -> &ClientHello {
         &self.routes.hail
@@ -233,7 +233,7 @@ impl Client {
         request: LockRequest,
         options: CallOptions,
     ) -> Result<Answer<LockReply>, Fault> {
-        self.hand_on_lock(head(&options), request, options.timeout).await
+        self.hand_on_lock(request_header(&options), request, options.timeout).await
     }
 
     /// Sends an admin request.
@@ -248,7 +248,7 @@ impl Client {
         request: AdminRequest,
         options: CallOptions,
     ) -> Result<Answer<AdminReply>, Fault> {
-        self.hand_on_admin(head(&options), request, options.timeout).await
+        self.hand_on_admin(request_header(&options), request, options.timeout).await
     }
 
     /// Prefer the [`queue`](crate::queue) module; this method sends a low-level queue request.
@@ -268,7 +268,7 @@ impl Client {
         request: QueueRequest,
         options: CallOptions,
     ) -> Result<Answer<QueueReply>, Fault> {
-        self.hand_on_queue(head(&options), request.mark_id_unique(), options.timeout).await
+        self.hand_on_queue(request_header(&options), request.mark_id_unique(), options.timeout).await
     }
 
     /// Prefer [`CacheClient`](crate::cache::CacheClient); this method sends a low-level request.
@@ -284,7 +284,7 @@ impl Client {
         request: CacheRequest,
         options: CallOptions,
     ) -> Result<Answer<CacheReply>, Fault> {
-        self.hand_on_cache(head(&options), request, options.timeout).await
+        self.hand_on_cache(request_header(&options), request, options.timeout).await
     }
 
     /// Sends a request to any service. Unlike [`Self::lock`], this preserves the cause of an error.
@@ -300,7 +300,7 @@ impl Client {
         request: R,
         options: &CallOptions,
     ) -> BoxFuture<'a, Result<NodeAnswer<R::Reply>, error::CausedFault>> {
-        self.run(request.mark_id_unique(), head(options), options.timeout).boxed()
+        self.call_with_retries(request.mark_id_unique(), request_header(options), options.timeout).boxed()
     }
 
     /// Use [`Self::lock`] instead; this method is for nodes.
@@ -319,7 +319,7 @@ impl Client {
         request: LockRequest,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Answer<LockReply>, Fault>> {
-        self.run(request, head, timeout).map(strip_error_cause).boxed()
+        self.call_with_retries(request, head, timeout).map(strip_error_cause).boxed()
     }
 
     /// Use [`Self::admin`] instead; this method is for nodes.
@@ -337,7 +337,7 @@ impl Client {
         request: AdminRequest,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Answer<AdminReply>, Fault>> {
-        self.run(request, head, timeout).map(strip_error_cause).boxed()
+        self.call_with_retries(request, head, timeout).map(strip_error_cause).boxed()
     }
 
     /// Use [`Self::queue`] instead; this method is for nodes.
@@ -355,7 +355,7 @@ impl Client {
         request: QueueRequest,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Answer<QueueReply>, Fault>> {
-        self.run(request, head, timeout).map(strip_error_cause).boxed()
+        self.call_with_retries(request, head, timeout).map(strip_error_cause).boxed()
     }
 
     fn hand_on_cache(
@@ -364,12 +364,12 @@ impl Client {
         request: CacheRequest,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Answer<CacheReply>, Fault>> {
-        self.run(request, head, timeout).map(strip_error_cause).boxed()
+        self.call_with_retries(request, head, timeout).map(strip_error_cause).boxed()
     }
 
-    /// Callers box this future, because an `async fn` is compiled again in every crate that awaits
-    /// it.
-    async fn run<R: ServiceRequest>(
+    /// Sends a request, with retries and failover. Callers box this future, because an `async fn`
+    /// is compiled again in every crate that awaits it.
+    async fn call_with_retries<R: ServiceRequest>(
         &self,
         request: R,
         head: RequestHeader,
@@ -381,9 +381,9 @@ impl Client {
                 && let Err(errors) = trip.connect_any().await
             {
                 for error in errors {
-                    trip.note(error);
+                    trip.record_connect_error(error);
                 }
-                if trip.is_over() || !trip.pause().await {
+                if trip.should_give_up() || !trip.pause().await {
                     return Err(trip.give_up());
                 }
                 continue;
@@ -393,7 +393,7 @@ impl Client {
             };
             let failed = match trip.attempt(&link, &request).await {
                 Ok(answer) => match trip.classify::<R>(&link, answer) {
-                    Verdict::TryOtherEndpoint if trip.is_over() || !trip.pause().await => {
+                    Verdict::TryOtherEndpoint if trip.should_give_up() || !trip.pause().await => {
                         return Err(trip.give_up());
                     }
                     Verdict::TryOtherEndpoint => continue,
@@ -410,7 +410,7 @@ impl Client {
             };
             self.routes.mark_failed(&link);
             match failed {
-                AttemptError::Connect(error) => trip.note(error),
+                AttemptError::Connect(error) => trip.record_connect_error(error),
                 AttemptError::Call(CallError::NotSent) => {}
                 AttemptError::Call(CallError::TooLarge(why)) => {
                     return Err(error::CausedFault::new(Code::LimitReached, why)
@@ -424,10 +424,10 @@ impl Client {
                     .hint("the node runs another version: upgrade the older side"));
                 }
                 AttemptError::Call(error @ (CallError::Lost(_) | CallError::TimedOut(_))) => {
-                    trip.no_reply(&link, &error);
+                    trip.record_missing_reply(&link, &error);
                 }
             }
-            if trip.is_over() || !trip.pause().await {
+            if trip.should_give_up() || !trip.pause().await {
                 return Err(trip.give_up());
             }
         }
@@ -440,7 +440,7 @@ fn strip_error_cause<T>(
     Ok(result?.into())
 }
 
-fn head(options: &CallOptions) -> RequestHeader {
+fn request_header(options: &CallOptions) -> RequestHeader {
     let request_id = if options.request_id == 0 { rand::random() } else { options.request_id };
     RequestHeader { request_id, hops: 0, target: options.target.clone() }
 }

@@ -58,15 +58,15 @@ pub const DEADLINE_MAX_S: u64 = 600;
 /// Minimum timeout in nanoseconds, so that a handler can still return an answer that is ready.
 pub const DEADLINE_MIN_NS: u32 = 10_000_000;
 
-/// Incoming data.
+/// The result of decoding incoming bytes.
 #[derive(Debug)]
 pub enum Inbound<In, Out> {
     /// A message.
     Message(In),
-    /// Something unreadable, with the answer to send.
+    /// A reply to send immediately, such as the error for a request that cannot be decoded.
     Answer(Out),
-    /// A message of more than [`LONG`] bytes has started, and this many bytes are missing. Nothing
-    /// was taken from the buffer.
+    /// A message of more than [`LONG`] bytes has started to arrive. Contains the number of missing
+    /// bytes. Nothing was taken from the buffer.
     Long(usize),
 }
 
@@ -107,12 +107,12 @@ impl<Req, Resp> ServerCodec<Req, Resp> {
 impl<Req: Serialize, Resp> Encoder<ClientMessage<Req>> for ClientCodec<Req, Resp> {
     type Error = io::Error;
     fn encode(&mut self, item: ClientMessage<Req>, to: &mut BytesMut) -> io::Result<()> {
-        put(&item, self.frame_max, to).map_err(|error| match error {
+        write_frame(&item, self.frame_max, to).map_err(|error| match error {
             PutError::TooLarge(size) => io::Error::new(
                 io::ErrorKind::FileTooLarge,
                 format!("the request has {size} bytes, the limit is {}", self.frame_max),
             ),
-            PutError::Codec(error) => bad(format!("the request cannot be encoded: {error}")),
+            PutError::Codec(error) => invalid_data(format!("the request cannot be encoded: {error}")),
         })
     }
 }
@@ -121,8 +121,8 @@ impl<Req, Resp: DeserializeOwned + Reply> Decoder for ClientCodec<Req, Resp> {
     type Item = Inbound<Response<Resp>, ClientMessage<Req>>;
     type Error = io::Error;
     fn decode(&mut self, from: &mut BytesMut) -> io::Result<Option<Self::Item>> {
-        let Some(frame) = frame(from, self.frame_max)? else { return Ok(None) };
-        let decoded = body(from, &frame).and_then(|bytes| decode_response(bytes, self.peer_format));
+        let Some(frame) = next_frame(from, self.frame_max)? else { return Ok(None) };
+        let decoded = verified_body(from, &frame).and_then(|bytes| decode_response(bytes, self.peer_format));
         from.advance(HEADER + frame.length);
         decoded.map(|message| Some(Inbound::Message(message)))
     }
@@ -135,9 +135,9 @@ impl<Req, Resp: Reply> Encoder<Response<Resp>> for ServerCodec<Req, Resp> {
         fields.cause = reply_fault_mut(&mut item).and_then(|fault| fault.cause.take());
         let written =
             if fields == ReplyFields::default() || !self.peer_format.has(Rule::ErrorCauses) {
-                put(&item, self.frame_max, to)
+                write_frame(&item, self.frame_max, to)
             } else {
-                put(&(&item, fields), self.frame_max, to)
+                write_frame(&(&item, fields), self.frame_max, to)
             };
         let fault = match written {
             Ok(()) => return Ok(()),
@@ -155,8 +155,8 @@ impl<Req, Resp: Reply> Encoder<Response<Resp>> for ServerCodec<Req, Resp> {
         };
         let message = item.message.map(|reply| reply.with_fault(fault));
         let smaller = Response { request_id: item.request_id, message };
-        put(&smaller, self.frame_max, to)
-            .map_err(|_| bad("the error reply cannot be encoded".to_owned()))
+        write_frame(&smaller, self.frame_max, to)
+            .map_err(|_| invalid_data("the error reply cannot be encoded".to_owned()))
     }
 }
 
@@ -164,13 +164,13 @@ impl<Req: DeserializeOwned, Resp> Decoder for ServerCodec<Req, Resp> {
     type Item = Inbound<ClientMessage<Req>, Response<Resp>>;
     type Error = io::Error;
     fn decode(&mut self, from: &mut BytesMut) -> io::Result<Option<Self::Item>> {
-        let Some(frame) = frame(from, self.frame_max)? else {
-            let long = length(from).filter(|length| *length > LONG && !self.reported);
+        let Some(frame) = next_frame(from, self.frame_max)? else {
+            let long = announced_length(from).filter(|length| *length > LONG && !self.reported);
             self.reported |= long.is_some();
             return Ok(long.map(|length| Inbound::Long(HEADER + length - from.len())));
         };
         self.reported = false;
-        let decoded = body(from, &frame).and_then(request);
+        let decoded = verified_body(from, &frame).and_then(request);
         from.advance(HEADER + frame.length);
         decoded.map(Some)
     }
@@ -189,23 +189,24 @@ struct Frame {
     checksum: u32,
 }
 
-fn bad(why: String) -> io::Error {
+fn invalid_data(why: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
-/// The length that the next frame in `from` announces.
-fn length(from: &BytesMut) -> Option<usize> {
+/// Returns the body length that the next frame in `from` announces.
+fn announced_length(from: &BytesMut) -> Option<usize> {
     let length = u32::from_be_bytes(*from.first_chunk::<LENGTH>()?);
     Some(usize::try_from(length).unwrap_or(usize::MAX))
 }
 
-/// The next frame in `from`, once it is complete. Its length is checked before that.
-fn frame(from: &mut BytesMut, max: usize) -> io::Result<Option<Frame>> {
-    let Some(length) = length(from) else { return Ok(None) };
+/// Returns the header of the next frame once the whole frame has arrived. An oversized length is
+/// rejected without waiting for the body.
+fn next_frame(from: &mut BytesMut, max: usize) -> io::Result<Option<Frame>> {
+    let Some(length) = announced_length(from) else { return Ok(None) };
     let checksum = from.get(LENGTH..).and_then(<[u8]>::first_chunk);
     let checksum = checksum.map(|bytes| u32::from_be_bytes(*bytes));
     if length > max {
-        return Err(bad(format!("a frame announces {length} bytes, the limit is {max}")));
+        return Err(invalid_data(format!("a frame announces {length} bytes, the limit is {max}")));
     }
     match checksum {
         Some(checksum) if from.len() >= HEADER + length => Ok(Some(Frame { length, checksum })),
@@ -217,20 +218,20 @@ fn frame(from: &mut BytesMut, max: usize) -> io::Result<Option<Frame>> {
     }
 }
 
-/// The verified body of a frame.
-fn body<'a>(from: &'a BytesMut, frame: &Frame) -> io::Result<&'a [u8]> {
+/// Returns the body of a frame after verifying its checksum.
+fn verified_body<'a>(from: &'a BytesMut, frame: &Frame) -> io::Result<&'a [u8]> {
     let body = from.get(HEADER..HEADER + frame.length);
-    let body = body.ok_or_else(|| bad("a frame is truncated".to_owned()))?;
+    let body = body.ok_or_else(|| invalid_data("a frame is truncated".to_owned()))?;
     consume_coop_budget_for_bytes(body.len());
     if crc32c::crc32c(body) == frame.checksum {
         Ok(body)
     } else {
-        Err(bad("a frame was corrupted on its way: its checksum does not match".to_owned()))
+        Err(invalid_data("a frame was corrupted on its way: its checksum does not match".to_owned()))
     }
 }
 
 /// Decodes a value that must use all bytes.
-fn whole<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
+fn decode_exact<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     reject_trailing_bytes(postcard::take_from_bytes(bytes))
 }
 
@@ -238,15 +239,15 @@ fn reject_trailing_bytes<T>(decoded: postcard::Result<(T, &[u8])>) -> io::Result
     match decoded {
         Ok((value, [])) => Ok(value),
         Err(postcard::Error::SerializeBufferFull) => {
-            Err(bad(format!("the message contains more than {TEXTS_MAX} strings")))
+            Err(invalid_data(format!("the message contains more than {TEXTS_MAX} strings")))
         }
-        Ok((_, rest)) => Err(bad(format!("a frame has {} extra bytes", rest.len()))),
+        Ok((_, rest)) => Err(invalid_data(format!("a frame has {} extra bytes", rest.len()))),
         Err(error) => Err(undecodable_frame_error(&error)),
     }
 }
 
 fn undecodable_frame_error(error: &postcard::Error) -> io::Error {
-    bad(format!("a frame cannot be decoded: {error}"))
+    invalid_data(format!("a frame cannot be decoded: {error}"))
 }
 
 /// Decodes a reply and its optional fields. If the reply is an error, also restores its cause.
@@ -256,7 +257,7 @@ fn decode_response<Resp: DeserializeOwned + Reply>(
 ) -> io::Result<Response<Resp>> {
     let (mut response, rest) =
         postcard::take_from_bytes(bytes).map_err(|error| undecodable_frame_error(&error))?;
-    let mut fields = if rest.is_empty() { ReplyFields::default() } else { whole(rest)? };
+    let mut fields = if rest.is_empty() { ReplyFields::default() } else { decode_exact(rest)? };
     if let Some(fault) = reply_fault_mut(&mut response) {
         fault.cause = if peer_format.has(Rule::ErrorCauses) {
             fields.cause.take()
@@ -332,7 +333,7 @@ enum PutError {
 }
 
 /// Appends a frame with `item`; if this fails, `to` is unchanged.
-fn put<T: Serialize>(item: &T, max: usize, to: &mut BytesMut) -> Result<(), PutError> {
+fn write_frame<T: Serialize>(item: &T, max: usize, to: &mut BytesMut) -> Result<(), PutError> {
     let start = to.len();
     to.put_bytes(0, HEADER);
     let error = match postcard::serialize_with_flavor(item, Into { to, size: 0, max }) {
@@ -354,7 +355,8 @@ fn put<T: Serialize>(item: &T, max: usize, to: &mut BytesMut) -> Result<(), PutE
     Err(error)
 }
 
-/// Writes to a buffer. Beyond `max` it only counts, so that the error can tell the size.
+/// A serializer output that writes to a buffer. Beyond `max` it only counts bytes, so that the
+/// error can report the full size.
 struct Into<'a> {
     to: &'a mut BytesMut,
     size: usize,
@@ -364,7 +366,7 @@ struct Into<'a> {
 impl Flavor for Into<'_> {
     type Output = usize;
 
-    // Or it is written out for each field of each message.
+    // Inlining would duplicate this code for every field of every message.
     #[inline(never)]
     fn try_extend(&mut self, data: &[u8]) -> postcard::Result<()> {
         self.size = self.size.saturating_add(data.len());

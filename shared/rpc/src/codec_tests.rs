@@ -12,7 +12,7 @@ use crate::api::{
 type Server = ServerCodec<NodeRequest, NodeResponse>;
 type Client = ClientCodec<NodeRequest, NodeResponse>;
 
-/// A frame around a body, with the right checksum.
+/// Wraps `body` in a frame with a valid checksum.
 fn framed(body: &[u8]) -> BytesMut {
     let mut bytes = BytesMut::new();
     bytes.put_u32(u32::try_from(body.len()).unwrap());
@@ -21,7 +21,7 @@ fn framed(body: &[u8]) -> BytesMut {
     bytes
 }
 
-/// A request as it travels, with that deadline.
+/// Encodes a request frame with the given deadline.
 fn request_bytes(seconds: u64, nanos: u32, message: &[u8]) -> BytesMut {
     let mut body = postcard::to_stdvec(&(0_u32, seconds, nanos)).unwrap();
     // Trace: 16 bytes of trace id, span id 0, unsampled. Then request id 7.
@@ -64,7 +64,7 @@ fn hostile_deadlines_are_clamped() {
 }
 
 #[test]
-fn a_long_message_is_told_once_before_it_is_whole() {
+fn incomplete_long_message_is_reported_once() {
     let mut codec = Server::new(FRAME_MAX_CLIENT, Format::LATEST);
     let text = postcard::to_stdvec(&(9_u8, "x".repeat(2 * LONG))).unwrap();
     let mut whole = request_bytes(5, 0, &text);
@@ -78,12 +78,12 @@ fn a_long_message_is_told_once_before_it_is_whole() {
         bytes.unsplit(rest);
         assert!(matches!(codec.decode(&mut bytes), Ok(Some(Inbound::Answer(_)))));
     }
-    // One that is there is none to make room for.
+    // A long message that has arrived completely needs no memory reservation.
     assert!(matches!(codec.decode(&mut whole), Ok(Some(Inbound::Answer(_)))));
 }
 
 #[test]
-fn an_unknown_request_is_answered_and_garbage_is_not() {
+fn unknown_request_gets_an_error_reply_and_garbage_fails_decoding() {
     let mut codec = Server::new(1_024, Format::LATEST);
     for unknown in [&[9_u8, 1, 2, 3][..], &[]] {
         let mut bytes = request_bytes(5, 0, unknown);
@@ -108,7 +108,7 @@ fn an_unknown_request_is_answered_and_garbage_is_not() {
     }
 }
 
-/// Every single bit of a request and of a reply, body and checksum.
+/// Flips each bit of the checksum and the body, in both a request and a reply.
 #[test]
 fn an_altered_frame_is_never_decoded() {
     let altered = |error: io::Error| {
@@ -134,15 +134,16 @@ fn an_altered_frame_is_never_decoded() {
         bytes[bit / 8] ^= 1 << (bit % 8);
         altered(Client::new(1_000, Format::LATEST).decode(&mut bytes).unwrap_err());
     }
-    // A shorter length gives other bytes; a longer one waits for more of them.
+    // A shorter length fails the checksum. A longer one would only make the decoder wait for more
+    // bytes.
     let mut bytes = request;
     bytes[LENGTH - 1] -= 1;
     altered(Server::new(1_000, Format::LATEST).decode(&mut bytes).unwrap_err());
 }
 
-/// What other programs may rely on.
+/// Other programs may rely on this frame layout.
 #[test]
-fn the_bytes_of_a_frame() {
+fn frame_header_holds_the_length_and_crc32c_of_the_body() {
     let message = Response {
         request_id: 7,
         message: Err(ServerError::new(io::ErrorKind::Other, String::new())),
@@ -152,12 +153,12 @@ fn the_bytes_of_a_frame() {
     let body = bytes.split_off(8);
     assert_eq!(bytes[..4], u32::try_from(body.len()).unwrap().to_be_bytes());
     assert_eq!(bytes[4..], crc32c::crc32c(&body).to_be_bytes());
-    // The standard's check value: it is CRC-32C and no other.
+    // The standard check value confirms that the checksum is CRC-32C.
     assert_eq!(crc32c::crc32c(b"123456789"), 0xe306_9283);
 }
 
 #[test]
-fn frames_have_a_limit_at_its_border() {
+fn frame_size_limit_is_inclusive() {
     let mut codec = Server::new(100, Format::LATEST);
     let mut whole = request_bytes(5, 0, &ping());
     let mut half = whole.split_to(10);
@@ -175,7 +176,7 @@ fn frames_have_a_limit_at_its_border() {
     assert!(codec.decode(&mut bytes).unwrap().is_none(), "the limit itself is allowed");
 }
 
-/// The frame of an error, for a peer of that format.
+/// Encodes an error reply for a peer that announced `peer_format`.
 fn error_frame(fault: CausedFault, peer_format: Format) -> BytesMut {
     let answer = NodeAnswer::new("n1".into(), "a:1".into(), Err(fault));
     let response = Response { request_id: 3, message: Ok(NodeResponse::Lock(answer)) };
@@ -184,37 +185,37 @@ fn error_frame(fault: CausedFault, peer_format: Format) -> BytesMut {
     bytes
 }
 
-fn cause_in(mut frame: BytesMut, peer_format: Format) -> Option<Cause> {
+fn decode_cause(mut frame: BytesMut, peer_format: Format) -> Option<Cause> {
     let decoded = Client::new(1_000, peer_format).decode(&mut frame).unwrap().unwrap();
     let Inbound::Message(mut response) = decoded else { panic!("{decoded:?}") };
     reply_fault_mut(&mut response).unwrap().cause().cloned()
 }
 
-fn cut_off() -> Cause {
+fn cut_off_cause() -> Cause {
     Cause::CutOff { node: "n1".into() }
 }
 
 #[test]
-fn a_cause_arrives_whatever_the_message_says() {
+fn error_cause_is_transmitted_independently_of_the_message() {
     let frame = error_frame(
-        CausedFault::unavailable("any words").because(cut_off()),
+        CausedFault::unavailable("any words").because(cut_off_cause()),
         Rule::ErrorCauses.since(),
     );
     assert!(frame.ends_with(&[1, 1, 5, 1, 1, 2, b'n', b'1']), "{frame:?}");
-    assert_eq!(cause_in(frame, Rule::ErrorCauses.since()), Some(cut_off()));
+    assert_eq!(decode_cause(frame, Rule::ErrorCauses.since()), Some(cut_off_cause()));
 }
 
 #[test]
-fn only_the_texts_of_released_peers_are_read() {
+fn cause_is_inferred_from_the_message_only_for_old_peers() {
     let frame =
-        error_frame(CausedFault::unavailable(cut_off().to_string()), Rule::ErrorCauses.since());
-    assert_eq!(cause_in(frame.clone(), Rule::ErrorCauses.since()), None);
-    assert_eq!(cause_in(frame, Format(3)), Some(cut_off()));
+        error_frame(CausedFault::unavailable(cut_off_cause().to_string()), Rule::ErrorCauses.since());
+    assert_eq!(decode_cause(frame.clone(), Rule::ErrorCauses.since()), None);
+    assert_eq!(decode_cause(frame, Format(3)), Some(cut_off_cause()));
 }
 
 #[test]
-fn a_released_peer_gets_the_exported_answer_and_nothing_after_it() {
-    let fault = CausedFault::outage(cut_off());
+fn old_peer_receives_the_answer_without_optional_fields() {
+    let fault = CausedFault::outage(cut_off_cause());
     let result = Err::<LockReply, _>(fault.clone().into());
     let answer = Answer { served_by: "n1".into(), address: "a:1".into(), result };
     // The id, `Ok`, and the variant `Lock`.
@@ -228,7 +229,7 @@ fn a_cause_of_a_later_version_is_skipped() {
         .split_off(HEADER);
     // Two fields: a cause with the number 100, and one with the tag 2.
     body.extend_from_slice(&[2, 1, 2, 1, 100, 2, 1, 7]);
-    assert_eq!(cause_in(framed(&body), Format(5)), None);
+    assert_eq!(decode_cause(framed(&body), Format(5)), None);
 }
 
 #[test]
@@ -267,7 +268,7 @@ fn a_reply_that_is_too_large_becomes_a_fault() {
 }
 
 #[test]
-fn a_request_that_is_too_large_leaves_the_buffer_alone() {
+fn oversized_request_leaves_the_write_buffer_unchanged() {
     let head = RequestHeader { target: Some("x".repeat(200)), ..RequestHeader::default() };
     let message = NodeRequest::Admin { head, request: AdminRequest::Ping };
     let request = tarpc::Request { context: tarpc::context::current(), id: 1, message };
@@ -281,7 +282,7 @@ fn a_request_that_is_too_large_leaves_the_buffer_alone() {
 
 proptest! {
     #[test]
-    fn any_bytes_decode_or_fail(
+    fn decoding_arbitrary_bytes_never_panics(
         bytes in prop::collection::vec(any::<u8>(), 0..300),
         seconds in any::<u64>(), nanos in any::<u32>(),
     ) {
@@ -293,9 +294,9 @@ proptest! {
         drop(Client::new(1_024, Format::LATEST).decode(&mut framed(&bytes)));
     }
 
-    /// Lengths inside a message that claim up to 2^64-1 bytes.
+    /// Inserts length fields of up to 2^64-1 at various positions of a message.
     #[test]
-    fn claimed_lengths(claim in prop::sample::select(vec![1_u64 << 32, 1 << 40, u64::MAX]), at in 0_usize..40) {
+    fn huge_length_fields_do_not_crash_the_decoder(claim in prop::sample::select(vec![1_u64 << 32, 1 << 40, u64::MAX]), at in 0_usize..40) {
         let body = request_bytes(5, 0, &ping()).split_off(HEADER);
         let (before, after) = body.split_at(at.min(body.len() - 1));
         let claim = postcard::to_stdvec(&claim).unwrap();

@@ -1,4 +1,4 @@
-//! A connection to one node after its greeting.
+//! A connection to one node after the handshake.
 //!
 //! Most programs use [`Client`](crate::Client). This is the layer below it, which the nodes use for
 //! each other.
@@ -32,7 +32,7 @@ mod peer;
 
 /// Maximum number of requests in flight on a client connection; further ones wait.
 pub const IN_FLIGHT_CLIENT: usize = 128;
-/// The same limit between nodes.
+/// Maximum number of requests in flight on a connection between nodes.
 pub const IN_FLIGHT_PEER: usize = 4_096;
 /// How much later the deadline on the wire is than the caller's own timeout. The caller's timeout,
 /// measured by tokio, decides. The deadline, which tarpc measures with std's clock, only cleans up
@@ -105,12 +105,12 @@ impl<C> fmt::Debug for Connection<C> {
 }
 
 impl<C> Connection<C> {
-    /// Returns the node's greeting.
+    /// Returns the node's reply to the handshake.
     pub fn greeting(&self) -> &Greeting {
         &self.shared.greeting
     }
 
-    /// The latest format that the node supports.
+    /// Returns the latest format that the node supports.
     #[doc(hidden)]
     pub fn format(&self) -> Format {
         self.shared.format
@@ -158,7 +158,7 @@ impl<C> Connection<C> {
     }
 }
 
-fn mismatch() -> CallError {
+fn mismatched_reply_error() -> CallError {
     CallError::Lost("the reply belongs to another kind of request".to_owned())
 }
 
@@ -190,22 +190,22 @@ impl NodeConnection {
         client_hello: &'a ClientHello,
         limit: Duration,
     ) -> BoxFuture<'a, Result<Self, ConnectError>> {
-        // Boxed here, it is compiled here alone, and not in every crate that awaits it.
+        // Boxing the future compiles it once, here, rather than in every crate that awaits it.
         let opening = async move {
             let greeted = dial(net, address, client_hello, limit).await?;
-            Ok(start(address, greeted, client_hello.plane, NodeClient::new))
+            Ok(spawn_connection(address, greeted, client_hello.plane, NodeClient::new))
         };
         opening.boxed()
     }
 
-    /// Sends a request of any service. One that the node cannot read, being of an earlier version, is refused
-    /// here.
+    /// Sends a request of any service. If the node's version is too old for the request and there
+    /// is no fallback, fails without sending anything.
     ///
     /// # Errors
-    /// As of [`Self::lock`].
+    /// Same as [`Self::lock`].
     ///
     /// # Cancel safety
-    /// As of [`Self::lock`].
+    /// Like [`Self::lock`].
     #[doc(hidden)]
     pub async fn send<R: ServiceRequest>(
         &self,
@@ -226,7 +226,7 @@ impl NodeConnection {
         }
         let call =
             self.stub.call(context(limit), request.encoded_for(self.format()).into_message(head));
-        R::answer_in(self.call(limit, call).await?).ok_or_else(mismatch)
+        R::answer_in(self.call(limit, call).await?).ok_or_else(mismatched_reply_error)
     }
 
     /// Calls the lock service.
@@ -296,11 +296,12 @@ impl NodeConnection {
     }
 }
 
-/// What tarpc generates per service: a stub and the future that drives its connection.
+/// The constructor that tarpc generates for a service. It returns a stub and the future that drives
+/// its connection.
 type Start<C, Req, Resp, T> = fn(Config, T) -> NewClient<C, RequestDispatch<Req, Resp, T>>;
 type Wire<Req, Resp> = Transport<ClientCodec<Req, Resp>, ClientMessage<Req>>;
 
-fn start<C, Req, Resp>(
+fn spawn_connection<C, Req, Resp>(
     address: &str,
     greeted: Greeted,
     plane: Plane,
@@ -329,7 +330,8 @@ where
     let shared =
         Arc::new(Shared { address: address.to_owned(), greeting, format, closed: closed.clone() });
     let to = shared.address.clone();
-    // A runtime that ends drops this task: nobody may use the connection in the next one.
+    // If the runtime shuts down and drops this task, the guard marks the connection as closed, so
+    // that a later runtime does not use it.
     let closed = closed.drop_guard();
     tokio::spawn(async move {
         let ended = turns.drive(dispatch).await;
@@ -342,7 +344,7 @@ where
     Connection { stub, shared }
 }
 
-/// A tarpc context whose deadline is `limit` (plus some slack) from now.
+/// Returns a tarpc context whose deadline is `limit` (plus some slack) from now.
 #[expect(clippy::disallowed_types, reason = "tarpc counts its deadlines on std's clock")]
 fn context(limit: Duration) -> tarpc::context::Context {
     let mut context = tarpc::context::current();
@@ -351,7 +353,7 @@ fn context(limit: Duration) -> tarpc::context::Context {
     context
 }
 
-/// The time, rounded up to a multiple of [`DEADLINE_STEP`].
+/// Rounds `time` up to a multiple of [`DEADLINE_STEP`].
 pub fn whole_steps(time: Duration) -> Duration {
     let steps = time.as_nanos().div_ceil(DEADLINE_STEP.as_nanos());
     DEADLINE_STEP * u32::try_from(steps).unwrap_or(u32::MAX)
@@ -362,7 +364,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_deadline_comes_back_whole_when_the_way_took_less_than_a_step() {
+    fn rounding_restores_a_deadline_after_a_transfer_shorter_than_one_step() {
         for limit in [1, 99, 100, 101, 2_985, 3_000].map(Duration::from_millis) {
             let sent = whole_steps(limit);
             assert!(sent >= limit && sent < limit + DEADLINE_STEP);

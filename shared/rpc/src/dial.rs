@@ -1,4 +1,4 @@
-//! Connects to a node, and finds out what answers.
+//! Connects to a node, and classifies connection failures.
 
 use std::io;
 use std::time::Duration;
@@ -55,18 +55,18 @@ impl ConnectError {
     }
 }
 
-/// Milliseconds of a duration, at most `u64::MAX`.
+/// Converts a duration to milliseconds, saturating at `u64::MAX`.
 pub(crate) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A time limit as text, in whole milliseconds.
+/// Formats a timeout for messages, rounded to whole milliseconds.
 pub(crate) fn whole_ms(time: Duration) -> String {
     format!("{} ms", (time + Duration::from_micros(500)).as_millis())
 }
 
-/// Connects to `address`, greets, disconnects, and reports the result, including that of the DNS
-/// lookup. Never fails.
+/// Connects to `address`, performs the handshake, disconnects, and reports the result, including
+/// that of the DNS lookup. Never fails.
 ///
 /// # Cancel safety
 /// Cancel safe.
@@ -81,7 +81,8 @@ pub async fn check(net: &Net, address: &str, hello: &ClientHello, limit: Duratio
         },
         Err(error) => error.report(),
     };
-    // The connection did not wait for a slow name server.
+    // Connecting does not wait for a slow name server, so ask for the state of the lookup
+    // separately.
     let within = (limit / 2).saturating_sub(started.elapsed());
     if report.class != Class::Dns.as_str()
         && let Some(look_up) = net.look_up(address, within).await
@@ -91,17 +92,17 @@ pub async fn check(net: &Net, address: &str, hello: &ClientHello, limit: Duratio
     report
 }
 
-/// A connection after its greeting.
+/// A connection whose handshake has completed.
 pub(crate) struct Greeted {
     pub(crate) stream: Stream,
-    /// Bytes after the greeting that were already read.
+    /// Bytes that were already read after the handshake line.
     pub(crate) leftover: BytesMut,
     pub(crate) greeting: Greeting,
     /// The latest format that the node supports.
     pub(crate) format: Format,
 }
 
-/// A failure: its kind, details and the node.
+/// A failed dial: its class, a description, and the id of the node if one answered.
 type DialError = (Class, String, Option<String>);
 
 pub(crate) async fn dial(
@@ -133,7 +134,7 @@ async fn try_dial(
         .encode_with_role(net.role())
         .map_err(|error| (Class::Parse, error.to_string(), None))?;
     let late = || (Class::Timeout, format!("no answer within {}", whole_ms(limit)), None);
-    let slow = |_| unresolved(address, format!("DNS gave no answer in {}", whole_ms(limit)));
+    let slow = |_| dns_failure(address, format!("DNS gave no answer in {}", whole_ms(limit)));
     let found = timeout(limit, net.addresses(address)).await.map_err(slow)?;
     let found = found.map_err(|error| dial_failure(&error))?;
     let mut left = u32::try_from(found.len()).unwrap_or(u32::MAX);
@@ -143,39 +144,40 @@ async fn try_dial(
         let spent = Duration::from_millis(millis(started.elapsed()));
         let share = limit.saturating_sub(spent) / left.max(1);
         left = left.saturating_sub(1);
-        match greet(net, one, &line, share).await {
+        match connect_and_handshake(net, one, &line, share).await {
             Ok(greeted) => return Ok(greeted),
-            // An address at which something answers matters more than one without an answer.
-            Err(error) if failed.as_ref().is_none_or(|(class, ..)| !is_answer(*class)) => {
+            // Prefer the error from an address that answered over one from an address that did not.
+            Err(error) if failed.as_ref().is_none_or(|(class, ..)| !implies_peer_answered(*class)) => {
                 failed = Some(error);
             }
             Err(_) => {}
         }
     }
     let failed = failed.unwrap_or_else(late);
-    // No machine is at the last known address: only DNS could tell where the node is now.
+    // Nothing answers at the last known address and the lookup failed, so the node may have moved.
+    // Report this as a DNS failure.
     if matches!(failed.0, Class::Timeout | Class::Unreachable)
         && let Some(LookUp::Failed(_, why)) = net.look_up(address, Duration::ZERO).await
     {
-        return Err(unresolved(address, format!("{why}; at its last known address: {}", failed.1)));
+        return Err(dns_failure(address, format!("{why}; at its last known address: {}", failed.1)));
     }
     Err(failed)
 }
 
-fn unresolved(address: &str, why: String) -> DialError {
+fn dns_failure(address: &str, why: String) -> DialError {
     let host = split_address(address).map_or(address, |(host, _)| host).to_owned();
     (Class::Dns, NameError { host, why }.to_string(), None)
 }
 
-/// Whether something answered at the address.
-fn is_answer(class: Class) -> bool {
+/// Returns whether a failure of this class means that some process answered at the address.
+fn implies_peer_answered(class: Class) -> bool {
     !matches!(
         class,
         Class::Dns | Class::Parse | Class::Refused | Class::Timeout | Class::Unreachable
     )
 }
 
-async fn greet(
+async fn connect_and_handshake(
     net: &Net,
     address: &str,
     line: &str,
@@ -200,14 +202,14 @@ async fn greet(
     match timeout(left, exchange).await {
         Err(_) => Err((Class::Silent, silent(), None)),
         Ok(Err(error)) => {
-            Err(secure_failure(&error).unwrap_or_else(|| dropped(&error.to_string())))
+            Err(tls_failure(&error).unwrap_or_else(|| closed_without_reply(&error.to_string())))
         }
-        Ok(Ok(Line::Closed)) => Err(dropped("end of stream")),
-        Ok(Ok(Line::Foreign)) => Err(foreign(&buffer)),
+        Ok(Ok(Line::Closed)) => Err(closed_without_reply("end of stream")),
+        Ok(Ok(Line::Foreign)) => Err(foreign_protocol_failure(&buffer)),
         Ok(Ok(Line::Ours(line))) => {
-            let greeting = parse_greeting(&line)?;
-            vouch(&stream, &greeting)?;
-            let format = format_of(&line).map_err(|error| senseless(&error))?;
+            let greeting = parse_handshake_reply(&line)?;
+            verify_identity(&stream, &greeting)?;
+            let format = format_of(&line).map_err(|error| invalid_handshake_reply(&error))?;
             if net.role().is_some() && !format.has(Rule::AllRoles) {
                 return Err((Class::WrongCluster, MIXED.to_owned(), Some(greeting.id)));
             }
@@ -216,8 +218,8 @@ async fn greet(
     }
 }
 
-/// Checks that the node's greeting matches its certificate.
-fn vouch(stream: &Stream, greeting: &Greeting) -> Result<(), DialError> {
+/// Checks that the identity in the node's handshake reply matches its certificate.
+fn verify_identity(stream: &Stream, greeting: &Greeting) -> Result<(), DialError> {
     let Some(member) = member_for_role(stream, Some(greeting.role)) else { return Ok(()) };
     if member.node == greeting.id && member.role == greeting.role {
         return Ok(());
@@ -230,8 +232,9 @@ fn vouch(stream: &Stream, greeting: &Greeting) -> Result<(), DialError> {
     Err((Class::Denied, text, Some(greeting.id.clone())))
 }
 
-/// The failure of a TLS connection. A client certificate is refused only after the handshake.
-fn secure_failure(error: &io::Error) -> Option<DialError> {
+/// Classifies a TLS error. This also applies to the first read, because a client certificate is
+/// rejected only after the TLS handshake.
+fn tls_failure(error: &io::Error) -> Option<DialError> {
     let tls_error = TlsError::of(error)?;
     let class = match tls_error {
         TlsError::Plain => Class::Plain,
@@ -242,7 +245,7 @@ fn secure_failure(error: &io::Error) -> Option<DialError> {
 }
 
 fn dial_failure(error: &io::Error) -> DialError {
-    if let Some(failed) = secure_failure(error) {
+    if let Some(failed) = tls_failure(error) {
         return failed;
     }
     let cause = error.get_ref();
@@ -266,7 +269,7 @@ fn dial_failure(error: &io::Error) -> DialError {
     (class, detail, None)
 }
 
-fn dropped(why: &str) -> DialError {
+fn closed_without_reply(why: &str) -> DialError {
     (
         Class::Reset,
         format!("the connection was accepted and closed without an answer ({why})"),
@@ -274,7 +277,7 @@ fn dropped(why: &str) -> DialError {
     )
 }
 
-fn foreign(bytes: &[u8]) -> DialError {
+fn foreign_protocol_failure(bytes: &[u8]) -> DialError {
     let (class, name) = match server_protocol(bytes) {
         Protocol::Redis => (Class::Redis, "Redis"),
         Protocol::Http => (Class::Http, "an HTTP server"),
@@ -286,7 +289,7 @@ fn foreign(bytes: &[u8]) -> DialError {
     (class, format!("{name} answers at this address, not a dsd: \"{begin}\""), None)
 }
 
-fn parse_greeting(line: &[u8]) -> Result<Greeting, DialError> {
+fn parse_handshake_reply(line: &[u8]) -> Result<Greeting, DialError> {
     let version = |node, text: String| (Class::Version, text, node);
     match parse_reply(line) {
         Ok(Ok(greeting)) => {
@@ -315,11 +318,11 @@ fn parse_greeting(line: &[u8]) -> Result<Greeting, DialError> {
         Err(Malformed::Version(spoken)) => {
             Err(version(None, Malformed::Version(spoken).to_string()))
         }
-        Err(error) => Err(senseless(&error)),
+        Err(error) => Err(invalid_handshake_reply(&error)),
     }
 }
 
-fn senseless(error: &Malformed) -> DialError {
+fn invalid_handshake_reply(error: &Malformed) -> DialError {
     (Class::Foreign, format!("invalid reply to the handshake: {error}"), None)
 }
 
@@ -332,9 +335,9 @@ mod tests {
     use crate::preamble::Plane;
     use crate::secure::{SecureNetwork, Trust};
 
-    /// The kernel accepts connections for a process that hangs.
+    /// The kernel accepts connections even if the listening process hangs.
     #[tokio::test]
-    async fn who_accepts_and_does_not_answer_is_silent_with_and_without_tls() {
+    async fn hung_listener_is_classified_as_silent_with_and_without_tls() {
         let hung = TcpNetwork.listen("127.0.0.1:0").await.unwrap();
         let address = hung.local_addr().unwrap().to_string();
         let id = "me".to_owned();
@@ -356,17 +359,17 @@ mod tests {
     }
 
     #[test]
-    fn released_doctors_find_the_class_in_the_details() {
+    fn older_doctor_versions_can_classify_dial_error_messages() {
         let name = NameError { host: "box".to_owned(), why: "unknown".to_owned() };
         for (class, detail, _) in [
-            dropped("end of stream"),
-            foreign(b"-ERR unknown command 'DSYNC/1'\r\n"),
-            foreign(b"HTTP/1.1 400 Bad Request\r\n"),
-            foreign(b"SSH-2.0-OpenSSH_9.2p1\r\n"),
+            closed_without_reply("end of stream"),
+            foreign_protocol_failure(b"-ERR unknown command 'DSYNC/1'\r\n"),
+            foreign_protocol_failure(b"HTTP/1.1 400 Bad Request\r\n"),
+            foreign_protocol_failure(b"SSH-2.0-OpenSSH_9.2p1\r\n"),
             dial_failure(&io::Error::from(io::ErrorKind::ConnectionRefused)),
             dial_failure(&io::Error::from_raw_os_error(113)),
             dial_failure(&io::Error::other(name)),
-            unresolved("box:1", "at its last known address: no answer within 1 ms".to_owned()),
+            dns_failure("box:1", "at its last known address: no answer within 1 ms".to_owned()),
         ] {
             assert_eq!(released::classify_dial_error(&detail), Some(class), "{detail}");
         }

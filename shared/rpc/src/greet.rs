@@ -1,4 +1,4 @@
-//! Reading the greeting line of a connection, on both sides.
+//! Reads the handshake line of a connection, for both clients and servers.
 
 use std::io;
 
@@ -12,7 +12,7 @@ use crate::protocol_sniff::may_be_ours;
 /// The result of reading a line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Line {
-    /// A dsync greeting with its line end; the following bytes stay in the buffer.
+    /// A dsync handshake line, including its terminator. Any following bytes stay in the buffer.
     Ours(BytesMut),
     /// Another protocol; its bytes are in the buffer.
     Foreign,
@@ -21,7 +21,8 @@ pub enum Line {
     Closed,
 }
 
-/// Reads until the line is complete or is not a greeting. Limited by [`LINE_MAX`], not by time.
+/// Reads until the line is complete or cannot be a dsync handshake. Limited by [`LINE_MAX`], not by
+/// time.
 ///
 /// # Errors
 /// Any error of the connection.

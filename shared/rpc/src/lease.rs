@@ -1,5 +1,5 @@
-//! Keeping held locks: how their lease is renewed, and their loss noticed. [`Session`](crate::lock::Session) and
-//! `dsctl` use this.
+//! Renews the leases of held locks, and detects when a lock is lost. Used by
+//! [`Session`](crate::lock::Session) and `dsctl`.
 
 use std::time::Duration;
 
@@ -15,18 +15,19 @@ use crate::dial::millis;
 /// suspended, but the lease does not.
 pub(crate) const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum wait of one long poll.
-const SLICE: Duration = Duration::from_secs(2);
+const POLL_WAIT: Duration = Duration::from_secs(2);
 /// Pause after a failed poll.
-const RETRY: Duration = Duration::from_millis(200);
-/// Minimum time for a keep-alive.
-const LEAST: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Minimum timeout of a keep-alive, unless the timeout of a single attempt is shorter.
+const KEEP_ALIVE_TIMEOUT_MIN: Duration = Duration::from_millis(200);
 
-/// Renews the lease of a session, and returns how long it is now, from the call on.
+/// Renews the lease of a session, and returns its new duration, counted from the start of the call.
 ///
 /// # Errors
-/// See [`has_ended`]; after all others it can be tried again, and there is time left for that.
+/// [`has_ended`] identifies the errors that mean the session is over. After any other error, the
+/// caller can retry.
 pub async fn renew(client: &Client, session: SessionId, lease: Lease) -> Result<Duration, Fault> {
-    let left = lease.left(client.net().boot_time()).max(LEAST);
+    let left = lease.left(client.net().boot_time()).max(KEEP_ALIVE_TIMEOUT_MIN);
     let timeout = left.min(client.write_timeout(lease.attempt()));
     let options = CallOptions { timeout, ..CallOptions::default() };
     let reply = client.lock(LockRequest::KeepAlive { session }, options).await?.result?;
@@ -34,13 +35,16 @@ pub async fn renew(client: &Client, session: SessionId, lease: Lease) -> Result<
     Ok(Duration::from_millis(expires_in_ms))
 }
 
-/// The session that could not be renewed has ended.
+/// Returns whether a renewal failed because the session has ended.
 pub const fn has_ended(fault: &Fault) -> bool {
     matches!(fault.code, Code::SessionExpired | Code::NotFound)
 }
 
-/// Waits until a grant is in another state than the `known` one, or for some seconds: a lock can be taken away by
-/// force or by wound-wait while its session is valid. `None`: no node answers, and the lease decides.
+/// Waits up to a few seconds for the status of a grant to differ from `known`, and returns the
+/// status.
+///
+/// A lock can be revoked by force or by wound-wait while its session is valid. Returns `None` if
+/// the request fails, in which case the caller must rely on the lease.
 ///
 /// # Cancel safety
 /// Cancel safe.
@@ -52,13 +56,13 @@ pub async fn await_change(
 ) -> Option<GrantStatus> {
     let lock = lock.clone();
     let known = known.clone();
-    let request = LockRequest::Holding { lock, token, known, wait_ms: millis(SLICE) };
-    let options = CallOptions { timeout: 2 * SLICE, ..CallOptions::default() };
+    let request = LockRequest::Holding { lock, token, known, wait_ms: millis(POLL_WAIT) };
+    let options = CallOptions { timeout: 2 * POLL_WAIT, ..CallOptions::default() };
     let answer = client.lock(request, options).await;
     if let Ok(LockReply::Holding(status)) = answer.and_then(|answer| answer.result) {
         return Some(status);
     }
-    tokio::time::sleep(RETRY).await;
+    tokio::time::sleep(RETRY_DELAY).await;
     None
 }
 

@@ -31,7 +31,7 @@
 //!
 //! Public items that are not on these pages are for the programs `dsd` and `dsctl`, and may change.
 
-// Promised.
+// The stable public API.
 pub mod backup;
 pub mod cache;
 pub mod lock;
@@ -73,7 +73,7 @@ pub use connection::{CallError, Connection, NodeConnection, PeerConnection};
 pub use dial::{Class, ConnectError};
 pub use dsync_core::public_api::{ClusterId, Code, Effect, Fault, Name, Role};
 
-/// The programs in the manual compile.
+/// Compiles the examples in the manual as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/clients/rust.md")]
 struct Manual;

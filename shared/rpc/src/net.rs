@@ -74,8 +74,8 @@ pub trait Network: Send + Sync + fmt::Debug {
     async fn addresses(&self, address: &str) -> io::Result<Vec<String>> {
         Ok(vec![address.to_owned()])
     }
-    /// The state of DNS lookups for the host in `host:port`, after waiting at most `within` for a
-    /// running one; `None` if there was none.
+    /// Returns the state of DNS lookups for the host in `host:port`, after waiting at most `within`
+    /// for a running lookup. Returns `None` if there has been no lookup.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -106,7 +106,7 @@ pub trait Network: Send + Sync + fmt::Debug {
     /// Returns the time on a clock that keeps running while the machine is suspended
     /// (CLOCK_BOOTTIME). Leases use this clock.
     fn boot_time(&self) -> Duration;
-    /// The time since 1970, if the network has a wall clock of its own, as a simulated one does.
+    /// Returns the time since 1970, if the network has its own wall clock, as a simulated one does.
     #[doc(hidden)]
     fn wall_time(&self) -> Option<Duration> {
         None

@@ -34,10 +34,12 @@ pub trait Service {
         request: LockRequest,
     ) -> impl Future<Output = Result<(LockReply, String), Self::Failure>>;
 
-    /// The failure for an unsuccessful outcome of a request for these locks.
+    /// Builds the error for an unsuccessful outcome. `what` names the locks or the session
+    /// concerned.
     fn refusal(&self, outcome: &Outcome, what: &str) -> Self::Failure;
 
-    /// The same for a request that was not granted, with what else is known of the holders.
+    /// Builds the error for a request that was not granted. Implementations may add details about
+    /// the holders.
     fn not_granted(
         &self,
         outcome: &Outcome,
@@ -46,7 +48,7 @@ pub trait Service {
         std::future::ready(self.refusal(outcome, &request.what()))
     }
 
-    /// The failure for a reply of this node that does not match the request.
+    /// Builds the error for a reply from `served_by` that does not match the request.
     fn unexpected(&self, served_by: &str) -> Self::Failure;
 }
 
@@ -88,11 +90,11 @@ pub struct AcquireRequest {
     pub wait: Duration,
     /// What to do if the request would have to wait.
     pub policy: Policy,
-    /// Ids of the enclosing commands, outermost first, and its own last.
+    /// The ids of the enclosing commands, outermost first, followed by this request's own id.
     pub line: Vec<u128>,
-    /// The caller renews the session itself, until it closes it.
+    /// Whether the caller renews the session itself until it closes it.
     pub self_renewing: bool,
-    /// What others can read with the grant; empty: nothing.
+    /// A note that other clients can read with the grant. Empty means no note.
     pub note: String,
     /// The grant ends after this time, however often it is renewed.
     pub max_hold: Option<Duration>,
@@ -103,13 +105,13 @@ pub struct AcquireRequest {
 pub struct PendingAcquire {
     /// The idempotency key of the request.
     pub key: RequestKey,
-    /// Its session.
+    /// The session that the request belongs to.
     pub session: SessionId,
     /// The current lease: the waiting lease while the request is queued.
     ttl: Duration,
     /// True if the cluster starts the requested lease without a `Renew`.
     by_itself: bool,
-    /// The grants; `Err`: the request is queued.
+    /// The grants, or `Err` if the request is queued.
     pub grants: Result<Vec<Grant>, Waiting>,
     /// NODE_ID of the node that answered.
     pub served_by: String,
@@ -118,25 +120,25 @@ pub struct PendingAcquire {
 /// A queued request.
 #[derive(Debug, Clone)]
 pub struct Waiting {
-    /// Its position in the queue.
+    /// The request's position in the queue.
     pub position: u32,
-    /// The holders that block it.
+    /// The holders that block the request.
     pub blockers: Vec<Holder>,
 }
 
-/// A new random idempotency key.
+/// Returns a new random idempotency key.
 pub fn new_key() -> RequestKey {
     RequestKey::Detached(rand::random::<u128>().max(1))
 }
 
 impl AcquireRequest {
-    /// The names of the locks, for messages.
+    /// Returns the comma-separated names of the locks, for messages.
     pub fn what(&self) -> String {
         let names: Vec<_> = self.wants.iter().map(|want| want.lock.as_str()).collect();
         names.join(", ")
     }
 
-    /// True if it needs format 3.
+    /// Returns whether the request uses options that need format 3.
     fn has_options(&self) -> bool {
         !self.note.is_empty() || self.max_hold.is_some()
     }
@@ -198,22 +200,23 @@ impl AcquireRequest {
             let command = self.acquire_command(Some(self.new_session_options()), *self_renewing);
             match change(service, key, command).await {
                 Err(failure) if failure.as_ref().code == Code::Incompatible => {}
-                // An earlier attempt has asked for a longer wait, and so for a ticket.
+                // An earlier attempt with this key asked for a longer wait, which needs a ticket,
+                // and so it opened a session first.
                 Ok((Outcome::SessionOpened { session, ttl_ms }, _)) => {
                     opened(session);
-                    return self.ask_in(service, session, ttl_ms).await;
+                    return self.acquire_in_session(service, session, ttl_ms).await;
                 }
                 answer => {
-                    let pending = self.pending(service, key, answer?).await;
+                    let pending = self.pending_from_outcome(service, key, answer?).await;
                     return pending.inspect(|pending| opened(pending.session));
                 }
             }
         }
         let lease = if self.wait.is_zero() { self.ttl } else { self.waiting };
-        match change(service, key, self.open(lease)).await? {
+        match change(service, key, self.open_session_command(lease)).await? {
             (Outcome::SessionOpened { session, ttl_ms }, _) => {
                 opened(session);
-                self.ask_plainly(service, session, ttl_ms).await
+                self.acquire_with_format1_command(service, session, ttl_ms).await
             }
             (outcome, _) => Err(service.refusal(&outcome, &self.what())),
         }
@@ -242,8 +245,9 @@ impl AcquireRequest {
         NewSession { owner: self.owner.clone(), meta: self.meta.clone(), ttl_ms: millis(self.ttl) }
     }
 
-    /// What the outcome of a `Take` says.
-    async fn pending<S: Service>(
+    /// Converts the outcome of a `Take` command to a pending request, or to an error if it was
+    /// refused.
+    async fn pending_from_outcome<S: Service>(
         &self,
         service: &S,
         key: RequestKey,
@@ -261,9 +265,11 @@ impl AcquireRequest {
         Ok(PendingAcquire { key, session, ttl, by_itself: true, grants, served_by })
     }
 
-    /// Like [`Self::begin`], with two commands. The request's key derives from its session, so any
-    /// caller that knows the session can resume the wait. Until an upgrade is finished, the request
-    /// waits with the whole lease, because that caller would not know which one to begin.
+    /// Like [`Self::begin`], but opens the session with a separate command.
+    ///
+    /// The request's key derives from its session, so any caller that knows the session can resume
+    /// the wait. Until an upgrade is finished, the request waits with the full lease, because a
+    /// resuming caller would not know which lease to start.
     async fn begin_in_session<S: Service>(
         &self,
         service: &S,
@@ -271,23 +277,24 @@ impl AcquireRequest {
         mut opened: impl FnMut(SessionId),
     ) -> Result<PendingAcquire, S::Failure> {
         let key = RequestKey::Detached(id);
-        match change(service, key, self.open(self.ttl)).await? {
+        match change(service, key, self.open_session_command(self.ttl)).await? {
             (Outcome::SessionOpened { session, ttl_ms }, _) => {
                 opened(session);
-                self.ask_in(service, session, ttl_ms).await
+                self.acquire_in_session(service, session, ttl_ms).await
             }
-            // An earlier attempt has needed no ticket, and its request keeps its key.
-            answer => self.pending(service, key, answer).await.inspect(|to| opened(to.session)),
+            // An earlier attempt with this key needed no ticket and has already made the request,
+            // which keeps its key.
+            answer => self.pending_from_outcome(service, key, answer).await.inspect(|to| opened(to.session)),
         }
     }
 
-    fn open(&self, lease: Duration) -> Command {
+    fn open_session_command(&self, lease: Duration) -> Command {
         let owner = self.owner.clone();
         let meta = self.meta.clone();
         Command::OpenSession { ttl_ms: millis(lease), owner, meta, ephemeral: true }
     }
 
-    async fn ask_in<S: Service>(
+    async fn acquire_in_session<S: Service>(
         &self,
         service: &S,
         session: SessionId,
@@ -304,14 +311,14 @@ impl AcquireRequest {
             Err(failure) if failure.as_ref().code != Code::Incompatible => Err(failure),
             // The first attempt may have come before the upgrade was finished.
             Err(_) | Ok((Outcome::Granted(_) | Outcome::Queued { .. }, _)) => {
-                self.ask_plainly(service, session, ttl_ms).await
+                self.acquire_with_format1_command(service, session, ttl_ms).await
             }
-            Ok(answer) => self.pending(service, key, answer).await,
+            Ok(answer) => self.pending_from_outcome(service, key, answer).await,
         }
     }
 
-    /// Makes the request with a command that all versions have.
-    async fn ask_plainly<S: Service>(
+    /// Requests the locks in `session` with a command that all versions support.
+    async fn acquire_with_format1_command<S: Service>(
         &self,
         service: &S,
         session: SessionId,

@@ -1,6 +1,6 @@
-//! The service between nodes of one role: greetings and Raft, with dsync's own types.
+//! The service between nodes of one role, for discovery and Raft. It uses dsync's own types.
 //!
-//! The log on disk has the same types after a version byte. Append only.
+//! The log on disk stores the same types after a version byte, so variants may only be appended.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ pub use cache::{CacheAnswer, CacheCall, CacheSender, HomeAnswer, HomeCall, Revok
 /// Requests between nodes.
 #[tarpc::service]
 pub trait Peer {
-    /// Exchanges greetings. Any node answers any other node.
+    /// Exchanges discovery hellos. Any node answers any other node.
     async fn hello(from: Hello) -> Result<Hello, CausedFault>;
     /// A Raft call for one particular node.
     async fn raft(to: Destination, call: RaftCall) -> Result<RaftReply, CausedFault>;
@@ -60,9 +60,9 @@ impl PeerClient {
 pub struct ShutdownReason {
     /// NODE_ID.
     pub node: Name,
-    /// Its role.
+    /// The node's role.
     pub role: Role,
-    /// Its address, for nodes that started later and never met it.
+    /// The node's address, for peers that started later and never connected to it.
     pub address: String,
     /// The reason.
     pub why: String,
@@ -98,7 +98,7 @@ pub struct Destination {
 /// How far a node's log reaches.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogRange {
-    /// Term of its vote.
+    /// The term of the node's vote.
     pub term: u64,
     /// Index of an entry.
     pub index: u64,
@@ -107,7 +107,7 @@ pub struct LogRange {
 /// A position in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogId {
-    /// Term of the leader that proposed it.
+    /// The term of the leader that proposed the entry.
     pub term: u64,
     /// Index.
     pub index: u64,
@@ -120,7 +120,7 @@ pub struct Vote {
     pub term: u64,
     /// The candidate.
     pub node: Option<RaftId>,
-    /// Whether it was elected.
+    /// Whether the candidate was elected.
     pub committed: bool,
 }
 
@@ -145,16 +145,16 @@ pub struct Membership {
 /// One entry of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Its position.
+    /// The entry's position in the log.
     pub id: LogId,
-    /// Its content.
+    /// The entry's content.
     pub payload: Payload,
 }
 
 /// The content of an entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Payload {
-    /// Nothing.
+    /// An empty entry.
     Blank,
     /// An encoded command of the state machine, with its cluster time.
     Normal {
@@ -222,21 +222,22 @@ pub enum RaftCall {
         from: Vote,
         /// The next leader.
         to: RaftId,
-        /// The entry that it must have first.
+        /// The entry that the next leader must have before it takes over.
         last: Option<LogId>,
     },
     /// Reports how far the sender's log reaches. Since [`Rule::RollbackDetection`].
     Standing {
-        /// The end of its log.
+        /// The end of the sender's log.
         has: LogRange,
-        /// What is committed and on its disk, so it can never be lost.
+        /// The position up to which the sender's log is committed and on disk, and so can never be
+        /// lost.
         kept: LogRange,
-        /// Its disk is nearly full.
+        /// Whether the sender's disk is nearly full.
         short: bool,
     },
     /// Asks for the latest hashes of the receiver's state. Since [`Rule::StateHashes`].
     Hashes,
-    /// What the sender knows of the receiver. Since format 3.
+    /// Reports what the sender knows about the receiver's membership and log. Since format 3.
     Roster(Acquaintance),
     /// Reports the last entry that the sender has committed. Since [`Rule::LogConflictDetection`].
     Committed(Option<Landmark>),
@@ -258,14 +259,14 @@ pub struct Landmark {
     pub stamp: Option<(u64, u64)>,
 }
 
-/// What one node knows of another one of its cluster, which need not be a member.
+/// What one node knows about another node of its cluster, which need not be a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acquaintance {
-    /// The number of changes of members that it has applied itself.
+    /// The number of membership changes that the reporting node has applied.
     pub changes: u64,
-    /// The maximum that the other one was ever known to have on disk.
+    /// The furthest log position that the other node was ever known to have on disk.
     pub kept: LogRange,
-    /// The other one was removed.
+    /// Whether the other node was removed from the cluster.
     pub is_removed: bool,
 }
 
@@ -284,7 +285,7 @@ pub enum RaftReply {
     Voted {
         /// The voter's vote.
         vote: Vote,
-        /// Whether it is for the candidate.
+        /// Whether the vote was granted to the candidate.
         granted: bool,
         /// The voter's last entry.
         last: Option<LogId>,
@@ -293,11 +294,12 @@ pub enum RaftReply {
     Received(Vote),
     /// Reply to `Transfer`.
     Transferring,
-    /// Reply to `Standing`: the maximum that the sender was ever known to have on disk.
+    /// Reply to `Standing`: the furthest log position that the sender was ever known to have on
+    /// disk.
     Known(LogRange),
     /// Reply to `Hashes`.
     Hashes(Vec<StateHash>),
-    /// Reply to `Roster`: the same the other way round.
+    /// Reply to `Roster`: what the receiver knows about the sender.
     Roster(Acquaintance),
     /// Reply to `Committed`.
     Committed {

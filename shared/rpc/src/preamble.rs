@@ -1,5 +1,5 @@
-//! The greeting: one text line in each direction at the start of every connection. This module only
-//! parses and formats the lines, and does no I/O.
+//! The handshake: one text line in each direction at the start of every connection. This module
+//! only parses and formats the lines, and does no I/O.
 //!
 //! ```text
 //! DSYNC/1 plane=client|peer|bulk|forward id=… ver=… [auth=…] [role=…] [format=…]
@@ -11,9 +11,9 @@
 //!   meaning (space, `%`, `=`, control characters) are written as `%XX`; the rest is plain UTF-8.
 //! - A node that runs all roles sets `role` to the calling role. The same role of the peer answers.
 //! - Unknown keys are ignored, so that later versions can add some; duplicate keys are refused.
-//! - The number after the slash is the version of the greeting, `proto` the range of supported
-//!   protocol versions, and `format` the highest supported record format; without it, the first
-//!   one.
+//! - The number after the slash is the version of the handshake, and `proto` is the range of
+//!   supported protocol versions. `format` is the highest supported record format, and defaults to
+//!   the first one.
 
 use std::fmt::{self, Write as _};
 
@@ -24,7 +24,7 @@ use dsync_core::node::{ClusterId, Role};
 pub const LINE_MAX: usize = 512;
 /// The start of every line, up to the version.
 pub const MAGIC: &str = "DSYNC/";
-/// The version of the greeting in this program.
+/// The version of the handshake that this program uses.
 pub const LINE_VERSION: u16 = 1;
 /// The version of the protocol in this program.
 pub const PROTO: u16 = 1;
@@ -43,7 +43,7 @@ pub enum Plane {
 }
 
 impl Plane {
-    /// Returns the value of the greeting's `plane` field.
+    /// Returns the value of the handshake's `plane` field.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Client => "client",
@@ -66,7 +66,7 @@ impl fmt::Display for Plane {
     }
 }
 
-/// The greeting of the connecting side.
+/// The handshake message of the connecting side.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientHello {
     /// The purpose of the connection.
@@ -79,7 +79,7 @@ pub struct ClientHello {
     pub auth: Option<String>,
 }
 
-/// The positive answer to a greeting.
+/// The reply of a node that accepts a handshake.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Greeting {
     /// NODE_ID.
@@ -94,7 +94,7 @@ pub struct Greeting {
     pub version: String,
 }
 
-/// The negative answer to a greeting.
+/// The reply of a node that rejects a handshake.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {text}")]
 pub struct Refusal {
@@ -125,7 +125,7 @@ pub enum Malformed {
     Rule(String),
 }
 
-fn rule(text: impl Into<String>) -> Malformed {
+fn malformed(text: impl Into<String>) -> Malformed {
     Malformed::Rule(text.into())
 }
 
@@ -140,16 +140,16 @@ impl ClientHello {
 
     pub(crate) fn encode_with_role(&self, role: Option<Role>) -> Result<String, Malformed> {
         let mut line = format!("{MAGIC}{LINE_VERSION} plane={}", self.plane);
-        field(&mut line, "id", &self.id);
-        field(&mut line, "ver", &self.version);
+        append_field(&mut line, "id", &self.id);
+        append_field(&mut line, "ver", &self.version);
         if let Some(auth) = &self.auth {
-            field(&mut line, "auth", auth);
+            append_field(&mut line, "auth", auth);
         }
         if let Some(role) = role {
-            field(&mut line, "role", role.as_str());
+            append_field(&mut line, "role", role.as_str());
         }
-        format_field(&mut line);
-        finish(line)
+        append_format_field(&mut line);
+        terminate_line(line)
     }
 
     /// Parses a line, with or without its line end.
@@ -157,23 +157,23 @@ impl ClientHello {
     /// # Errors
     /// Returns [`Malformed`] if the line cannot be parsed.
     pub fn parse(line: &[u8]) -> Result<Self, Malformed> {
-        let rest = after_magic(line)?;
+        let rest = strip_line_prefix(line)?;
         let mut plane = None;
         let [mut id, mut version, mut auth] = [const { None }; 3];
-        for (key, value) in fields(rest)? {
+        for (key, value) in parse_fields(rest)? {
             match key {
                 "plane" => {
                     let known = Plane::parse(&value)
-                        .ok_or_else(|| rule(format!("unknown connection plane {value:?}")))?;
-                    once(&mut plane, known, key)?;
+                        .ok_or_else(|| malformed(format!("unknown connection plane {value:?}")))?;
+                    set_once(&mut plane, known, key)?;
                 }
-                "id" => once(&mut id, value, key)?,
-                "ver" => once(&mut version, value, key)?,
-                "auth" => once(&mut auth, value, key)?,
+                "id" => set_once(&mut id, value, key)?,
+                "ver" => set_once(&mut version, value, key)?,
+                "auth" => set_once(&mut auth, value, key)?,
                 _ => {}
             }
         }
-        let missing = |key: &str| rule(format!("the greeting has no {key}"));
+        let missing = |key: &str| malformed(format!("the greeting has no {key}"));
         Ok(Self {
             plane: plane.ok_or_else(|| missing("plane"))?,
             id: id.ok_or_else(|| missing("id"))?,
@@ -190,41 +190,41 @@ impl Greeting {
     /// Returns `Rule` if the line would be longer than [`LINE_MAX`].
     pub fn encode(&self) -> Result<String, Malformed> {
         let mut line = format!("{MAGIC}{LINE_VERSION} OK");
-        field(&mut line, "id", &self.id);
-        field(&mut line, "role", self.role.as_str());
+        append_field(&mut line, "id", &self.id);
+        append_field(&mut line, "role", self.role.as_str());
         let cluster = self.cluster.map_or_else(|| "-".to_owned(), |c| c.to_string());
-        field(&mut line, "cluster", &cluster);
-        field(&mut line, "proto", &format!("{}..{}", self.proto.0, self.proto.1));
-        field(&mut line, "ver", &self.version);
-        format_field(&mut line);
-        finish(line)
+        append_field(&mut line, "cluster", &cluster);
+        append_field(&mut line, "proto", &format!("{}..{}", self.proto.0, self.proto.1));
+        append_field(&mut line, "ver", &self.version);
+        append_format_field(&mut line);
+        terminate_line(line)
     }
 
     fn parse(rest: &str) -> Result<Self, Malformed> {
         let [mut id, mut role, mut cluster, mut proto, mut version] = [const { None }; 5];
-        for (key, value) in fields(rest)? {
+        for (key, value) in parse_fields(rest)? {
             match key {
-                "id" => once(&mut id, value, key)?,
-                "role" => once(&mut role, value, key)?,
-                "cluster" => once(&mut cluster, value, key)?,
-                "proto" => once(&mut proto, value, key)?,
-                "ver" => once(&mut version, value, key)?,
+                "id" => set_once(&mut id, value, key)?,
+                "role" => set_once(&mut role, value, key)?,
+                "cluster" => set_once(&mut cluster, value, key)?,
+                "proto" => set_once(&mut proto, value, key)?,
+                "ver" => set_once(&mut version, value, key)?,
                 _ => {}
             }
         }
         let need = |value: Option<String>, key: &str| {
-            value.ok_or_else(|| rule(format!("the greeting has no {key}")))
+            value.ok_or_else(|| malformed(format!("the greeting has no {key}")))
         };
         let role = need(role, "role")?;
         let cluster = need(cluster, "cluster")?;
         let proto = need(proto, "proto")?;
         let (low, high) =
-            proto.split_once("..").ok_or_else(|| rule("the greeting's proto is not a range"))?;
+            proto.split_once("..").ok_or_else(|| malformed("the greeting's proto is not a range"))?;
         let number =
-            |text: &str| text.parse().map_err(|_| rule("the greeting's proto is not a range"));
+            |text: &str| text.parse().map_err(|_| malformed("the greeting's proto is not a range"));
         Ok(Self {
             id: need(id, "id")?,
-            role: Role::parse(&role).ok_or_else(|| rule(format!("there is no role {role:?}")))?,
+            role: Role::parse(&role).ok_or_else(|| malformed(format!("there is no role {role:?}")))?,
             cluster: parse_cluster(&cluster)?,
             proto: (number(low)?, number(high)?),
             version: need(version, "ver")?,
@@ -237,7 +237,7 @@ impl Greeting {
 /// # Errors
 /// [`Malformed`] if it is not a valid answer; the inner [`Refusal`] if it is negative.
 pub fn parse_reply(line: &[u8]) -> Result<Result<Greeting, Refusal>, Malformed> {
-    let rest = after_magic(line)?;
+    let rest = strip_line_prefix(line)?;
     let (word, rest) = rest.split_once(' ').unwrap_or((rest, ""));
     match word {
         "OK" => Greeting::parse(rest).map(Ok),
@@ -245,7 +245,7 @@ pub fn parse_reply(line: &[u8]) -> Result<Result<Greeting, Refusal>, Malformed> 
             let (code, text) = rest.split_once(' ').unwrap_or((rest, ""));
             Ok(Err(Refusal::new(code, text)))
         }
-        _ => Err(rule("the greeting has neither OK nor ERR")),
+        _ => Err(malformed("the greeting has neither OK nor ERR")),
     }
 }
 
@@ -264,11 +264,12 @@ impl Refusal {
     }
 }
 
-fn format_field(line: &mut String) {
-    field(line, "format", &Format::LATEST.to_string());
+fn append_format_field(line: &mut String) {
+    append_field(line, "format", &Format::LATEST.to_string());
 }
 
-/// The highest format that the sender of this line supports; the first one if it has none.
+/// Returns the highest format that the sender of a handshake line supports, or the first format if
+/// the line names none.
 ///
 /// This is separate from [`Greeting`], because programs outside this repository use the fields of
 /// that struct.
@@ -280,10 +281,10 @@ pub fn format_of(line: &[u8]) -> Result<Format, Malformed> {
     value
         .parse()
         .map(Format)
-        .map_err(|_| rule(format!("the greeting's format {value:?} is not a number")))
+        .map_err(|_| malformed(format!("the greeting's format {value:?} is not a number")))
 }
 
-/// Parses the role that a caller's greeting is addressed to. The role is not a field of
+/// Parses the role that a caller's handshake is addressed to. The role is not a field of
 /// [`ClientHello`], because adding one would break programs that use that struct.
 ///
 /// # Errors
@@ -291,16 +292,16 @@ pub fn format_of(line: &[u8]) -> Result<Format, Malformed> {
 #[doc(hidden)]
 pub fn role_of(line: &[u8]) -> Result<Option<Role>, Malformed> {
     let Some(value) = field_value(line, "role")? else { return Ok(None) };
-    Role::parse(&value).map(Some).ok_or_else(|| rule(format!("there is no role {value:?}")))
+    Role::parse(&value).map(Some).ok_or_else(|| malformed(format!("there is no role {value:?}")))
 }
 
 fn field_value(line: &[u8], wanted: &str) -> Result<Option<String>, Malformed> {
     let mut found = None;
     // Skip the words before the fields.
-    let words = after_magic(line)?.split(' ').filter(|word| word.contains('='));
-    for (key, value) in fields(&words.collect::<Vec<_>>().join(" "))? {
+    let words = strip_line_prefix(line)?.split(' ').filter(|word| word.contains('='));
+    for (key, value) in parse_fields(&words.collect::<Vec<_>>().join(" "))? {
         if key == wanted {
-            once(&mut found, value, key)?;
+            set_once(&mut found, value, key)?;
         }
     }
     Ok(found)
@@ -312,46 +313,46 @@ fn parse_cluster(text: &str) -> Result<Option<ClusterId>, Malformed> {
     }
     u64::from_str_radix(text, 16)
         .map(|id| Some(ClusterId(id)))
-        .map_err(|_| rule(format!("the greeting's cluster {text:?} is not a number")))
+        .map_err(|_| malformed(format!("the greeting's cluster {text:?} is not a number")))
 }
 
-/// The text after `DSYNC/1 `, without the line end.
-fn after_magic(line: &[u8]) -> Result<&str, Malformed> {
+/// Checks the `DSYNC/1 ` prefix, and returns the rest of the line without its terminator.
+fn strip_line_prefix(line: &[u8]) -> Result<&str, Malformed> {
     let line = line.strip_suffix(b"\n").unwrap_or(line);
     let line = line.strip_suffix(b"\r").unwrap_or(line);
     let line = line.strip_prefix(MAGIC.as_bytes()).ok_or(Malformed::Foreign)?;
     if line.len() > LINE_MAX {
-        return Err(rule(format!("the greeting is longer than {LINE_MAX} bytes")));
+        return Err(malformed(format!("the greeting is longer than {LINE_MAX} bytes")));
     }
-    let text = std::str::from_utf8(line).map_err(|_| rule("the greeting is not UTF-8"))?;
+    let text = std::str::from_utf8(line).map_err(|_| malformed("the greeting is not UTF-8"))?;
     let (version, rest) = text.split_once(' ').unwrap_or((text, ""));
     let version: u16 =
-        version.parse().map_err(|_| rule("the greeting's version is not a number"))?;
+        version.parse().map_err(|_| malformed("the greeting's version is not a number"))?;
     if version != LINE_VERSION {
         return Err(Malformed::Version(version));
     }
     Ok(rest)
 }
 
-fn fields(text: &str) -> Result<Vec<(&str, String)>, Malformed> {
+fn parse_fields(text: &str) -> Result<Vec<(&str, String)>, Malformed> {
     text.split(' ')
         .filter(|part| !part.is_empty())
         .map(|part| {
             let (key, value) =
-                part.split_once('=').ok_or_else(|| rule(format!("{part:?} is not key=value")))?;
+                part.split_once('=').ok_or_else(|| malformed(format!("{part:?} is not key=value")))?;
             Ok((key, unescape(value)?))
         })
         .collect()
 }
 
-fn once<T>(slot: &mut Option<T>, value: T, key: &str) -> Result<(), Malformed> {
+fn set_once<T>(slot: &mut Option<T>, value: T, key: &str) -> Result<(), Malformed> {
     if slot.replace(value).is_some() {
-        return Err(rule(format!("the greeting has {key} twice")));
+        return Err(malformed(format!("the greeting has {key} twice")));
     }
     Ok(())
 }
 
-fn field(line: &mut String, key: &str, value: &str) {
+fn append_field(line: &mut String, key: &str, value: &str) {
     line.push(' ');
     line.push_str(key);
     line.push('=');
@@ -368,10 +369,10 @@ fn field(line: &mut String, key: &str, value: &str) {
     }
 }
 
-fn finish(mut line: String) -> Result<String, Malformed> {
+fn terminate_line(mut line: String) -> Result<String, Malformed> {
     line.push_str("\r\n");
     if line.len() > LINE_MAX {
-        return Err(rule(format!(
+        return Err(malformed(format!(
             "the greeting would have {} bytes, the limit is {LINE_MAX}",
             line.len()
         )));
@@ -392,11 +393,11 @@ fn unescape(value: &str) -> Result<String, Malformed> {
         }
         let digit = |b: Option<u8>| b.and_then(|b| char::from(b).to_digit(16));
         let (Some(high), Some(low)) = (digit(rest.next()), digit(rest.next())) else {
-            return Err(rule("the greeting has a % without two hexadecimal digits"));
+            return Err(malformed("the greeting has a % without two hexadecimal digits"));
         };
         bytes.push(u8::try_from(high * 16 + low).unwrap_or_default());
     }
-    String::from_utf8(bytes).map_err(|_| rule("an escaped value is not UTF-8"))
+    String::from_utf8(bytes).map_err(|_| malformed("an escaped value is not UTF-8"))
 }
 
 #[cfg(test)]

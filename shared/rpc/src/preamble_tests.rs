@@ -2,16 +2,16 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn hail(id: &str) -> ClientHello {
+fn client_hello(id: &str) -> ClientHello {
     let plane = Plane::Client;
     let version = "0.1.0".into();
     ClientHello { plane, id: id.into(), version, auth: None }
 }
 
 #[test]
-fn the_lines_as_they_travel() {
+fn handshake_lines_have_the_expected_wire_format() {
     assert_eq!(
-        hail("node 1=é%").encode().unwrap(),
+        client_hello("node 1=é%").encode().unwrap(),
         format!("DSYNC/1 plane=client id=node%201%3Dé%25 ver=0.1.0 format={}\r\n", Format::LATEST)
     );
     let greeting = Greeting {
@@ -29,7 +29,7 @@ fn the_lines_as_they_travel() {
     assert_eq!(refusal.encode(), "DSYNC/1 ERR busy 4096 connections are open\r\n");
     let long = Refusal::new("busy", "é".repeat(600)).encode();
     assert!(long.len() <= LINE_MAX && long.ends_with("\r\n"));
-    // A code may have come over the network itself.
+    // The code may itself have been received from the network, so it is sanitized too.
     let odd = Refusal::new(&format!("a\nb{}", "c".repeat(600)), "d").encode();
     assert!(odd.starts_with("DSYNC/1 ERR a bc") && odd.len() == LINE_MAX, "{odd}");
     let read = parse_reply(b"DSYNC/1 ERR busy come back later\n").unwrap().unwrap_err();
@@ -37,7 +37,7 @@ fn the_lines_as_they_travel() {
 }
 
 #[test]
-fn what_is_refused() {
+fn malformed_handshake_lines_are_rejected_with_a_reason() {
     let cases: [(&[u8], &str); 10] = [
         (b"GET / HTTP/1.1\r\n", "the greeting does not begin with DSYNC/"),
         (b"DSYNC/2 plane=client id=a ver=1\r\n", "the peer uses version 2 of the greeting"),
@@ -57,24 +57,24 @@ fn what_is_refused() {
         let error = ClientHello::parse(line).unwrap_err().to_string();
         assert!(error.starts_with(why), "{error:?} should be {why:?}");
     }
-    assert!(hail(&"x".repeat(600)).encode().is_err());
+    assert!(client_hello(&"x".repeat(600)).encode().is_err());
     assert!(parse_reply(b"DSYNC/1 WHAT").is_err());
     assert!(parse_reply(b"DSYNC/1 OK id=a role=king cluster=- proto=1..1 ver=1").is_err());
 }
 
 #[test]
-fn a_later_version_may_add_fields() {
+fn unknown_handshake_fields_are_ignored() {
     let line = b"DSYNC/1  plane=bulk id=a ver=1 zone=eu\r\n";
     assert_eq!(
         ClientHello::parse(line).unwrap(),
-        ClientHello { plane: Plane::Bulk, version: "1".into(), ..hail("a") }
+        ClientHello { plane: Plane::Bulk, version: "1".into(), ..client_hello("a") }
     );
 }
 
 #[test]
-fn nodes_say_which_format_they_know() {
+fn handshake_announces_the_latest_supported_format() {
     let latest = Format::LATEST;
-    let line = ClientHello { plane: Plane::Peer, ..hail("a") }.encode().unwrap();
+    let line = ClientHello { plane: Plane::Peer, ..client_hello("a") }.encode().unwrap();
     assert_eq!(line, format!("DSYNC/1 plane=peer id=a ver=0.1.0 format={latest}\r\n"));
     assert_eq!(format_of(line.as_bytes()), Ok(latest));
     let line = b"DSYNC/1 OK id=a role=lock cluster=- proto=1..1 ver=0.1.0";
@@ -87,7 +87,7 @@ fn nodes_say_which_format_they_know() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_read_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
+    fn parsing_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
         drop(ClientHello::parse(&bytes));
         drop(parse_reply(&bytes));
         drop(ClientHello::parse(&[b"DSYNC/1 ".as_slice(), &bytes].concat()));
@@ -95,8 +95,8 @@ proptest! {
     }
 
     #[test]
-    fn every_name_survives(id in "\\PC{0,60}|[ %=\\r\\n\\x00]{0,60}", auth in proptest::option::of("\\PC{0,20}")) {
-        let sent = ClientHello { auth, ..hail(&id) };
+    fn arbitrary_ids_and_credentials_round_trip(id in "\\PC{0,60}|[ %=\\r\\n\\x00]{0,60}", auth in proptest::option::of("\\PC{0,20}")) {
+        let sent = ClientHello { auth, ..client_hello(&id) };
         let line = sent.encode();
         if let Ok(line) = line {
             prop_assert!(line.len() <= LINE_MAX);

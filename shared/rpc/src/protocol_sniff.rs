@@ -1,4 +1,4 @@
-//! Detection of other protocols. Pure.
+//! Detects other protocols from the first bytes of a connection, without doing any I/O.
 
 use dsync_core::compat::released_texts::NOT_REDIS;
 
@@ -19,12 +19,12 @@ pub enum Protocol {
     Other,
 }
 
-/// True while `bytes` may still become a dsync greeting.
+/// Returns whether `bytes` may be the start of a dsync handshake.
 pub fn may_be_ours(bytes: &[u8]) -> bool {
     bytes.iter().zip(MAGIC.as_bytes()).all(|(a, b)| a == b)
 }
 
-/// True for the first bytes of a TLS handshake.
+/// Returns whether `bytes` look like the start of a TLS handshake.
 pub fn begins_tls(bytes: &[u8]) -> bool {
     bytes.first() == Some(&0x16)
 }
@@ -50,7 +50,7 @@ pub enum HttpHead {
     No,
     /// More bytes are needed.
     Partial,
-    /// All of it, or more than the limit.
+    /// The whole head has arrived, or the size limit was reached.
     Whole,
 }
 
@@ -64,7 +64,8 @@ pub fn http_head(bytes: &[u8], limit: usize) -> HttpHead {
     }
     let line_ended = bytes.contains(&b'\n');
     if client_protocol(bytes) != Protocol::Http {
-        // `GET key` is complete with its line; until then it may still become an HTTP request.
+        // The Redis command `GET key` ends with its line. Until the line ends, the bytes may still
+        // become an HTTP request.
         return if line_ended || bytes.len() >= limit { HttpHead::No } else { HttpHead::Partial };
     }
     let ended = bytes.windows(4).any(|four| four == b"\r\n\r\n")
@@ -99,7 +100,7 @@ pub fn client_protocol(bytes: &[u8]) -> Protocol {
     }
 }
 
-/// Detects the protocol of a server by its answer to our greeting.
+/// Detects the protocol of a server by its reply to our handshake.
 pub fn server_protocol(bytes: &[u8]) -> Protocol {
     let text = bytes.trim_ascii_start();
     let begins =
@@ -115,8 +116,8 @@ pub fn server_protocol(bytes: &[u8]) -> Protocol {
     }
 }
 
-/// The answer to a client of another protocol, in its own protocol if possible. A node with a
-/// secret does not reveal its name.
+/// Builds the error reply for a client of another protocol, in that protocol if possible. A node
+/// with a secret does not reveal its name.
 pub fn answer(protocol: Protocol, node: &str) -> Vec<u8> {
     let node: String = node.chars().filter(|c| !c.is_control()).take(64).collect();
     let what = match node.as_str() {
@@ -155,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_are_told_apart() {
+    fn client_protocol_is_detected_from_the_first_bytes() {
         let cases: [(&[u8], Protocol); 13] = [
             (b"GET / HTTP/1.1\r\nHost: a\r\n\r\n", Protocol::Http),
             (b"PRI * HTTP/2.0\r\n", Protocol::Http),
@@ -178,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn an_http_request_is_known_by_its_whole_head() {
+    fn http_head_is_classified_as_whole_partial_or_not_http() {
         use HttpHead::{No, Partial, Whole};
         let cases: [(&[u8], HttpHead); 13] = [
             (b"", Partial),
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_are_told_apart() {
+    fn server_protocol_is_detected_from_its_reply() {
         let cases: [(&[u8], Protocol); 6] = [
             (b"-ERR unknown command 'DSYNC/1'\r\n", Protocol::Redis),
             (b"-NOAUTH Authentication required.\r\n", Protocol::Redis),

@@ -3,7 +3,7 @@
 //! - When the other side closes the connection, this is an *error*: tarpc then stops the handlers
 //!   of that client; after a clean end, it would let them continue.
 //! - A flush waits for one turn of the scheduler, so that replies that become ready together are
-//!   sent in one write. The reply to the last request in flight has nothing to wait for.
+//!   sent in one write. The reply to the last request in flight is flushed immediately.
 //! - Nothing is read while [`InFlightLimit`] reports too many requests in flight, or while too much data
 //!   waits to be sent. So TCP slows down a client that sends faster than it reads, and the node's
 //!   memory does not fill up. Requests that were already read but not started wait too:
@@ -46,7 +46,7 @@ use crate::net::Stream;
 const BUFFER: usize = 64 * 1024;
 /// Initial size of a buffer. It grows if more is read or written at once; most connections never
 /// need this.
-const BUFFER_AT_FIRST: usize = 8 * 1024;
+const INITIAL_BUFFER_SIZE: usize = 8 * 1024;
 
 /// Minimum amount of data that a peer must accept within [`StallTimeouts::write_stall`], if there is that
 /// much to send.
@@ -100,9 +100,9 @@ pub struct Transport<C, Out> {
     flush: Flush,
     answer: Option<Out>,
     idle: Option<Idle>,
-    /// The reader that waits until enough data is sent.
+    /// The waker of the reader, while reading is paused until the write buffer drains.
     held: Option<Waker>,
-    /// The buffer has grown larger than most connections need.
+    /// Whether the write buffer has grown larger than most connections need.
     oversized: bool,
     ended: bool,
 }
@@ -113,13 +113,13 @@ enum Flush {
     Clean,
     /// Data was written since the last flush.
     Due,
-    /// Requested in this turn: wait for the next one.
+    /// The flush was requested during the given poll of the task, and waits for the next poll.
     Deferred(u64),
     Running,
 }
 
 impl<C, Out> Transport<C, Out> {
-    /// Wraps a stream; `leftover` was already read after the greeting.
+    /// Wraps a stream. `leftover` contains the bytes that were already read after the handshake.
     pub fn new(
         stream: Stream,
         leftover: BytesMut,
@@ -135,8 +135,8 @@ impl<C, Out> Transport<C, Out> {
             codec,
         );
         parts.read_buf = leftover;
-        parts.read_buf.reserve(BUFFER_AT_FIRST);
-        parts.write_buf.reserve(BUFFER_AT_FIRST);
+        parts.read_buf.reserve(INITIAL_BUFFER_SIZE);
+        parts.write_buf.reserve(INITIAL_BUFFER_SIZE);
         let mut framed = Framed::from_parts(parts);
         framed.set_backpressure_boundary(BUFFER);
         Self {
@@ -153,7 +153,7 @@ impl<C, Out> Transport<C, Out> {
         }
     }
 
-    /// Stops reading while the gate is closed.
+    /// Pauses reading while `gate` is at its limit or closed.
     #[must_use]
     pub fn gated(mut self, gate: Arc<InFlightLimit>) -> Self {
         self.gate = Some(gate);
@@ -182,7 +182,8 @@ where
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = &mut *self;
         if let Some(gate) = &this.gate {
-            // The previous message has started, or never will.
+            // The previous request has taken its memory reservation by now, or never will, so
+            // release any that is left.
             gate.arrived(None);
         }
         loop {
@@ -190,13 +191,13 @@ where
                 ready!(Pin::new(&mut this.framed).poll_ready(cx))?;
                 if let Some(answer) = this.answer.take() {
                     Pin::new(&mut this.framed).start_send(answer)?;
-                    this.wrote();
+                    this.on_write_buffered();
                 }
             }
             if let Some(gate) = &this.gate {
                 ready!(gate.poll_open(cx));
-                // If a client does not read its replies, stop reading its requests; otherwise as
-                // many replies would accumulate again.
+                // If a client does not read its replies, stop reading its requests, so that more
+                // replies do not accumulate.
                 if this.framed.write_buffer().len() >= BUFFER {
                     this.held = Some(cx.waker().clone());
                     return Poll::Pending;
@@ -213,11 +214,11 @@ where
             }
             match Pin::new(&mut this.framed).poll_next(cx) {
                 Poll::Ready(Some(Ok(Inbound::Answer(answer)))) => {
-                    this.is_whole();
+                    this.on_message_complete();
                     this.answer = Some(answer);
                 }
                 Poll::Ready(Some(Ok(Inbound::Message(message)))) => {
-                    this.is_whole();
+                    this.on_message_complete();
                     return Poll::Ready(Some(Ok(message)));
                 }
                 Poll::Ready(Some(Ok(Inbound::Long(bytes)))) => {
@@ -244,10 +245,11 @@ where
 }
 
 impl<C, Out> Transport<C, Out> {
-    /// Ready if a message did not arrive in time, or only in part.
+    /// Returns an error once the connection has been idle, or a message has been incomplete, for
+    /// too long.
     fn poll_overdue(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         let Some(idle) = &mut self.idle else { return Poll::Pending };
-        idle.note(!self.framed.read_buffer().is_empty());
+        idle.record_partial_message(!self.framed.read_buffer().is_empty());
         // A peer that waits for an answer is not idle.
         if self.gate.as_ref().is_some_and(|gate| gate.in_flight() > 0) {
             idle.last = Instant::now();
@@ -260,7 +262,7 @@ impl<C, Out> Transport<C, Out> {
         Poll::Ready(io::Error::new(io::ErrorKind::TimedOut, why))
     }
 
-    fn is_whole(&mut self) {
+    fn on_message_complete(&mut self) {
         if let Some(idle) = &mut self.idle {
             idle.last = Instant::now();
             idle.begun = None;
@@ -271,11 +273,11 @@ impl<C, Out> Transport<C, Out> {
             gate.arrived(room);
         }
         if long && self.framed.read_buffer().is_empty() {
-            *self.framed.read_buffer_mut() = BytesMut::with_capacity(BUFFER_AT_FIRST);
+            *self.framed.read_buffer_mut() = BytesMut::with_capacity(INITIAL_BUFFER_SIZE);
         }
     }
 
-    fn wrote(&mut self) {
+    fn on_write_buffered(&mut self) {
         if self.flush == Flush::Clean {
             self.flush = Flush::Due;
         }
@@ -290,8 +292,8 @@ impl<C, Out> Transport<C, Out> {
         }
     }
 
-    /// Called after each write: there may be space for more replies now.
-    fn let_read(&mut self) {
+    /// Resumes reading if the write buffer has drained enough. Called after each write.
+    fn resume_reading_if_drained(&mut self) {
         if self.framed.write_buffer().len() >= BUFFER {
             return;
         }
@@ -312,13 +314,13 @@ where
 
     fn poll_ready(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let ready = Pin::new(&mut self.framed).poll_ready(cx);
-        self.let_read();
+        self.resume_reading_if_drained();
         ready
     }
 
     fn start_send(mut self: Pin<&mut Self>, item: Out) -> io::Result<()> {
         Pin::new(&mut self.framed).start_send(item)?;
-        self.wrote();
+        self.on_write_buffered();
         Ok(())
     }
 
@@ -337,11 +339,11 @@ where
             Flush::Deferred(_) => self.flush = Flush::Running,
         }
         let flushed = Pin::new(&mut self.framed).poll_flush(cx);
-        self.let_read();
+        self.resume_reading_if_drained();
         ready!(flushed)?;
         self.flush = Flush::Clean;
         if std::mem::take(&mut self.oversized) {
-            *self.framed.write_buffer_mut() = BytesMut::with_capacity(BUFFER_AT_FIRST);
+            *self.framed.write_buffer_mut() = BytesMut::with_capacity(INITIAL_BUFFER_SIZE);
         }
         Poll::Ready(Ok(()))
     }
@@ -367,7 +369,7 @@ impl Idle {
     }
 
     /// Records whether a part of a message has arrived.
-    fn note(&mut self, part: bool) {
+    fn record_partial_message(&mut self, part: bool) {
         if part && self.begun.is_none() {
             self.begun = Some(Instant::now());
         } else if !part {
@@ -401,7 +403,7 @@ struct WriteTimeoutStream {
     stream: Stream,
     limit: Duration,
     stalled: Option<Pin<Box<Sleep>>>,
-    /// Bytes accepted since then.
+    /// The number of bytes that the peer has accepted since the stall began.
     accepted: usize,
 }
 
@@ -416,7 +418,7 @@ impl WriteTimeoutStream {
         Self { stream, limit, stalled: None, accepted: 0 }
     }
 
-    fn watch<T>(
+    fn enforce_stall_timeout<T>(
         &mut self,
         cx: &mut Context<'_>,
         result: Poll<io::Result<T>>,
@@ -461,12 +463,12 @@ impl AsyncWrite for WriteTimeoutStream {
                 return written;
             }
         }
-        self.watch(cx, written)
+        self.enforce_stall_timeout(cx, written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
-        self.watch(cx, flushed)
+        self.enforce_stall_timeout(cx, flushed)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

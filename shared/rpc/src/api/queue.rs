@@ -12,8 +12,10 @@ use serde::{Deserialize, Serialize};
 /// Maximum wait of one pop in milliseconds. To wait longer, repeat the pop.
 pub const POP_WAIT_MAX_MS: u64 = 20_000;
 
-/// A pop that acknowledges waits in parts of this length. If its answer is lost, it may have taken jobs
-/// at the start of its wait, and it can be repeated only while the store still knows them.
+/// The maximum wait of each attempt of a pop that auto-acknowledges its jobs.
+///
+/// If the reply is lost, the pop may have taken jobs at the start of its wait, and it can be
+/// retried only while the store still remembers them.
 pub const ACK_WAIT: Duration = Duration::from_secs(2);
 
 /// Requests of the queue service.
@@ -142,7 +144,7 @@ impl AckAndPop {
 }
 
 impl QueueRequest {
-    /// The queue that it changes, if any.
+    /// Returns the name of the queue that this request changes, if any.
     #[doc(hidden)]
     pub const fn changed_queue(&self) -> Option<&Name> {
         match self {
@@ -157,8 +159,10 @@ impl QueueRequest {
         }
     }
 
-    /// Whether its id may be that of an equal request which was meant as another one. `dsctl` of earlier
-    /// versions moves all dead letters by several equal commands, under one id.
+    /// Returns whether an identical request with the same id may be a new request, not a retry.
+    ///
+    /// Earlier versions of `dsctl` move all dead letters by sending several identical commands
+    /// under one id.
     #[doc(hidden)]
     pub fn may_share_its_id(&self) -> bool {
         use queue::Command::{PurgeDead, Redrive};

@@ -1,4 +1,4 @@
-//! What nodes and clients must know of a request, whatever service it is for.
+//! The properties that nodes and clients need to know about a request of any service.
 
 use std::time::Duration;
 
@@ -15,17 +15,17 @@ use super::{NodeAnswer, NodeClient, NodeRequest, NodeResponse, RequestHeader};
 
 /// A request of a client. `request_rules.rs` implements it for each service.
 pub trait ServiceRequest: Clone + Send + Sync {
-    /// The type of its reply.
+    /// The type of the reply to this request.
     type Reply: Send;
     /// Whether any node that can reach the request's role can answer it. False for requests about
     /// the receiving node itself.
     #[doc(hidden)]
     const IS_FOR_A_ROLE: bool = true;
 
-    /// Its description: right, idempotency, metric label and format.
+    /// Returns the request's required right, idempotency, metric label and minimum format.
     fn spec(&self) -> Spec;
 
-    /// A request that means the same to a node of an earlier version, if there is one.
+    /// Returns an equivalent request that an earlier version of the node understands, if any.
     fn for_earlier_version(&self) -> Option<Self> {
         None
     }
@@ -58,28 +58,28 @@ pub trait ServiceRequest: Clone + Send + Sync {
         self
     }
 
-    /// How much longer than other requests a healthy node may need for it.
+    /// Returns how much longer than usual a healthy node may need to answer this request.
     fn extra_time(&self) -> Duration {
         Duration::ZERO
     }
 
-    /// How long it asks the node to wait for something to happen.
+    /// Returns how long the request asks the node to wait for an event, as a long poll does.
     fn wait(&self) -> Duration;
 
-    /// What follows its name in the audit log.
+    /// Returns the text that follows the request's name in the audit log.
     fn audit_subject(&self) -> Option<String>;
 
-    /// What it is about, if one node is in charge of that.
+    /// Returns the resource that the request is about, if one node is in charge of that resource.
     fn affinity(&self) -> Option<Affinity>;
 
-    /// Who may send it, and how.
+    /// Returns the required right, the retry rule and the wait of this request.
     #[inline]
     fn rules(&self) -> Rules {
         let Spec { right, idempotency, is_slow, .. } = self.spec();
         Rules { needs: right, idempotency, wait: self.wait(), is_slow }
     }
 
-    /// The line for the audit log after the request was admitted, if it is audited.
+    /// Returns the line to write to the audit log once the request is admitted, if it is audited.
     fn audit(&self) -> Option<String> {
         let Spec { name, is_audited, .. } = self.spec();
         is_audited.then(|| {
@@ -88,10 +88,10 @@ pub trait ServiceRequest: Clone + Send + Sync {
         })
     }
 
-    /// The message that carries it.
+    /// Wraps the request and its header in the message that is sent to the node.
     fn into_message(self, head: RequestHeader) -> NodeRequest;
 
-    /// Its answer, unless the response is that of another service.
+    /// Extracts the answer from `response`. Returns `None` if it belongs to another service.
     fn answer_in(response: NodeResponse) -> Option<NodeAnswer<Self::Reply>>;
 }
 
@@ -115,12 +115,13 @@ pub struct RoleRequest {
     pub role: Role,
 }
 
-/// What one node is in charge of. A client remembers which node answered, and asks it first next time.
+/// A resource that one node is in charge of. A client remembers which node answered for the
+/// resource, and sends the next request there first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Affinity {
     /// All locks.
     Locks,
-    /// The queues of that partition.
+    /// The queues in the given partition.
     Queues(u8),
     /// All keys of the cache.
     Cache,
@@ -129,29 +130,30 @@ pub enum Affinity {
 /// Who may send a request, and how a client sends it: its [`Spec`] and its wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rules {
-    /// The least right that its caller needs.
+    /// The minimum right that the caller needs.
     pub needs: Right,
-    /// Whether it may be retried.
+    /// Whether the request may be retried.
     pub idempotency: Idempotency,
-    /// How long it asks the node to wait for something to happen.
+    /// How long the request asks the node to wait for an event.
     pub wait: Duration,
     /// See [`Spec::is_slow`].
     pub is_slow: bool,
 }
 
 impl Rules {
-    /// Whether it is read-only, so that its effect is never unknown.
+    /// Returns whether the request is read-only, in which case its effect is never unknown.
     pub fn is_read(self) -> bool {
         self.idempotency == Idempotency::ReadOnly
     }
 
-    /// How long after its execution a retry has no second effect.
+    /// Returns how long after the request's execution a retry is guaranteed to have no second
+    /// effect.
     pub const fn known_for(self) -> Duration {
         self.idempotency.window()
     }
 
-    /// Whether it is a long poll. Those have connections of their own, so that thousands of them
-    /// cannot delay a keep-alive.
+    /// Returns whether the request is a long poll. Long polls use separate connections, so that
+    /// thousands of them cannot delay a keep-alive.
     pub const fn is_wait(self) -> bool {
         !self.wait.is_zero()
     }

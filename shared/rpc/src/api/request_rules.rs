@@ -24,8 +24,8 @@ use super::{
 
 const FIRST: Format = Format::FIRST;
 
-/// A request that every reader may send.
-const fn read(name: &'static str, kind: Kind, since: Format) -> Spec {
+/// Returns the spec of a read-only request that needs only the reader right.
+const fn read_only_spec(name: &'static str, kind: Kind, since: Format) -> Spec {
     Spec::new(name, Reader, kind, ReadOnly, since)
 }
 
@@ -43,7 +43,8 @@ impl ServiceRequest for LockRequest {
     fn spec(&self) -> Spec {
         match self {
             Self::Do(request) => match request.key {
-                // A session refuses a number whose answer it has forgotten.
+                // A session rejects a sequence number whose reply it has discarded, so a retry
+                // never runs twice.
                 lock::RequestKey::Session { .. } => {
                     Spec { idempotency: Idempotent, ..request.command.spec() }
                 }
@@ -54,16 +55,16 @@ impl ServiceRequest for LockRequest {
                     .with_renewal_priority()
             }
             Self::Await { .. } => Spec::new("lock await", Writer, Kind::Await, ReadOnly, FIRST),
-            Self::Events { .. } => read("lock events", Kind::Events, FIRST),
-            Self::Skipped { .. } => read("lock skipped", Kind::Read, Rule::SkippedLocks.since()),
-            Self::Watch { .. } => read("lock events", Kind::Events, Rule::EventDetails.since()),
-            Self::Holding { .. } => read("lock holding", Kind::Events, FIRST),
-            Self::Get { .. } => read("lock get", Kind::Read, FIRST),
-            Self::List { .. } => read("lock list", Kind::Read, FIRST),
-            Self::Validate { .. } => read("lock validate", Kind::Read, FIRST),
-            Self::Holders { .. } => read("lock holders", Kind::Read, Rule::GrantNotes.since()),
-            Self::WaitGraph => read("lock wait-graph", Kind::Read, FIRST),
-            Self::Sessions { .. } => read("lock sessions", Kind::Read, FIRST),
+            Self::Events { .. } => read_only_spec("lock events", Kind::Events, FIRST),
+            Self::Skipped { .. } => read_only_spec("lock skipped", Kind::Read, Rule::SkippedLocks.since()),
+            Self::Watch { .. } => read_only_spec("lock events", Kind::Events, Rule::EventDetails.since()),
+            Self::Holding { .. } => read_only_spec("lock holding", Kind::Events, FIRST),
+            Self::Get { .. } => read_only_spec("lock get", Kind::Read, FIRST),
+            Self::List { .. } => read_only_spec("lock list", Kind::Read, FIRST),
+            Self::Validate { .. } => read_only_spec("lock validate", Kind::Read, FIRST),
+            Self::Holders { .. } => read_only_spec("lock holders", Kind::Read, Rule::GrantNotes.since()),
+            Self::WaitGraph => read_only_spec("lock wait-graph", Kind::Read, FIRST),
+            Self::Sessions { .. } => read_only_spec("lock sessions", Kind::Read, FIRST),
         }
     }
 
@@ -133,30 +134,32 @@ impl ServiceRequest for AdminRequest {
             Spec::new(name, right, Kind::Admin, idempotency, since)
         }
         match self {
-            Self::Ping => read("ping", Kind::Admin, FIRST),
-            Self::NodeInfo => read("node info", Kind::Admin, FIRST),
-            Self::Directory => read("node directory", Kind::Admin, FIRST),
-            Self::RaftStatus => read("raft status", Kind::Admin, FIRST),
-            Self::Formats => read("cluster upgrade", Kind::Admin, Rule::UpgradeRequests.since()),
-            // A long poll, so its latency is kept apart from that of the others.
-            Self::Logs { .. } => read("logs", Kind::Events, FIRST),
+            Self::Ping => read_only_spec("ping", Kind::Admin, FIRST),
+            Self::NodeInfo => read_only_spec("node info", Kind::Admin, FIRST),
+            Self::Directory => read_only_spec("node directory", Kind::Admin, FIRST),
+            Self::RaftStatus => read_only_spec("raft status", Kind::Admin, FIRST),
+            Self::Formats => read_only_spec("cluster upgrade", Kind::Admin, Rule::UpgradeRequests.since()),
+            // This is a long poll, so its latency is recorded separately from other admin requests.
+            Self::Logs { .. } => read_only_spec("logs", Kind::Events, FIRST),
             Self::Surroundings { writes: false } => {
-                read("node environment", Kind::Admin, FIRST).slow()
+                read_only_spec("node environment", Kind::Admin, FIRST).slow()
             }
-            // These write something for a moment: a key in Redis, or a log entry.
+            // The following probes need the writer right, because they make a temporary write, such
+            // as a key in Redis or a log entry.
             Self::Surroundings { writes: true } => {
                 spec("node environment", Writer, ReadOnly, FIRST).slow()
             }
-            Self::SelfReport => read("node report", Kind::Admin, Rule::NodeReports.since()),
+            Self::SelfReport => read_only_spec("node report", Kind::Admin, Rule::NodeReports.since()),
             Self::ClientProbe { .. } => {
                 spec("client probe", Writer, ReadOnly, Rule::NodeReports.since()).slow()
             }
-            Self::Report => read("node report", Kind::Admin, Rule::StructuredReports.since()),
+            Self::Report => read_only_spec("node report", Kind::Admin, Rule::StructuredReports.since()),
             Self::RoleProbe(_) => {
                 spec("client probe", Writer, ReadOnly, Rule::StructuredReports.since()).slow()
             }
             Self::RaftProbe => spec("raft probe", Writer, ReadOnly, FIRST).slow(),
-            // It makes the node connect to any address that the caller names.
+            // Only admins may send this, because the node connects to any address that the caller
+            // names.
             Self::DialCheck { .. } => spec("dial check", Admin, ReadOnly, FIRST).slow().unaudited(),
             // Only the first call of a transfer is logged.
             Self::SnapshotRead { id, .. } => Spec {
@@ -188,7 +191,7 @@ impl ServiceRequest for AdminRequest {
             Self::RaftTransfer { .. } => spec("raft transfer", Admin, NotIdempotent, FIRST),
             Self::RaftReplace { .. } => spec("raft replace", Admin, NotIdempotent, FIRST),
             Self::Members(MemberRequest::Show) => {
-                read("cluster members", Kind::Admin, Rule::MembershipChanges.since())
+                read_only_spec("cluster members", Kind::Admin, Rule::MembershipChanges.since())
             }
             Self::Members(MemberRequest::Add(_)) => {
                 spec("cluster add", Admin, NotIdempotent, Rule::MembershipChanges.since())
@@ -266,10 +269,10 @@ impl ServiceRequest for QueueRequest {
         match self {
             Self::Do { command, .. } => command.spec(),
             Self::Read(query) => query.spec(),
-            Self::Ring { .. } => read("queue ring", Kind::Look, FIRST),
+            Self::Ring { .. } => read_only_spec("queue ring", Kind::Look, FIRST),
             Self::Schedule { request, .. } => request.spec(),
-            Self::Explain(_) => read("queue show", Kind::Look, Rule::QueueObstacles.since()).slow(),
-            Self::Clock => read("queue clock", Kind::Admin, Rule::QueueClock.since()),
+            Self::Explain(_) => read_only_spec("queue show", Kind::Look, Rule::QueueObstacles.since()).slow(),
+            Self::Clock => read_only_spec("queue clock", Kind::Admin, Rule::QueueClock.since()),
             Self::AckAndPop(both) => Spec { since: Rule::AckAndPop.since(), ..both.pop().spec() },
         }
     }
@@ -302,7 +305,7 @@ impl ServiceRequest for QueueRequest {
         Duration::from_millis(*wait_ms)
     }
 
-    /// A node waits for a sync of Redis, or for its replicas, and may have to probe Redis first.
+    /// Allows for the node to wait for an fsync or the replicas of Redis, and to probe Redis first.
     fn extra_time(&self) -> Duration {
         let waits = matches!(self, Self::Do { durability: Some(_), .. });
         if waits { Duration::from_secs(3) } else { Duration::ZERO }
@@ -335,12 +338,12 @@ impl ServiceRequest for QueueRequest {
     }
 }
 
-const GET: Spec = read("cache get", Kind::Get, FIRST);
+const GET: Spec = read_only_spec("cache get", Kind::Get, FIRST);
 /// A retry could undo a change that another client has made since.
 const CHANGE: Spec = Spec::new("cache change", Writer, Kind::Change, NotIdempotent, FIRST);
-const INSPECT: Spec = read("cache inspect", Kind::LookAtCache, FIRST);
-const LINE: Spec = read("cache line", Kind::LookAtCache, FIRST);
-const KEYS: Spec = read("cache keys", Kind::LookAtCache, FIRST);
+const INSPECT: Spec = read_only_spec("cache inspect", Kind::LookAtCache, FIRST);
+const LINE: Spec = read_only_spec("cache line", Kind::LookAtCache, FIRST);
+const KEYS: Spec = read_only_spec("cache keys", Kind::LookAtCache, FIRST);
 
 #[inline]
 fn key_request_spec(request: &KeyRequest) -> Spec {
@@ -356,7 +359,8 @@ fn key_request_spec(request: &KeyRequest) -> Spec {
         KeyRequest::Line { .. } => LINE,
         KeyRequest::Keys { .. } => KEYS,
         KeyRequest::Lookups => CacheRequest::Stats.spec(),
-        // A claim that nobody knows of only delays the next one.
+        // A retry is safe: a load that was claimed without its caller knowing only delays the next
+        // loader.
         KeyRequest::Load { .. } => Spec::new("cache load", Writer, Kind::Load, Idempotent, FIRST),
         KeyRequest::RenewLoad { .. } => {
             Spec::new("cache renew-load", Writer, Kind::Load, Idempotent, FIRST)
@@ -397,21 +401,21 @@ impl ServiceRequest for CacheRequest {
                     }
                     Selector::Prefix(_) | Selector::Tag(_) => ("cache invalidate", Writer),
                 };
-                // One key is deleted after the other.
+                // The request is slow, because the keys are deleted one by one.
                 Spec::new(name, right, Kind::Invalidate, Deduplicated(INVALIDATION_KNOWN), FIRST)
                     .slow()
             }
             Self::Inspect { .. } => INSPECT,
             Self::Line { .. } => LINE,
             Self::Keys { .. } => KEYS,
-            Self::Stats => read("cache stats", Kind::LookAtCache, FIRST),
-            Self::Lost { .. } => read("cache lost", Kind::LookAtCache, FIRST),
-            Self::View => read("cache view", Kind::LookAtCache, FIRST),
+            Self::Stats => read_only_spec("cache stats", Kind::LookAtCache, FIRST),
+            Self::Lost { .. } => read_only_spec("cache lost", Kind::LookAtCache, FIRST),
+            Self::View => read_only_spec("cache view", Kind::LookAtCache, FIRST),
             Self::Key(request) => Spec {
                 since: Rule::CacheEdits.since().max(request.min_store_format()),
                 ..key_request_spec(request)
             },
-            Self::Usage => read("cache policy", Kind::LookAtCache, Rule::Eviction.since()),
+            Self::Usage => read_only_spec("cache policy", Kind::LookAtCache, Rule::Eviction.since()),
             Self::SetPolicy(_) => Spec::new(
                 "cache set-policy",
                 Admin,
@@ -423,7 +427,7 @@ impl ServiceRequest for CacheRequest {
     }
 
     fn for_earlier_version(&self) -> Option<Self> {
-        if let Self::Key(request) = self { request.in_first_format() } else { None }
+        if let Self::Key(request) = self { request.to_first_format() } else { None }
     }
 
     fn wait(&self) -> Duration {

@@ -1,4 +1,4 @@
-//! The request with which a restore checks all roles before it changes one.
+//! The request that a restore uses to check every role before it changes any of them.
 
 use dsync_core::compat::record::Record;
 
@@ -7,11 +7,12 @@ use dsync_core::compat::record::Record;
 pub struct RestoreCheck {
     /// The size of the backup.
     pub bytes: u64,
-    /// Its last bytes, up to [`Self::END_BYTES`]. They record how much memory its state needs.
+    /// The last bytes of the backup, up to [`Self::END_BYTES`]. They record how much memory the
+    /// restored state needs.
     pub end: Vec<u8>,
 }
 
 impl RestoreCheck {
-    /// How much of the end of a backup a node needs.
+    /// The number of bytes from the end of a backup that a node needs for the check.
     pub const END_BYTES: u64 = 64;
 }

@@ -80,6 +80,7 @@ impl Read {
         self.value.as_ref().map(Bytes::as_slice)
     }
 
+    /// Builds the result of a read from the reply of the node `served_by`.
     #[doc(hidden)]
     pub fn of(got: GetResult, served_by: &str) -> Self {
         let GetResult { value, version, from, ttl_ms } = got;

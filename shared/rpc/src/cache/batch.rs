@@ -2,7 +2,7 @@
 
 use dsync_core::cache::op::{Action, Key};
 
-use super::client::misplaced;
+use super::client::unexpected_reply;
 use super::error::CacheError;
 use crate::api::{CacheReply, CacheRequest, Changed, KEYS_MAX, KeyRequest};
 use crate::codec::FRAME_MAX_CLIENT;
@@ -10,13 +10,14 @@ use crate::codec::FRAME_MAX_CLIENT;
 /// Maximum size of the changes in one request; the frame also has a header.
 const WIRE_MAX: usize = FRAME_MAX_CLIENT - 64 * 1024;
 /// Overhead of a change besides its texts: lengths, condition, time to live, fence, ticket.
-const FRAMING: usize = 96;
+const CHANGE_OVERHEAD_BYTES: usize = 96;
 
 /// The result of one change, and the node that executed it.
 pub type ChangeResult = Result<(Changed, String), CacheError>;
 
-/// Sends checked changes through `send`, which takes a request with its id. Returns one result per change; after
-/// a request in which one failed, the others are not sent.
+/// Sends validated changes in batches through `send`, which takes a request id and a request.
+///
+/// Returns one result per change. Once a change has failed, the remaining batches are not sent.
 pub async fn change_all<F: Future<Output = Result<(CacheReply, String), CacheError>>>(
     mut id: u128,
     changes: Vec<(Key, Action)>,
@@ -24,11 +25,11 @@ pub async fn change_all<F: Future<Output = Result<(CacheReply, String), CacheErr
 ) -> Vec<ChangeResult> {
     let mut all = Vec::with_capacity(changes.len());
     let mut failed = false;
-    for changes in cut(changes) {
+    for changes in split_into_batches(changes) {
         let keys: Vec<_> = changes.iter().map(|(key, _)| key.clone()).collect();
         let mut results = Vec::new();
         if !failed {
-            results = results_of(id, keys.len(), send(id, KeyRequest::Do { changes }.into()).await);
+            results = results_from_reply(id, keys.len(), send(id, KeyRequest::Do { changes }.into()).await);
         }
         failed |= results.len() < keys.len() || results.iter().any(Result::is_err);
         // A node derives the ids of the changes from the id of the request.
@@ -40,8 +41,8 @@ pub async fn change_all<F: Future<Output = Result<(CacheReply, String), CacheErr
     all
 }
 
-/// The results of those of the `count` changes of a request that were executed.
-fn results_of(
+/// Converts the reply to a batch of `count` changes into a result for each attempted change.
+fn results_from_reply(
     id: u128,
     count: usize,
     answer: Result<(CacheReply, String), CacheError>,
@@ -51,25 +52,25 @@ fn results_of(
         Ok((CacheReply::Done(done), served_by)) => {
             let result = |(one, id)| match one {
                 Ok(changed) => Ok((changed, served_by.clone())),
-                Err(fault) => Err(CacheError::of_change(fault, id)),
+                Err(fault) => Err(CacheError::from_change_fault(fault, id)),
             };
             done.into_iter().zip(ids).map(result).collect()
         }
-        Ok((_, served_by)) => vec![Err(misplaced(&served_by))],
-        // The error of the whole request is that of each change.
+        Ok((_, served_by)) => vec![Err(unexpected_reply(&served_by))],
+        // If the whole request failed, report its error for each change.
         Err(CacheError::Fault(fault) | CacheError::Unavailable(fault)) => {
-            ids.map(|id| Err(CacheError::of_change(fault.clone(), id))).collect()
+            ids.map(|id| Err(CacheError::from_change_fault(fault.clone(), id))).collect()
         }
         Err(unsent) => vec![Err(unsent)],
     }
 }
 
-/// The changes in order, with as many per request as fit.
-fn cut(changes: Vec<(Key, Action)>) -> Vec<Vec<(Key, Action)>> {
+/// Splits the changes into batches that each fit into one request, preserving their order.
+fn split_into_batches(changes: Vec<(Key, Action)>) -> Vec<Vec<(Key, Action)>> {
     let mut all: Vec<Vec<(Key, Action)>> = Vec::new();
     let mut bytes = 0;
     for change in changes {
-        let size = size(&change);
+        let size = estimated_size(&change);
         bytes += size;
         match all.last_mut() {
             Some(last) if last.len() < KEYS_MAX && bytes <= WIRE_MAX => last.push(change),
@@ -82,12 +83,12 @@ fn cut(changes: Vec<(Key, Action)>) -> Vec<Vec<(Key, Action)>> {
     all
 }
 
-fn size((key, action): &(Key, Action)) -> usize {
+fn estimated_size((key, action): &(Key, Action)) -> usize {
     let value = action.value().map_or(0, |value| {
-        let tags: usize = value.tags.iter().map(|tag| tag.as_str().len() + FRAMING).sum();
+        let tags: usize = value.tags.iter().map(|tag| tag.as_str().len() + CHANGE_OVERHEAD_BYTES).sum();
         value.bytes.as_slice().len() + tags
     });
-    key.as_str().len() + value + FRAMING
+    key.as_str().len() + value + CHANGE_OVERHEAD_BYTES
 }
 
 #[cfg(test)]
@@ -99,20 +100,20 @@ mod tests {
         (Key::parse("key", &number.to_string()).unwrap(), Set::new(vec![0; bytes]).action())
     }
 
-    fn lengths(changes: Vec<(Key, Action)>) -> Vec<usize> {
-        cut(changes).iter().map(Vec::len).collect()
+    fn batch_lengths(changes: Vec<(Key, Action)>) -> Vec<usize> {
+        split_into_batches(changes).iter().map(Vec::len).collect()
     }
 
     #[test]
-    fn a_request_has_as_many_as_a_node_takes_in_order() {
-        assert_eq!(lengths(Vec::new()), [0_usize; 0]);
-        assert_eq!(lengths((0..600).map(|n| change(n, 3)).collect()), [256, 256, 88]);
+    fn batches_respect_count_and_size_limits_and_keep_order() {
+        assert_eq!(batch_lengths(Vec::new()), [0_usize; 0]);
+        assert_eq!(batch_lengths((0..600).map(|n| change(n, 3)).collect()), [256, 256, 88]);
         let large = dsync_core::cache::op::VALUE_MAX;
-        assert_eq!(lengths((0..3).map(|n| change(n, large)).collect()), [1, 1, 1]);
-        assert_eq!(lengths((0..7).map(|n| change(n, large / 2)).collect()), [3, 3, 1]);
+        assert_eq!(batch_lengths((0..3).map(|n| change(n, large)).collect()), [1, 1, 1]);
+        assert_eq!(batch_lengths((0..7).map(|n| change(n, large / 2)).collect()), [3, 3, 1]);
         let all: Vec<_> = (0..600).map(|n| change(n, 3)).collect();
-        assert_eq!(cut(all.clone()).concat(), all);
-        for request in cut((0..9).map(|n| change(n, large / 3)).collect()) {
+        assert_eq!(split_into_batches(all.clone()).concat(), all);
+        for request in split_into_batches((0..9).map(|n| change(n, large / 3)).collect()) {
             let bytes = postcard::to_stdvec(&request).unwrap();
             assert!(bytes.len() <= WIRE_MAX, "{}", bytes.len());
         }

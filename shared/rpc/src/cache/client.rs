@@ -103,10 +103,10 @@ impl CacheClient {
     async fn read(&self, key: &str, max_stale_ms: Option<u64>) -> Result<Read, CacheError> {
         let keys = vec![Key::parse("key", key)?];
         let (reply, served_by) = self.ask(KeyRequest::Get { keys, max_stale_ms }).await?;
-        let CacheReply::Read(mut all) = reply else { return Err(misplaced(&served_by)) };
+        let CacheReply::Read(mut all) = reply else { return Err(unexpected_reply(&served_by)) };
         match (all.pop(), all.is_empty()) {
             (Some(got), true) => Ok(Read::of(got, &served_by)),
-            _ => Err(misplaced(&served_by)),
+            _ => Err(unexpected_reply(&served_by)),
         }
     }
 
@@ -130,9 +130,9 @@ impl CacheClient {
             }
             let request = KeyRequest::Get { keys: asked.to_vec(), max_stale_ms: None };
             let (reply, served_by) = self.ask(request).await?;
-            let CacheReply::Read(some) = reply else { return Err(misplaced(&served_by)) };
+            let CacheReply::Read(some) = reply else { return Err(unexpected_reply(&served_by)) };
             if some.is_empty() || some.len() > asked.len() {
-                return Err(misplaced(&served_by));
+                return Err(unexpected_reply(&served_by));
             }
             // If the values are large, the next request gets those that did not fit.
             read.extend(some.into_iter().map(|got| Read::of(got, &served_by)));
@@ -152,7 +152,7 @@ impl CacheClient {
     pub async fn set(&self, key: &str, set: impl Into<Set>) -> Result<Changed, CacheError> {
         let key = Key::parse("key", key)?;
         let (changed, served_by) = self.change(key.clone(), set.into().action()).await?;
-        was_set(&key, changed, served_by)
+        to_set_result(&key, changed, served_by)
     }
 
     /// Deletes a key; it is not an error if the key does not exist.
@@ -163,7 +163,7 @@ impl CacheClient {
     /// # Cancel safety
     /// If the future is dropped, the key may or may not be deleted.
     pub async fn delete(&self, key: &str) -> Result<Deleted, CacheError> {
-        self.take_away(key, Condition::Always).await
+        self.delete_if(key, Condition::Always).await
     }
 
     /// Deletes a key if it has this version.
@@ -175,13 +175,13 @@ impl CacheClient {
     /// # Cancel safety
     /// See [`Self::delete`].
     pub async fn delete_version(&self, key: &str, version: u64) -> Result<Deleted, CacheError> {
-        self.take_away(key, Condition::Version(version)).await
+        self.delete_if(key, Condition::Version(version)).await
     }
 
-    async fn take_away(&self, key: &str, condition: Condition) -> Result<Deleted, CacheError> {
+    async fn delete_if(&self, key: &str, condition: Condition) -> Result<Deleted, CacheError> {
         let key = Key::parse("key", key)?;
         let (changed, served_by) = self.change(key.clone(), Action::Delete { condition }).await?;
-        was_deleted(&key, changed, served_by)
+        to_delete_result(&key, changed, served_by)
     }
 
     /// Adds to the decimal number that a key holds; a missing key counts as 0. Tags and time to
@@ -194,7 +194,7 @@ impl CacheClient {
     /// # Cancel safety
     /// If the future is dropped, the number may or may not be added.
     pub async fn increment(&self, key: &str, by: i64) -> Result<IncrementResult, CacheError> {
-        self.add(key, by, Expiry::Kept).await
+        self.increment_with_expiry(key, by, Expiry::Kept).await
     }
 
     /// Increments a key like [`Self::increment`], and atomically sets `ttl` if the key has no time
@@ -212,10 +212,10 @@ impl CacheClient {
         by: i64,
         ttl: Duration,
     ) -> Result<IncrementResult, CacheError> {
-        self.add(key, by, Expiry::AfterIfNone(millis(ttl))).await
+        self.increment_with_expiry(key, by, Expiry::AfterIfNone(millis(ttl))).await
     }
 
-    async fn add(&self, key: &str, by: i64, expiry: Expiry) -> Result<IncrementResult, CacheError> {
+    async fn increment_with_expiry(&self, key: &str, by: i64, expiry: Expiry) -> Result<IncrementResult, CacheError> {
         let key = Key::parse("key", key)?;
         let edit = Edit { expiry, ..Edit::new(EditKind::Increment(by)) };
         let (changed, served_by) = self.change(key.clone(), edit.into()).await?;
@@ -234,7 +234,7 @@ impl CacheClient {
     /// # Cancel safety
     /// If the future is dropped, the key may or may not be changed.
     pub async fn expire(&self, key: &str, ttl: Duration) -> Result<Option<Changed>, CacheError> {
-        self.renew(key, Expiry::After(millis(ttl))).await
+        self.update_expiry(key, Expiry::After(millis(ttl))).await
     }
 
     /// Removes the time to live of a key; otherwise like [`Self::expire`].
@@ -245,7 +245,7 @@ impl CacheClient {
     /// # Cancel safety
     /// See [`Self::expire`].
     pub async fn persist(&self, key: &str) -> Result<Option<Changed>, CacheError> {
-        self.renew(key, Expiry::Never).await
+        self.update_expiry(key, Expiry::Never).await
     }
 
     /// Marks a key as recently used, which makes its eviction less likely, and keeps its time to
@@ -257,17 +257,17 @@ impl CacheClient {
     /// # Cancel safety
     /// See [`Self::expire`].
     pub async fn touch(&self, key: &str) -> Result<Option<Changed>, CacheError> {
-        self.renew(key, Expiry::Kept).await
+        self.update_expiry(key, Expiry::Kept).await
     }
 
-    async fn renew(&self, key: &str, expiry: Expiry) -> Result<Option<Changed>, CacheError> {
+    async fn update_expiry(&self, key: &str, expiry: Expiry) -> Result<Option<Changed>, CacheError> {
         let key = Key::parse("key", key)?;
         let edit = Edit { expiry, ..Edit::new(EditKind::Touch) };
         let (changed, served_by) = self.change(key.clone(), edit.into()).await?;
         if changed.outcome == Outcome::Unmet(None) {
             return Ok(None);
         }
-        was_set(&key, changed, served_by).map(Some)
+        to_set_result(&key, changed, served_by).map(Some)
     }
 
     /// Sets several keys, with as few requests as possible. This is not atomic, and different keys
@@ -289,7 +289,7 @@ impl CacheClient {
         let ended = self.change_many(changes).await?;
         let each = ended.into_iter().map(|(key, ended)| {
             let (changed, served_by) = ended?;
-            was_set(&key, changed, served_by)
+            to_set_result(&key, changed, served_by)
         });
         Ok(each.collect())
     }
@@ -312,7 +312,7 @@ impl CacheClient {
         let ended = self.change_many(changes).await?;
         let each = ended.into_iter().map(|(key, ended)| {
             let (changed, served_by) = ended?;
-            was_deleted(&key, changed, served_by)
+            to_delete_result(&key, changed, served_by)
         });
         Ok(each.collect())
     }
@@ -334,10 +334,10 @@ impl CacheClient {
     pub(super) async fn change(&self, key: Key, action: Action) -> ChangeResult {
         check(&action).map_err(CacheError::unsent)?;
         let mut ended = self.change_all(vec![(key, action)]).await;
-        ended.pop().unwrap_or_else(|| Err(misplaced("a node")))
+        ended.pop().unwrap_or_else(|| Err(unexpected_reply("a node")))
     }
 
-    /// Sends checked changes. Returns one result per change.
+    /// Sends changes that were already validated. Returns one result per change.
     async fn change_all(&self, mut changes: Vec<(Key, Action)>) -> Vec<ChangeResult> {
         if let Some(Token(token)) = self.fence {
             for (_, action) in &mut changes {
@@ -388,7 +388,7 @@ impl CacheClient {
 
     async fn invalidate(&self, of: Selector) -> Result<u64, CacheError> {
         let (reply, served_by) = self.ask(CacheRequest::Invalidate { of }).await?;
-        let CacheReply::Invalidated(count) = reply else { return Err(misplaced(&served_by)) };
+        let CacheReply::Invalidated(count) = reply else { return Err(unexpected_reply(&served_by)) };
         Ok(count)
     }
 
@@ -401,7 +401,7 @@ impl CacheClient {
     }
 }
 
-pub(super) fn was_set(
+pub(super) fn to_set_result(
     key: &Key,
     changed: api::Changed,
     served_by: String,
@@ -410,14 +410,14 @@ pub(super) fn was_set(
     Ok(Changed { version: changed.version, served_by })
 }
 
-fn was_deleted(key: &Key, changed: api::Changed, served_by: String) -> Result<Deleted, CacheError> {
+fn to_delete_result(key: &Key, changed: api::Changed, served_by: String) -> Result<Deleted, CacheError> {
     let Outcome::Deleted(existed) = changed.outcome else {
         return Err(CacheError::of(key, changed.outcome));
     };
     Ok(Deleted { existed, served_by })
 }
 
-pub(super) fn misplaced(served_by: &str) -> CacheError {
+pub(super) fn unexpected_reply(served_by: &str) -> CacheError {
     let text = format!("{served_by} sent an unexpected reply");
     CacheError::Fault(Fault::new(Code::Incompatible, text))
 }

@@ -8,7 +8,7 @@ use dsync_core::{Code, Effect, Fault};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CacheError {
     /// The condition of a change is not met. Nothing was changed.
-    #[error("{key}: the condition is not met: {}", now(*.version))]
+    #[error("{key}: the condition is not met: {}", describe_version(*.version))]
     Unmet {
         /// The key.
         key: Key,
@@ -85,7 +85,7 @@ pub enum CacheError {
     NoRoom(Fault),
 }
 
-fn now(version: Option<u64>) -> String {
+fn describe_version(version: Option<u64>) -> String {
     match version {
         Some(version) => format!("it has version {version}"),
         None => "the key does not exist".to_owned(),
@@ -103,8 +103,8 @@ impl From<Fault> for CacheError {
 }
 
 impl CacheError {
-    /// The error of a change with that id.
-    pub(super) fn of_change(fault: Fault, request_id: u128) -> Self {
+    /// Converts the fault of the change that was sent with `request_id`.
+    pub(super) fn from_change_fault(fault: Fault, request_id: u128) -> Self {
         match fault.effect {
             Effect::Unknown => Self::Unknown { request_id, fault },
             Effect::None if fault.code == Code::LimitReached && fault.retryable => {
@@ -114,7 +114,7 @@ impl CacheError {
         }
     }
 
-    /// An error before anything was sent.
+    /// Converts a fault that occurred before the request was sent.
     pub(super) fn unsent(fault: Fault) -> Self {
         if fault.code == Code::LimitReached { Self::TooLarge(fault) } else { fault.into() }
     }

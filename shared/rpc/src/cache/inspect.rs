@@ -3,7 +3,7 @@
 use dsync_core::public_api::cache::{Key, LongKey, Policy, Selector, Usage};
 
 use super::answer::{LongPage, Page};
-use super::client::{CacheClient, misplaced};
+use super::client::{CacheClient, unexpected_reply};
 use super::error::CacheError;
 use crate::api::{
     CacheReply, CacheRequest, CacheStats, Inspected, KeyRequest, LineView, LostKey, ViewReport,
@@ -21,7 +21,7 @@ impl CacheClient {
     pub async fn inspect(&self, key: &str) -> Result<Inspected, CacheError> {
         let key = LongKey::parse("key", key)?;
         let (reply, served_by) = self.ask(KeyRequest::Inspect { key }).await?;
-        let CacheReply::Inspected(inspected) = reply else { return Err(misplaced(&served_by)) };
+        let CacheReply::Inspected(inspected) = reply else { return Err(unexpected_reply(&served_by)) };
         Ok(inspected)
     }
 
@@ -35,7 +35,7 @@ impl CacheClient {
     pub async fn line(&self, key: &str) -> Result<LineView, CacheError> {
         let key = LongKey::parse("key", key)?;
         let (reply, served_by) = self.ask(KeyRequest::Line { key }).await?;
-        let CacheReply::Line(line) = reply else { return Err(misplaced(&served_by)) };
+        let CacheReply::Line(line) = reply else { return Err(unexpected_reply(&served_by)) };
         Ok(line)
     }
 
@@ -54,7 +54,7 @@ impl CacheClient {
     ) -> Result<Page, CacheError> {
         let request = CacheRequest::Keys { of: of.clone(), after: after.cloned(), limit };
         let (reply, served_by) = self.ask(request).await?;
-        let CacheReply::Keys { items, more } = reply else { return Err(misplaced(&served_by)) };
+        let CacheReply::Keys { items, more } = reply else { return Err(unexpected_reply(&served_by)) };
         Ok(Page { items, more })
     }
 
@@ -96,7 +96,7 @@ impl CacheClient {
     ) -> Result<LongPage, CacheError> {
         let request = KeyRequest::Keys { of: of.clone(), after: after.cloned(), limit };
         let (reply, served_by) = self.ask(request).await?;
-        let (items, more) = reply.into_page().ok_or_else(|| misplaced(&served_by))?;
+        let (items, more) = reply.into_page().ok_or_else(|| unexpected_reply(&served_by))?;
         Ok(LongPage { items, more })
     }
 
@@ -108,7 +108,7 @@ impl CacheClient {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn usage(&self) -> Result<Usage, CacheError> {
-        self.usage_after(CacheRequest::Usage).await
+        self.request_usage(CacheRequest::Usage).await
     }
 
     /// Sets the policy that applies when the backing store is full. Requires admin rights.
@@ -119,12 +119,12 @@ impl CacheClient {
     /// # Cancel safety
     /// If the future is dropped, the policy may or may not be set.
     pub async fn set_policy(&self, policy: Policy) -> Result<Usage, CacheError> {
-        self.usage_after(CacheRequest::SetPolicy(policy)).await
+        self.request_usage(CacheRequest::SetPolicy(policy)).await
     }
 
-    async fn usage_after(&self, request: CacheRequest) -> Result<Usage, CacheError> {
+    async fn request_usage(&self, request: CacheRequest) -> Result<Usage, CacheError> {
         let (reply, served_by) = self.ask(request).await?;
-        let CacheReply::Usage(usage) = reply else { return Err(misplaced(&served_by)) };
+        let CacheReply::Usage(usage) = reply else { return Err(unexpected_reply(&served_by)) };
         Ok(usage)
     }
 
@@ -139,7 +139,7 @@ impl CacheClient {
     pub async fn clear_fence(&self, key: &str) -> Result<bool, CacheError> {
         let key = LongKey::parse("key", key)?;
         let (reply, served_by) = self.ask(KeyRequest::ClearFence { key }).await?;
-        let CacheReply::Found(had) = reply else { return Err(misplaced(&served_by)) };
+        let CacheReply::Found(had) = reply else { return Err(unexpected_reply(&served_by)) };
         Ok(had)
     }
 
@@ -152,7 +152,7 @@ impl CacheClient {
     /// Cancel safe.
     pub async fn stats(&self) -> Result<CacheStats, CacheError> {
         let (reply, served_by) = self.ask(CacheRequest::Stats).await?;
-        let CacheReply::Stats(stats) = reply else { return Err(misplaced(&served_by)) };
+        let CacheReply::Stats(stats) = reply else { return Err(unexpected_reply(&served_by)) };
         Ok(*stats)
     }
 
@@ -170,7 +170,7 @@ impl CacheClient {
         loop {
             let from = u64::try_from(all.len()).unwrap_or(u64::MAX);
             let (reply, served_by) = of.ask(CacheRequest::Lost { from }).await?;
-            let CacheReply::Lost { items, more } = reply else { return Err(misplaced(&served_by)) };
+            let CacheReply::Lost { items, more } = reply else { return Err(unexpected_reply(&served_by)) };
             all.extend(items);
             if !more {
                 return Ok(all);
@@ -189,7 +189,7 @@ impl CacheClient {
     /// Cancel safe.
     pub async fn view(&self) -> Result<ViewReport, CacheError> {
         let (reply, served_by) = self.ask(CacheRequest::View).await?;
-        let CacheReply::View(view) = reply else { return Err(misplaced(&served_by)) };
+        let CacheReply::View(view) = reply else { return Err(unexpected_reply(&served_by)) };
         Ok(view)
     }
 }

@@ -1,4 +1,4 @@
-//! Get-or-load: one loader for all who miss a key.
+//! Loads missing values, so that only one of the callers that miss a key runs its loader.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use dsync_core::{Code, Fault};
 use tokio::time::{Instant, sleep};
 
 use super::answer::{Changed, Read};
-use super::client::{CacheClient, misplaced, was_set};
+use super::client::{CacheClient, unexpected_reply, to_set_result};
 use super::error::CacheError;
 use crate::api::{CacheReply, KeyRequest, LoadTurn};
 use crate::dial::millis;
 
-/// How long a loader that has died is waited for.
+/// The lease of a load. If the loader dies, another caller takes over after this time.
 const LEASE: Duration = Duration::from_secs(5);
 /// How long one request waits for another loader.
 const POLL: Duration = Duration::from_secs(5);
@@ -67,7 +67,7 @@ impl Load {
         self
     }
 
-    fn fill(&self, bytes: Bytes, ticket: u64) -> Action {
+    fn fill_action(&self, bytes: Bytes, ticket: u64) -> Action {
         let value = Value { bytes, tags: tags_of(self.tags.clone()) };
         let fill = Edit::new(EditKind::Fill { value, ticket, stale_ms: millis(self.stale) });
         Edit { expiry: self.ttl.map(millis).map_or(Expiry::Never, Expiry::After), ..fill }.into()
@@ -145,21 +145,21 @@ impl CacheClient {
         options: &Load,
         loader: impl FnOnce() -> F,
     ) -> Result<Loaded, LoadError<E>> {
-        check(&options.fill(Bytes::default(), 0)).map_err(CacheError::unsent)?;
+        check(&options.fill_action(Bytes::default(), 0)).map_err(CacheError::unsent)?;
         let read = self.get(key).await?;
         if read.value.is_some() {
             return Ok(Loaded::Cached(read));
         }
         let key = Key::parse("key", key).map_err(CacheError::from)?;
-        // A ticket must not be given again for a later load.
+        // Reset the request id, so that a later load is not given the same ticket.
         let cache = self.clone().under(0);
-        let ticket = match Box::pin(cache.turn(&key, options)).await? {
+        let ticket = match Box::pin(cache.wait_for_value_or_ticket(&key, options)).await? {
             Ok(read) => return Ok(Loaded::Cached(read)),
             Err(ticket) => ticket,
         };
         let loaded = tokio::select! {
             loaded = loader() => loaded.map(|value| Bytes::from(value.into())),
-            never = Box::pin(cache.keep_loading(&key, ticket)) => match never {},
+            never = Box::pin(cache.keep_load_alive(&key, ticket)) => match never {},
         };
         let value = match loaded {
             Ok(value) => value,
@@ -168,16 +168,16 @@ impl CacheClient {
                 return Err(LoadError::Loader(error));
             }
         };
-        let filled = cache.change(key.clone(), options.fill(value.clone(), ticket)).await;
-        let stored = filled.and_then(|(changed, served_by)| was_set(&key, changed, served_by));
+        let filled = cache.change(key.clone(), options.fill_action(value.clone(), ticket)).await;
+        let stored = filled.and_then(|(changed, served_by)| to_set_result(&key, changed, served_by));
         if stored.as_ref().is_err_and(|why| !matches!(why, CacheError::Superseded { .. })) {
             cache.renew_load(&key, ticket, Duration::ZERO).await;
         }
         Ok(Loaded::Fresh { value, stored })
     }
 
-    /// Waits for the value, or for the ticket to load it.
-    async fn turn(&self, key: &Key, options: &Load) -> Result<Result<Read, u64>, CacheError> {
+    /// Waits for another caller's value (`Ok`), or for a ticket that lets this caller load (`Err`).
+    async fn wait_for_value_or_ticket(&self, key: &Key, options: &Load) -> Result<Result<Read, u64>, CacheError> {
         let begun = Instant::now();
         loop {
             let left = options.wait.map_or(POLL, |wait| wait.saturating_sub(begun.elapsed()));
@@ -193,7 +193,7 @@ impl CacheClient {
                 stale_ms: millis(options.stale),
             };
             let (reply, served_by) = patient.ask(request).await?;
-            let CacheReply::Load(turn) = reply else { return Err(misplaced(&served_by)) };
+            let CacheReply::Load(turn) = reply else { return Err(unexpected_reply(&served_by)) };
             match turn {
                 LoadTurn::Value(got) => return Ok(Ok(Read::of(got, &served_by))),
                 LoadTurn::Yours(ticket) => return Ok(Err(ticket)),
@@ -206,8 +206,8 @@ impl CacheClient {
         }
     }
 
-    async fn keep_loading(&self, key: &Key, ticket: u64) -> Infallible {
-        // A node that hangs must leave time to ask another one.
+    async fn keep_load_alive(&self, key: &Key, ticket: u64) -> Infallible {
+        // Use a short timeout, so that there is time to try another node if one hangs.
         let hasty = self.clone().timeout(LEASE / 2);
         loop {
             sleep(LEASE / 5).await;
@@ -217,7 +217,8 @@ impl CacheClient {
         }
     }
 
-    /// Whether the load was still in progress; `None`: unknown, and then its lease decides.
+    /// Renews a load, or ends it if `lease` is zero. Returns whether the load was still in
+    /// progress, or `None` if the request failed.
     async fn renew_load(&self, key: &Key, ticket: u64, lease: Duration) -> Option<bool> {
         let request = KeyRequest::RenewLoad { key: key.clone(), ticket, lease_ms: millis(lease) };
         let (reply, _) = Box::pin(self.ask(request)).await.ok()?;

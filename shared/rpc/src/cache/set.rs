@@ -75,7 +75,7 @@ impl Set {
         Ok(self)
     }
 
-    /// Converts it to an action.
+    /// Converts the value and its options to the action that is sent to the node.
     pub(super) fn action(self) -> Action {
         let value = Value { bytes: self.bytes, tags: tags_of(self.tags) };
         Edit { condition: self.condition, expiry: self.expiry, ..Edit::new(EditKind::Set(value)) }

@@ -1,4 +1,4 @@
-//! A client in one line: from a list of endpoints, or from the variables that `dsctl` reads.
+//! Creates a client from a list of endpoints, or from the environment variables that `dsctl` reads.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,9 +11,10 @@ use super::{Client, ClientConfig, GivesUp};
 use crate::net::{Net, TcpNetwork};
 use crate::secure::{Fingerprint, SecureNetwork, Token, Trust};
 
-/// Short against the timeout of a call, which must leave time to try other endpoints.
+/// The connect timeout. It is much shorter than a call's timeout, to leave time for other
+/// endpoints.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The name is sent in the greeting, whose length is limited.
+/// Maximum length of the program's name, which is sent in the size-limited handshake.
 const PROGRAM_CHARS_MAX: usize = 32;
 
 impl Client {
@@ -29,7 +30,7 @@ impl Client {
     /// # Errors
     /// `InvalidArgument`: the list is empty, or a part of it is not `host:port`.
     pub fn connect(endpoints: &str) -> Result<Self, Fault> {
-        Ok(Self::of_program(config(endpoints).map_err(invalid)?, Arc::new(TcpNetwork)))
+        Ok(Self::for_application(config(endpoints).map_err(invalid)?, Arc::new(TcpNetwork)))
     }
 
     /// Creates a client from the environment variables that `dsctl` reads. An empty variable counts
@@ -53,7 +54,7 @@ impl Client {
         Self::from_vars(&|name| Some(std::env::var_os(name)?.to_string_lossy().into_owned()))
     }
 
-    /// [`Self::from_env`] with the variables from elsewhere.
+    /// Like [`Self::from_env`], but reads the variables through `vars`.
     ///
     /// # Errors
     /// Same as [`Self::from_env`].
@@ -65,10 +66,10 @@ impl Client {
                 .hint("set it to HOST:PORT of some nodes, such as 127.0.0.1:8001,127.0.0.1:8002")
         })?;
         let config = config(&endpoints).map_err(invalid_in("DSCTL_ENDPOINTS"))?;
-        Ok(Self::of_program(config, network(&vars)?))
+        Ok(Self::for_application(config, network(&vars)?))
     }
 
-    fn of_program(config: ClientConfig, net: Net) -> Self {
+    fn for_application(config: ClientConfig, net: Net) -> Self {
         Self { gives_up: GivesUp::IfAllRefuse, ..Self::new(config, net) }
     }
 }
@@ -78,12 +79,12 @@ fn config(text: &str) -> Result<ClientConfig, String> {
     if endpoints.is_empty() {
         return Err("no endpoint is given; write HOST:PORT, such as 127.0.0.1:8001".to_owned());
     }
-    Ok(ClientConfig { endpoints, connect_timeout: CONNECT_TIMEOUT, name: own_name() })
+    Ok(ClientConfig { endpoints, connect_timeout: CONNECT_TIMEOUT, name: default_client_name() })
 }
 
-/// `PROGRAM[PID]`. The name selects the first endpoint to try, so the process id spreads the
-/// instances of one program over the nodes.
-fn own_name() -> String {
+/// Returns the client's name, `PROGRAM[PID]`. The name selects the first endpoint to try, so the
+/// process id spreads the instances of one program over the nodes.
+fn default_client_name() -> String {
     let path = std::env::args_os().next().unwrap_or_default();
     let program = Path::new(&path).file_name().unwrap_or_default().to_string_lossy();
     let program: String = program.chars().take(PROGRAM_CHARS_MAX).collect();
@@ -115,11 +116,11 @@ fn invalid_in(variable: &str) -> impl Fn(String) -> Fault {
     move |why| invalid(format!("{variable}: {why}"))
 }
 
-/// `host:port` addresses, separated by commas, semicolons or spaces. A leading `http://` and a
-/// trailing slash are ignored.
+/// Parses `host:port` addresses that are separated by commas, semicolons or spaces. A leading
+/// `http://` and a trailing slash are ignored.
 ///
 /// # Errors
-/// The first part that is not an endpoint.
+/// Returns a message about the first part that is not a valid endpoint.
 pub fn endpoints(text: &str) -> Result<Vec<String>, String> {
     text.split(|c: char| matches!(c, ',' | ';') || c.is_whitespace())
         .filter(|part| !part.is_empty())
@@ -127,10 +128,10 @@ pub fn endpoints(text: &str) -> Result<Vec<String>, String> {
         .collect()
 }
 
-/// One `host:port`.
+/// Parses one `host:port` address.
 ///
 /// # Errors
-/// What to write instead.
+/// Returns a message that shows the expected form.
 pub fn endpoint(text: &str) -> Result<String, String> {
     let bare = text.trim();
     let bare = bare.strip_prefix("http://").or_else(|| bare.strip_prefix("tcp://")).unwrap_or(bare);
@@ -156,7 +157,7 @@ mod tests {
     use crate::secure::ClusterSecret;
 
     #[test]
-    fn endpoints_tolerate_what_people_paste() {
+    fn endpoint_parser_accepts_urls_and_rejects_malformed_addresses() {
         assert_eq!(
             endpoints("a:1, http://b:2/ ,c:3 [::1]:4,"),
             Ok(vec!["a:1".into(), "b:2".into(), "c:3".into(), "[::1]:4".into()])
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn connect_takes_a_list_and_names_the_bad_part() {
+    fn connect_accepts_a_list_and_reports_the_invalid_endpoint() {
         let client = Client::connect("a:1, b:2").unwrap();
         assert_eq!(client.config().endpoints, ["a:1", "b:2"]);
         for (text, says) in [("", "no endpoint"), (" , ", "no endpoint"), ("a:1,b", "\"b\" is not")]
@@ -181,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn the_variable_at_fault_is_named_and_a_token_is_never_shown() {
+    fn env_errors_name_the_variable_without_revealing_the_token() {
         let secret = ClusterSecret::new([1; 32]);
         let authority = secret.authority().to_string();
         let token = secret.token(Right::Writer);

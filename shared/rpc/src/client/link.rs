@@ -17,20 +17,20 @@ use crate::preamble::Plane;
 
 /// Number of requests on one connection before another one is opened. It is below the node's limit,
 /// because a cancelled request counts there until its cancellation arrives.
-const fn lane_load(plane: Plane) -> usize {
+const fn max_requests_per_connection(plane: Plane) -> usize {
     match plane {
         Plane::Client => IN_FLIGHT_CLIENT - 16,
         Plane::Peer | Plane::Bulk | Plane::Forward => IN_FLIGHT_PEER / 2,
     }
 }
 /// Maximum number of connections of one kind to one address; further requests share them.
-const LANES_MAX: usize = 32;
-/// How long a node behind a load balancer has for its greeting before one more connection is opened.
+const CONNECTIONS_MAX: usize = 32;
+/// How long to wait for the handshake before opening another connection through a load balancer.
 const REDIAL_AFTER: Duration = Duration::from_millis(400);
-/// Maximum number of such further connections.
+/// Maximum number of additional connection attempts through a load balancer.
 const REDIALS_MAX: u32 = 7;
 
-/// One address.
+/// The connection pools for one address: one for ordinary calls, and one for long polls.
 #[derive(Debug)]
 pub(super) struct Link {
     address: String,
@@ -38,7 +38,7 @@ pub(super) struct Link {
     waits: Pool,
 }
 
-/// Connections of one kind.
+/// The open connections to one address for one kind of request.
 #[derive(Debug, Default)]
 struct Pool {
     open: Mutex<Vec<Arc<Load>>>,
@@ -47,14 +47,14 @@ struct Pool {
     dialing: tokio::sync::Mutex<Option<(Instant, ConnectError)>>,
 }
 
-/// A connection and its load.
+/// A connection and the number of requests in flight on it.
 #[derive(Debug)]
 struct Load {
     connection: NodeConnection,
     in_flight: AtomicUsize,
 }
 
-/// The connection for one request.
+/// A connection borrowed for one request, which counts as in flight until this is dropped.
 #[derive(Debug)]
 pub(super) struct PooledConnection {
     pub(super) connection: NodeConnection,
@@ -67,7 +67,8 @@ impl PooledConnection {
         Self { connection: load.connection.clone(), load: Arc::clone(load) }
     }
 
-    /// True if the peer has that role and had not joined a cluster at the time of the handshake.
+    /// Returns whether the peer has `role` and had not joined a cluster at the time of the
+    /// handshake.
     pub(super) fn lacks_cluster(&self, role: Role) -> bool {
         let greeting = self.connection.greeting();
         greeting.role == role && greeting.cluster.is_none()
@@ -81,13 +82,13 @@ impl Drop for PooledConnection {
 }
 
 impl Pool {
-    /// A connection with room for one more request, or any if no more may be opened.
+    /// Returns the least loaded connection if it has spare capacity, or if the pool is full.
     fn find(&self, load_max: usize) -> Option<PooledConnection> {
         let mut open = self.open.lock();
         open.retain(|load| !load.connection.is_closed());
         let least = open.iter().min_by_key(|load| load.in_flight.load(Ordering::Relaxed))?;
         let free = least.in_flight.load(Ordering::Relaxed) < load_max;
-        (free || open.len() >= LANES_MAX).then(|| PooledConnection::new(least))
+        (free || open.len() >= CONNECTIONS_MAX).then(|| PooledConnection::new(least))
     }
 }
 
@@ -101,22 +102,23 @@ impl Link {
         &self.address
     }
 
-    /// Whether there is a connection for calls.
+    /// Returns whether a connection for ordinary calls is open.
     pub(super) fn is_open(&self) -> bool {
         self.calls.open.lock().iter().any(|load| !load.connection.is_closed())
     }
 
-    /// The connection for one request; opens one if needed.
+    /// Returns a connection for one request, and opens one if needed. `wait` selects the pool for
+    /// long polls.
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(super) async fn lane(
+    pub(super) async fn get_connection(
         &self,
         routes: &Routes,
         wait: bool,
         limit: Duration,
     ) -> Result<PooledConnection, ConnectError> {
-        let load_max = lane_load(routes.hail.plane);
+        let load_max = max_requests_per_connection(routes.hail.plane);
         let lanes = if wait { &self.waits } else { &self.calls };
         if let Some(lane) = lanes.find(load_max) {
             return Ok(lane);
@@ -124,7 +126,7 @@ impl Link {
         let begun = Instant::now();
         let turn = tokio::time::timeout(limit, lanes.dialing.lock()).await;
         let Ok(mut last) = turn else {
-            return Err(self.no_time(limit));
+            return Err(self.timeout_error(limit));
         };
         // Another task may have opened one meanwhile.
         if let Some(lane) = lanes.find(load_max) {
@@ -147,8 +149,8 @@ impl Link {
         Ok(lane)
     }
 
-    /// Opens a connection. A load balancer may pass it to a node that is frozen, so while there is
-    /// no greeting, more are opened beside it. The error is that of the first one.
+    /// Opens a connection. A load balancer may route it to a frozen node, so more connections are
+    /// opened in parallel until a handshake completes. Only the first attempt's error is returned.
     async fn dial(&self, routes: &Routes, limit: Duration) -> Result<NodeConnection, ConnectError> {
         let open = |limit| NodeConnection::open(&routes.net, &self.address, &routes.hail, limit);
         let redials = if routes.may_be_balanced() { REDIALS_MAX } else { 0 };
@@ -166,13 +168,13 @@ impl Link {
         }
     }
 
-    /// Like [`Self::lane`], for a request to the service of a role. If the node had no cluster at
+    /// Like [`Self::get_connection`], for a request to the service of a role. If the node had no cluster at
     /// the handshake, a client that knows its cluster repeats the handshake, and refuses a node
     /// that still has none.
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(super) async fn lane_to(
+    pub(super) async fn get_connection_for_role(
         &self,
         routes: &Routes,
         role: Role,
@@ -180,11 +182,11 @@ impl Link {
         limit: Duration,
     ) -> Result<PooledConnection, ConnectError> {
         let begun = Instant::now();
-        let lane = self.lane(routes, wait, limit).await?;
+        let lane = self.get_connection(routes, wait, limit).await?;
         let Some(ours) = routes.cluster(role).filter(|_| lane.lacks_cluster(role)) else {
             return Ok(lane);
         };
-        let lane = self.greet_again(routes, wait, limit.saturating_sub(begun.elapsed())).await?;
+        let lane = self.repeat_handshake(routes, wait, limit.saturating_sub(begun.elapsed())).await?;
         if !lane.lacks_cluster(role) {
             return Ok(lane);
         }
@@ -202,7 +204,7 @@ impl Link {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(super) async fn greet_again(
+    pub(super) async fn repeat_handshake(
         &self,
         routes: &Routes,
         wait: bool,
@@ -211,10 +213,10 @@ impl Link {
         for lanes in [&self.calls, &self.waits] {
             lanes.open.lock().retain(|load| load.connection.greeting().cluster.is_some());
         }
-        self.lane(routes, wait, limit).await
+        self.get_connection(routes, wait, limit).await
     }
 
-    fn no_time(&self, limit: Duration) -> ConnectError {
+    fn timeout_error(&self, limit: Duration) -> ConnectError {
         ConnectError {
             address: self.address.clone(),
             class: Class::Timeout,

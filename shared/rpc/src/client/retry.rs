@@ -28,17 +28,17 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// Maximum pause.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
-/// Minimum time left for starting another attempt.
-const LAST_ATTEMPT: Duration = Duration::from_millis(100);
-/// Connections to a load balancer that may fail before a client that fails fast gives up.
+/// Minimum remaining time that is needed to start another attempt.
+const ATTEMPT_TIME_MIN: Duration = Duration::from_millis(100);
+/// The number of failed connections to a load balancer after which a fail-fast client gives up.
 const BALANCED_TRIES: usize = 3;
 
 /// Why an attempt gave no answer.
 #[derive(Debug)]
 pub(super) enum AttemptError {
-    /// No connection.
+    /// No connection could be opened.
     Connect(ConnectError),
-    /// No reply.
+    /// A connection was open, but the call got no reply.
     Call(CallError),
 }
 
@@ -54,7 +54,7 @@ pub(super) enum Verdict<T> {
 pub(super) struct CallInProgress<'a> {
     client: &'a Client,
     rules: Rules,
-    /// What the request is about.
+    /// The resource that the request is about, which selects the node to try first.
     pub(super) affinity: Option<Affinity>,
     head: RequestHeader,
     timeout: Duration,
@@ -78,9 +78,11 @@ pub(super) struct CallInProgress<'a> {
     /// Addresses at which a connection broke once. It may have been an old connection, and the node
     /// may be running again.
     broke: Vec<String>,
-    /// How long the next attempt may take beside its wait, if there is another node to ask.
+    /// The timeout of the next attempt, excluding its wait. It applies only if there is another
+    /// node to try.
     attempt_timeout: Duration,
-    /// The last failure may be that of one node behind a load balancer.
+    /// Whether the last failure may affect only one node behind a load balancer, so that
+    /// reconnecting may help.
     may_redial: bool,
 }
 
@@ -115,22 +117,22 @@ impl<'a> CallInProgress<'a> {
         }
     }
 
-    fn left(&self) -> Duration {
+    fn time_left(&self) -> Duration {
         // Longer timeouts have the same effect as a day.
         self.unknown_outcome.deadline(self.timeout.min(DAY)).saturating_sub(self.begun.elapsed())
     }
 
     /// Records that the last attempt may have been executed.
-    fn suspect(&mut self, why: String) {
+    fn record_unknown_outcome(&mut self, why: String) {
         self.unknown_outcome.add(self.sent, &CausedFault::unknown(why.as_str()));
         self.in_doubt = Some(why);
     }
 
-    /// Finds an endpoint that answers, if there is no connection yet. Otherwise returns the error
-    /// of each.
+    /// Connects to any endpoint that answers, unless a connection is already open. If all endpoints
+    /// fail, returns the error of each.
     pub(super) async fn connect_any(&self) -> Result<(), Vec<ConnectError>> {
         let routes = &self.client.routes;
-        routes.connect_any(self.affinity, routes.config.connect_timeout.min(self.left())).await
+        routes.connect_any(self.affinity, routes.config.connect_timeout.min(self.time_left())).await
     }
 
     pub(super) async fn attempt<R: ServiceRequest>(
@@ -139,20 +141,20 @@ impl<'a> CallInProgress<'a> {
         request: &R,
     ) -> Result<NodeAnswer<R::Reply>, AttemptError> {
         let routes = &self.client.routes;
-        let limit = routes.config.connect_timeout.min(self.left());
+        let limit = routes.config.connect_timeout.min(self.time_left());
         let lane = match self.role() {
-            Some(role) => link.lane_to(routes, role, self.rules.is_wait(), limit).await,
-            None => link.lane(routes, self.rules.is_wait(), limit).await,
+            Some(role) => link.get_connection_for_role(routes, role, self.rules.is_wait(), limit).await,
+            None => link.get_connection(routes, self.rules.is_wait(), limit).await,
         };
         let lane = lane.map_err(AttemptError::Connect)?;
-        let left = self.left();
+        let left = self.time_left();
         if left.is_zero() && self.in_doubt.is_some() {
             // The process was paused, or connecting used up the time.
             return Err(AttemptError::Call(CallError::NotSent));
         }
         self.sent = self.begun.elapsed();
         // If there are other nodes to try, one attempt may use only a part of the timeout.
-        let hurries = !self.rules.is_slow && routes.has_choice(self.affinity);
+        let hurries = !self.rules.is_slow && routes.has_alternative_node(self.affinity);
         let attempt_timeout = self.client.write_timeout(self.attempt_timeout);
         let limit = if hurries { left.min(self.rules.wait + attempt_timeout) } else { left };
         let result = lane.connection.send(self.head.clone(), request.clone(), limit).await;
@@ -184,7 +186,7 @@ impl<'a> CallInProgress<'a> {
                     && (answer.served_by != asked
                         || !self.excluded.is_empty() && answer.result.is_ok())
                 {
-                    Routes::follow(routes, affinity, &answer.served_by, &answer.address);
+                    Routes::prefer_direct_route(routes, affinity, &answer.served_by, &answer.address);
                 }
                 Ok(answer)
             }
@@ -194,7 +196,8 @@ impl<'a> CallInProgress<'a> {
                     // connection, but no new ones start.
                     link.retire(&lane);
                     if routes.may_be_balanced() {
-                        // It may as well be one node, on a slow line.
+                        // The endpoint may also be a single node on a slow network, so allow more
+                        // time.
                         self.attempt_timeout = (self.attempt_timeout * 2).min(DAY);
                     }
                 }
@@ -223,7 +226,8 @@ impl<'a> CallInProgress<'a> {
         }
     }
 
-    /// The role that serves the request; `None` for admin requests.
+    /// Returns the role that serves the request, or `None` if the request has no affinity, as admin
+    /// requests do.
     fn role(&self) -> Option<Role> {
         self.affinity.map(|affinity| match affinity {
             Affinity::Locks => Role::Lock,
@@ -245,13 +249,13 @@ impl<'a> CallInProgress<'a> {
         if lane.lacks_cluster(role) {
             // The node has joined a cluster since, and this client is bound to that cluster from
             // now on.
-            let limit = routes.config.connect_timeout.min(self.left());
-            match link.greet_again(routes, false, limit).await {
+            let limit = routes.config.connect_timeout.min(self.time_left());
+            match link.repeat_handshake(routes, false, limit).await {
                 Err(error) if error.class == Class::WrongCluster => return Err(error),
                 Ok(_) | Err(_) => {}
             }
         } else if lane.connection.greeting().role != role && routes.cluster(role).is_some() {
-            routes.confirm(node, address).await?;
+            routes.verify_node_cluster(node, address).await?;
         }
         Ok(())
     }
@@ -276,7 +280,7 @@ impl<'a> CallInProgress<'a> {
             return Verdict::Final(answer);
         }
         if fault.effect == Effect::Unknown {
-            self.suspect(format!("{}: {fault}", answer.served_by));
+            self.record_unknown_outcome(format!("{}: {fault}", answer.served_by));
         }
         self.refusal = Some(fault.clone());
         Verdict::Again(answer)
@@ -299,7 +303,7 @@ impl<'a> CallInProgress<'a> {
         answer
     }
 
-    pub(super) fn note(&mut self, error: ConnectError) {
+    pub(super) fn record_connect_error(&mut self, error: ConnectError) {
         if !self.client.routes.config.endpoints.contains(&error.address) {
             return;
         }
@@ -312,11 +316,11 @@ impl<'a> CallInProgress<'a> {
         }
     }
 
-    /// The request was sent, but no reply arrived.
-    pub(super) fn no_reply(&mut self, link: &Link, error: &CallError) {
+    /// Records that the request was sent, but no reply arrived.
+    pub(super) fn record_missing_reply(&mut self, link: &Link, error: &CallError) {
         let address = link.address().to_owned();
         if !self.rules.is_read() {
-            self.suspect(format!("{address}: {error}"));
+            self.record_unknown_outcome(format!("{address}: {error}"));
             return;
         }
         let lost = matches!(error, CallError::Lost(_));
@@ -327,13 +331,14 @@ impl<'a> CallInProgress<'a> {
         let class = if lost { Class::Reset } else { Class::Timeout };
         let detail = error.to_string();
         let elapsed = self.begun.elapsed();
-        self.note(ConnectError { address, class, detail, node: None, elapsed });
-        // The attempt had only a part of the time.
+        self.record_connect_error(ConnectError { address, class, detail, node: None, elapsed });
+        // The attempt was given only part of the timeout, so another node behind a load balancer
+        // may still answer.
         self.may_redial |= !lost && self.client.routes.may_be_balanced();
     }
 
-    /// Whether retrying is useless.
-    pub(super) fn is_over(&self) -> bool {
+    /// Returns whether the call should stop retrying before its timeout.
+    pub(super) fn should_give_up(&self) -> bool {
         let has_failed = |address: &String| {
             self.excluded.contains(address) || self.failures.iter().any(|it| it.address == *address)
         };
@@ -355,7 +360,7 @@ impl<'a> CallInProgress<'a> {
     pub(super) async fn pause(&mut self) -> bool {
         self.turn += 1;
         // An attempt that cannot be answered in time would only make the outcome unknown.
-        let left = self.left().saturating_sub(LAST_ATTEMPT);
+        let left = self.time_left().saturating_sub(ATTEMPT_TIME_MIN);
         if left.is_zero() {
             return false;
         }
@@ -400,8 +405,8 @@ pub(super) fn no_endpoints() -> CausedFault {
     CausedFault::new(Code::InvalidArgument, "no endpoints given").hint("specify nodes as HOST:PORT")
 }
 
-/// The fault for a refusal by a reachable node, with the connection errors appended: they matter
-/// less.
+/// Builds the fault for a refusal by a reachable node. The connection errors of other endpoints are
+/// less important, so they are appended to the message.
 fn refused_fault(mut refusal: CausedFault, failures: &[ConnectError]) -> CausedFault {
     for (i, failure) in failures.iter().enumerate() {
         let sep = if i == 0 { "; not reached: " } else { "; " };
@@ -410,8 +415,9 @@ fn refused_fault(mut refusal: CausedFault, failures: &[ConnectError]) -> CausedF
     refusal
 }
 
-/// If a node refuses this client, that matters more than other nodes being down.
-fn shut_out(failure: &ConnectError) -> Option<CausedFault> {
+/// Returns a `Denied` fault if the failure is caused by credentials or TLS. Such a failure is more
+/// useful to report than other nodes being down.
+fn access_denied_fault(failure: &ConnectError) -> Option<CausedFault> {
     let new_token = any_token_hint();
     let hint = match failure.class {
         Class::Denied => new_token.as_str(),
@@ -458,9 +464,9 @@ fn unreachable_hint(failures: &[ConnectError]) -> String {
     }
 }
 
-/// One fault for all endpoints, with the error of each.
+/// Builds one fault that lists the connection error of every endpoint.
 fn unreachable_fault(failures: &[ConnectError], timeout: Duration) -> CausedFault {
-    if let Some(fault) = failures.iter().find_map(shut_out) {
+    if let Some(fault) = failures.iter().find_map(access_denied_fault) {
         return fault;
     }
     let mut text = match failures {

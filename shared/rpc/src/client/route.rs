@@ -20,13 +20,13 @@ use crate::net::Net;
 use crate::preamble::{ClientHello, Plane};
 
 /// How long an unreachable address that another node reported is not tried again.
-const AVOID: Duration = Duration::from_secs(30);
-/// How long an endpoint has for its greeting before the client also connects to the next one.
+const UNREACHABLE_RETRY_DELAY: Duration = Duration::from_secs(30);
+/// How long to wait for an endpoint's handshake before also connecting to the next endpoint.
 const HEAD_START: Duration = Duration::from_millis(150);
 /// How long an answer is held back to check the cluster of the node that gave it.
-const CONFIRMED_WITHIN: Duration = Duration::from_millis(300);
+const CLUSTER_CHECK_TIMEOUT: Duration = Duration::from_millis(300);
 /// Maximum number of unreachable addresses that are remembered.
-const AVOID_MAX: usize = 256;
+const UNREACHABLE_ADDRESSES_MAX: usize = 256;
 
 /// All links of a client.
 #[derive(Debug)]
@@ -39,7 +39,8 @@ pub(super) struct Routes {
     current: AtomicUsize,
     /// The nodes in charge whose own addresses are reachable.
     direct: RwLock<HashMap<Affinity, Arc<Link>>>,
-    /// Held by the task of [`Self::follow`], also if its runtime ends.
+    /// Locked while the task of [`Self::prefer_direct_route`] runs. The lock is released even if that task's
+    /// runtime shuts down.
     following: Arc<tokio::sync::Mutex<()>>,
     avoid: Mutex<HashMap<String, Instant>>,
     /// The cluster of each role; 0: unknown.
@@ -105,24 +106,25 @@ impl Routes {
         self.direct.read().get(&affinity?).cloned()
     }
 
-    /// Whether there may be another node to ask.
-    pub(super) fn has_choice(&self, affinity: Option<Affinity>) -> bool {
+    /// Returns whether there may be another node to try.
+    pub(super) fn has_alternative_node(&self, affinity: Option<Affinity>) -> bool {
         self.endpoints.len() > 1 || self.may_be_balanced() || self.direct_to(affinity).is_some()
     }
 
-    /// Whether the only endpoint may be a load balancer, where each connection can lead to another
-    /// node. Nodes know each other by their own addresses.
+    /// Returns whether the only endpoint may be a load balancer, where each connection can lead to
+    /// a different node. This never applies to nodes, which connect to each other directly.
     pub(super) fn may_be_balanced(&self) -> bool {
         self.endpoints.len() == 1 && self.hail.plane == Plane::Client
     }
 
-    /// Makes sure that the current endpoint answers: connects to it, and if it does not greet
-    /// within [`HEAD_START`], also to the next one, and so on. The first one that greets becomes
-    /// the current endpoint. Does nothing if a connection is open, or if there is only one
-    /// endpoint.
+    /// Makes sure that the current endpoint answers. Does nothing if a connection is open, or if
+    /// there is only one endpoint.
+    ///
+    /// If a handshake does not complete within [`HEAD_START`], also connects to the next endpoint,
+    /// and so on. The first endpoint to complete its handshake becomes the current one.
     ///
     /// # Errors
-    /// Why each endpoint cannot be used.
+    /// Returns the connection error of each endpoint if all of them fail.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -148,7 +150,7 @@ impl Routes {
                 && let Some(link) = link(turn)
             {
                 let at = turn;
-                dialing.push(async move { (at, link.lane(self, false, limit).await) });
+                dialing.push(async move { (at, link.get_connection(self, false, limit).await) });
                 turn += 1;
             }
             let dialed = if turn < count {
@@ -157,10 +159,10 @@ impl Routes {
                 Ok(dialing.next().await)
             };
             match dialed {
-                // No greeting within the head start: dial the next endpoint in parallel.
+                // The handshake is slow, so dial the next endpoint in parallel.
                 Err(_) => {}
                 Ok(Some((at, Ok(_)))) => {
-                    // If this fails, another call has already changed it.
+                    // If the exchange fails, another call has already changed the current endpoint.
                     self.current
                         .compare_exchange(
                             first,
@@ -177,8 +179,8 @@ impl Routes {
         }
     }
 
-    /// Greets all endpoints, and waits for those that answer soon after the first one, which
-    /// determines the cluster.
+    /// Checks that all endpoints belong to the same cluster as the first one that answers.
+    /// Endpoints that answer much later than the first are not checked.
     ///
     /// # Errors
     /// An endpoint belongs to another cluster.
@@ -189,7 +191,7 @@ impl Routes {
         if self.endpoints.len() < 2 {
             return Ok(());
         }
-        let dialing = self.endpoints.iter().map(|link| link.lane(self, false, limit));
+        let dialing = self.endpoints.iter().map(|link| link.get_connection(self, false, limit));
         let mut dialing: FuturesUnordered<_> = dialing.collect();
         let mut until = Instant::now() + limit;
         while let Ok(Some(dialed)) = tokio::time::timeout_at(until, dialing.next()).await {
@@ -210,22 +212,22 @@ impl Routes {
         let Some(at) = current.checked_rem(self.endpoints.len()) else { return };
         if self.endpoints.get(at).is_some_and(|e| Arc::ptr_eq(e, link)) {
             let next = current.wrapping_add(1);
-            // If this fails, another call has already changed it.
+            // If the exchange fails, another call has already changed the current endpoint.
             self.current
                 .compare_exchange(current, next, Ordering::Relaxed, Ordering::Relaxed)
                 .unwrap_or_default();
         }
     }
 
-    /// A node answered as the one in charge. Checks in the background whether its own address is
-    /// reachable, and uses it from then on.
-    pub(super) fn follow(this: &Arc<Self>, affinity: Affinity, node: &str, address: &str) {
+    /// Records that `node` is in charge of `affinity`. Checks in the background whether its address
+    /// is reachable, and if so sends later requests directly to it.
+    pub(super) fn prefer_direct_route(this: &Arc<Self>, affinity: Affinity, node: &str, address: &str) {
         let known = this.direct.read().values().find(|link| link.address() == address).cloned();
         if let Some(link) = known.filter(|link| link.is_open()) {
             this.direct.write().insert(affinity, link);
             return;
         }
-        if this.avoids(address) {
+        if this.is_marked_unreachable(address) {
             return;
         }
         let Ok(following) = Arc::clone(&this.following).try_lock_owned() else { return };
@@ -235,7 +237,7 @@ impl Routes {
         let node = node.to_owned();
         tokio::spawn(async move {
             let limit = this.config.connect_timeout;
-            match link.lane(&this, false, limit).await {
+            match link.get_connection(&this, false, limit).await {
                 Ok(lane) if lane.connection.greeting().id == node => {
                     tracing::debug!(
                         %node,
@@ -244,12 +246,12 @@ impl Routes {
                     );
                     this.direct.write().insert(affinity, link);
                 }
-                // The address is reachable, so `confirm` must keep checking it.
+                // The address is reachable, so `verify_node_cluster` must keep checking it.
                 Err(error) if is_of_another_cluster(&error, &node) => {}
-                Ok(_) => this.shun(link.address()),
+                Ok(_) => this.mark_unreachable(link.address()),
                 Err(error) => {
                     tracing::debug!(%node, %error, "cannot connect directly; using the endpoints");
-                    this.shun(link.address());
+                    this.mark_unreachable(link.address());
                 }
             }
             drop(following);
@@ -260,32 +262,32 @@ impl Routes {
     /// to any cluster. This is only possible if its address is reachable from here.
     ///
     /// # Errors
-    /// It belongs to another cluster.
+    /// Fails if the node belongs to another cluster.
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(super) async fn confirm(&self, node: &str, address: &str) -> Result<(), ConnectError> {
-        if self.avoids(address) {
+    pub(super) async fn verify_node_cluster(&self, node: &str, address: &str) -> Result<(), ConnectError> {
+        if self.is_marked_unreachable(address) {
             return Ok(());
         }
         let known = self.endpoints.iter().find(|link| link.address() == address);
         let link = known.cloned().unwrap_or_else(|| Link::new(address));
-        match link.lane(self, false, CONFIRMED_WITHIN).await {
+        match link.get_connection(self, false, CLUSTER_CHECK_TIMEOUT).await {
             Err(error) if is_of_another_cluster(&error, node) => Err(error),
             Ok(_) | Err(_) => Ok(()),
         }
     }
 
-    fn avoids(&self, address: &str) -> bool {
+    fn is_marked_unreachable(&self, address: &str) -> bool {
         self.avoid.lock().get(address).is_some_and(|until| *until > Instant::now())
     }
 
-    fn shun(&self, address: &str) {
+    fn mark_unreachable(&self, address: &str) {
         let mut avoid = self.avoid.lock();
         let now = Instant::now();
         avoid.retain(|_, until| *until > now);
-        if avoid.len() < AVOID_MAX {
-            avoid.insert(address.to_owned(), now + AVOID);
+        if avoid.len() < UNREACHABLE_ADDRESSES_MAX {
+            avoid.insert(address.to_owned(), now + UNREACHABLE_RETRY_DELAY);
         }
     }
 
@@ -298,7 +300,7 @@ impl Routes {
         }
     }
 
-    /// The cluster of a role, if known.
+    /// Returns the cluster of a role, if known.
     pub(super) fn cluster(&self, role: Role) -> Option<ClusterId> {
         let id = self.cluster_of(role).load(Ordering::Relaxed);
         (id != 0).then_some(ClusterId(id))
@@ -309,7 +311,8 @@ impl Routes {
         self.cluster_of(role).store(cluster.0, Ordering::Relaxed);
     }
 
-    /// Refuses a node of another cluster than that of the first node.
+    /// Rejects a node whose cluster differs from the one recorded for its role. If none is recorded
+    /// yet, records the node's cluster.
     pub(super) fn check(&self, connection: &NodeConnection) -> Result<(), ConnectError> {
         let greeting = connection.greeting();
         let Some(ClusterId(theirs)) = greeting.cluster else { return Ok(()) };

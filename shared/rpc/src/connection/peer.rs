@@ -10,7 +10,7 @@ use dsync_core::protocol::error::CausedFault;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::{CallError, PeerConnection, context, mismatch, start};
+use super::{CallError, PeerConnection, context, mismatched_reply_error, spawn_connection};
 use crate::api::TokenNews;
 use crate::dial::{ConnectError, dial};
 use crate::net::Net;
@@ -21,7 +21,7 @@ use crate::peer::{
 use crate::preamble::ClientHello;
 
 impl PeerConnection {
-    /// Connects to a node for Raft and greetings. `client_hello.plane` must be `Peer` or `Bulk`.
+    /// Connects to a node for Raft and discovery. `client_hello.plane` must be `Peer` or `Bulk`.
     ///
     /// # Errors
     /// Returns a [`ConnectError`] if connecting or the handshake fails. No request has been sent.
@@ -37,7 +37,7 @@ impl PeerConnection {
         // Boxing the future compiles it once, here, rather than in every crate that awaits it.
         let opening = async move {
             let greeted = dial(net, address, client_hello, limit).await?;
-            Ok(start(address, greeted, client_hello.plane, PeerClient::new))
+            Ok(spawn_connection(address, greeted, client_hello.plane, PeerClient::new))
         };
         opening.boxed()
     }
@@ -50,7 +50,7 @@ impl PeerConnection {
         self.call(limit, self.stub.call(context(limit), request))
     }
 
-    /// Exchanges greetings with another node.
+    /// Exchanges discovery hellos with another node.
     ///
     /// # Errors
     /// Returns a [`CallError`] if there is no reply. The inner [`CausedFault`] is an error that the peer
@@ -65,7 +65,7 @@ impl PeerConnection {
         limit: Duration,
     ) -> Result<Result<Hello, CausedFault>, CallError> {
         let response = self.send_request(PeerRequest::Hello { from }, limit).await?;
-        if let PeerResponse::Hello(reply) = response { Ok(reply) } else { Err(mismatch()) }
+        if let PeerResponse::Hello(reply) = response { Ok(reply) } else { Err(mismatched_reply_error()) }
     }
 
     /// Makes a Raft call.
@@ -84,7 +84,7 @@ impl PeerConnection {
         limit: Duration,
     ) -> Result<Result<RaftReply, CausedFault>, CallError> {
         let response = self.send_request(PeerRequest::Raft { to, call }, limit).await?;
-        if let PeerResponse::Raft(reply) = response { Ok(reply) } else { Err(mismatch()) }
+        if let PeerResponse::Raft(reply) = response { Ok(reply) } else { Err(mismatched_reply_error()) }
     }
 
     /// Makes a call between cache nodes.
@@ -103,7 +103,7 @@ impl PeerConnection {
         limit: Duration,
     ) -> Result<Result<CacheAnswer, CausedFault>, CallError> {
         let response = self.send_request(PeerRequest::Cache { from, call }, limit).await?;
-        if let PeerResponse::Cache(reply) = response { Ok(reply) } else { Err(mismatch()) }
+        if let PeerResponse::Cache(reply) = response { Ok(reply) } else { Err(mismatched_reply_error()) }
     }
 
     /// Reports to the peer why this node is exiting.
@@ -131,7 +131,7 @@ impl PeerConnection {
         let (PeerResponse::Ends(reply) | PeerResponse::Exits(reply)) =
             self.send_request(request, limit).await?
         else {
-            return Err(mismatch());
+            return Err(mismatched_reply_error());
         };
         Ok(reply)
     }
@@ -151,7 +151,7 @@ impl PeerConnection {
             return Err(CallError::Unreadable("the peer is too old for this request".to_owned()));
         }
         let response = self.send_request(PeerRequest::Tokens { news }, limit).await?;
-        if let PeerResponse::Tokens(reply) = response { Ok(reply) } else { Err(mismatch()) }
+        if let PeerResponse::Tokens(reply) = response { Ok(reply) } else { Err(mismatched_reply_error()) }
     }
 
     /// Returns the last key that a `SCAN` cursor has passed, if the other node issued it.
@@ -169,6 +169,6 @@ impl PeerConnection {
             return Err(CallError::Unreadable("the peer is too old for this request".to_owned()));
         }
         let response = self.send_request(PeerRequest::ScanCursor { cursor }, limit).await?;
-        if let PeerResponse::ScanCursor(reply) = response { Ok(reply) } else { Err(mismatch()) }
+        if let PeerResponse::ScanCursor(reply) = response { Ok(reply) } else { Err(mismatched_reply_error()) }
     }
 }

@@ -14,14 +14,14 @@ use tokio::time::Instant;
 use super::error::LockError;
 use super::guard::LockGuard;
 use super::holders::holders;
-use super::pending::decide;
+use super::pending::send_and_await_outcome;
 use super::session::{Acquire, Session};
 use crate::dial::millis;
 use crate::oneshot_acquire::WAITING;
 
-/// A grant that is known this soon after its request is counted from the request. For a later one the
-/// cluster is asked for what is left of it.
-const AT_ONCE: Duration = Duration::from_millis(100);
+/// If a grant arrives within this time, its `max_hold` is counted from the request. For a slower
+/// grant, the cluster is asked for the remaining hold time.
+const IMMEDIATE_GRANT_MAX: Duration = Duration::from_millis(100);
 
 impl Session {
     pub(super) async fn request_locks(
@@ -38,8 +38,8 @@ impl Session {
             None => self.inner.owner.clone(),
         };
         let sent = self.inner.now();
-        let grants = self.grants(&wants?, &owner, how).await?;
-        // Guards first: they release the locks if the rest is cancelled.
+        let grants = self.request_grants(&wants?, &owner, how).await?;
+        // Create the guards first, so that they release the locks if this future is cancelled.
         let guard = |grant| LockGuard::new(Arc::clone(&self.inner), grant);
         let mut guards: Vec<_> = grants.into_iter().map(guard).collect();
         let max_hold = how.max_hold.filter(|hold| !hold.is_zero());
@@ -47,28 +47,30 @@ impl Session {
             self.inner.has_max_hold.store(true, Ordering::Relaxed);
         }
         for guard in &mut guards {
-            if let Some(end) = self.end_of_hold(guard, sent, max_hold).await {
-                guard.end_at(end);
+            if let Some(end) = self.max_hold_deadline(guard, sent, max_hold).await {
+                guard.set_hold_deadline(end);
             }
         }
         Ok(guards)
     }
 
-    async fn grants(
+    async fn request_grants(
         &self,
         wants: &[LockSpec],
         owner: &Name,
         how: &Acquire,
     ) -> Result<Vec<Grant>, LockError> {
-        // The confirmation of a grant costs a round trip, which a short session has no need for.
+        // Waiting with a short lease costs an extra round trip to confirm the grant, so do it only
+        // if the session's lease is long.
         let mut is_short = millis(self.ttl()) > DEFAULT_TTL_MS && !how.wait.is_zero();
         let began = Instant::now();
         let mut wait = how.wait;
         loop {
-            let command = self.command(wants.to_vec(), owner.clone(), how, wait, is_short);
-            match decide(&self.inner, command, wait, is_short.then_some(WAITING)).await {
+            let command = self.acquire_command(wants.to_vec(), owner.clone(), how, wait, is_short);
+            match send_and_await_outcome(&self.inner, command, wait, is_short.then_some(WAITING)).await {
                 Ok(Outcome::Granted(grants)) => return Ok(grants),
-                // This program was paused for longer than the short lease, and has lost its place.
+                // This program was paused for longer than the short lease, and has lost its queue
+                // position.
                 Ok(Outcome::Cancelled) if is_short => {
                     wait = how.wait.min(Duration::from_millis(DAY_MS));
                     wait = wait.saturating_sub(began.elapsed());
@@ -82,12 +84,12 @@ impl Session {
                 {
                     is_short = false;
                 }
-                other => return Err(LockError::of(other?)),
+                other => return Err(LockError::from_outcome(other?)),
             }
         }
     }
 
-    fn command(
+    fn acquire_command(
         &self,
         wants: Vec<LockSpec>,
         owner: Name,
@@ -105,25 +107,26 @@ impl Session {
         })
     }
 
-    /// When the maximum hold time of a grant is over, on the boot clock, for a request that was `sent` then.
-    async fn end_of_hold(
+    /// Returns the time on the boot clock at which the grant's `max_hold` expires, if it has one.
+    /// `sent` is the time at which the lock was requested.
+    async fn max_hold_deadline(
         &self,
         guard: &LockGuard,
         sent: Duration,
         max_hold: Option<Duration>,
     ) -> Option<Duration> {
-        // A lock that was entered keeps the time that it had.
+        // A re-entered lock keeps its original hold time.
         let asked = self.inner.now();
         let is_new = guard.count() == 1;
         let own = max_hold.filter(|_| is_new);
-        if own.is_some() && asked.saturating_sub(sent) <= AT_ONCE {
+        if own.is_some() && asked.saturating_sub(sent) <= IMMEDIATE_GRANT_MAX {
             return own.map(|hold| sent.saturating_add(hold));
         }
         if own.is_none() && (is_new || !self.inner.has_max_hold.load(Ordering::Relaxed)) {
             return None;
         }
         let Ok(all) = holders(&self.inner.client, guard.name().as_str()).await else {
-            // The lock delay covers the time that an answer usually needs.
+            // Count from now instead. The lock-delay covers the usual latency of the grant's reply.
             return own.map(|hold| asked.saturating_add(hold));
         };
         let found = all.iter().find(|one| one.holder.token == guard.token());

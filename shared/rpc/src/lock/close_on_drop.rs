@@ -1,4 +1,4 @@
-//! Closes a session that its program has left, even if the runtime ends at the same time.
+//! Closes a dropped session, even if the runtime is shutting down at the same time.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -10,11 +10,11 @@ use super::error::LockError;
 use super::inner::ask;
 use crate::client::Client;
 
-/// Maximum time for which the end of a runtime waits for the cluster.
-const LAST: Duration = Duration::from_secs(1);
+/// Maximum time that a runtime shutdown waits for the cluster to close a session.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The cluster did not answer the last time: nobody waits for it again.
-static SILENT: AtomicBool = AtomicBool::new(false);
+/// Set if the last close request during a shutdown failed, so that later ones are not waited for.
+static LAST_CLOSE_FAILED: AtomicBool = AtomicBool::new(false);
 
 /// The request that closes a session. If this is dropped before the answer, it is sent in the
 /// background. If the runtime ends meanwhile, it is sent from another thread.
@@ -25,15 +25,15 @@ pub(super) struct CloseOnDrop {
 }
 
 impl CloseOnDrop {
-    /// A request that has not been sent yet.
+    /// Wraps a close request that has not been sent yet.
     pub(super) fn new(client: Client, request: Request, timeout: Duration) -> Self {
         Self { pending: Some((client, request)), timeout, in_background: false }
     }
 
-    /// Sends it, and waits for the answer.
+    /// Sends the close request, and waits for the reply.
     ///
     /// # Cancel safety
-    /// It is sent in the background.
+    /// If the future is dropped, the request is sent in the background.
     pub(super) async fn send(mut self) -> Result<Outcome, LockError> {
         let Some((client, request)) = self.pending.clone() else {
             return Ok(Outcome::SessionExpired);
@@ -67,18 +67,19 @@ impl Drop for CloseOnDrop {
     }
 }
 
-/// Sends a request over a new connection: the old ones belong to the runtime that has ended.
+/// Sends a request from a new thread and connection, because the existing connections belong to the
+/// runtime that has shut down.
 fn send_from_thread(client: &Client, request: Request) {
     if !client.net().is_everywhere() {
         return;
     }
-    let client = client.anew().fail_fast();
+    let client = client.with_new_connections().fail_fast();
     let sending = move || {
         let Ok(runtime) = Builder::new_current_thread().enable_all().build() else { return };
-        let sent = runtime.block_on(ask(&client, request, LAST));
-        SILENT.store(sent.is_err(), Ordering::Relaxed);
+        let sent = runtime.block_on(ask(&client, request, SHUTDOWN_TIMEOUT));
+        LAST_CLOSE_FAILED.store(sent.is_err(), Ordering::Relaxed);
     };
-    let waits = !SILENT.load(Ordering::Relaxed);
+    let waits = !LAST_CLOSE_FAILED.load(Ordering::Relaxed);
     let thread = std::thread::Builder::new().name("dsync-farewell".to_owned()).spawn(sending);
     if let Ok(thread) = thread
         && waits

@@ -1,9 +1,9 @@
-//! A deadlock as text.
+//! Formats a deadlock cycle as text.
 
 use dsync_core::lock::CycleStep;
 
-/// A cycle in one line: `a waits for x behind b, b waits for y behind a`. Waiters of one name, such as
-/// the commands of one user, have their sessions with them.
+/// Formats a cycle as one line: `a waits for x behind b, b waits for y behind a`. Waiters that
+/// share a name, such as the commands of one user, are shown with their session ids.
 pub fn describe_cycle(steps: &[CycleStep]) -> String {
     let shares_name = |one: &CycleStep| {
         steps.iter().any(|step| step.waiter == one.waiter && step.session != one.session)

@@ -57,8 +57,8 @@ fn held_by_clause(holders: &[Holder]) -> String {
 }
 
 impl LockError {
-    /// The error for an unsuccessful outcome.
-    pub(super) fn of(outcome: Outcome) -> Self {
+    /// Converts an unsuccessful or unexpected outcome to an error.
+    pub(super) fn from_outcome(outcome: Outcome) -> Self {
         let odd = |text: String| Self::Fault(Fault::new(Code::Internal, text));
         match outcome {
             Outcome::SessionExpired => Self::SessionLost,

@@ -9,7 +9,7 @@ use dsync_core::protocol::name::Name;
 
 use super::error::LockError;
 use super::inner::{Inner, ask};
-use super::pending::decide;
+use super::pending::send_and_await_outcome;
 use crate::dial::millis;
 use crate::lease::{CLOCK_CHECK_INTERVAL, await_change};
 
@@ -38,10 +38,10 @@ pub enum Loss {
 pub struct LockGuard {
     session: Arc<Inner>,
     grant: Grant,
-    /// The release request, if it was sent: a repetition must be the same request.
+    /// The release request, once it has been sent. A retry must resend the same request.
     releasing: Option<Request>,
     released: bool,
-    /// The end of its `max_hold`, on the boot clock.
+    /// The time on the boot clock at which the grant's `max_hold` expires.
     ends_at: Option<Duration>,
 }
 
@@ -59,8 +59,8 @@ impl LockGuard {
         Self { session, grant, releasing: None, released: false, ends_at: None }
     }
 
-    /// Records the end of its `max_hold`.
-    pub(super) const fn end_at(&mut self, at: Duration) {
+    /// Records when the grant's `max_hold` expires.
+    pub(super) const fn set_hold_deadline(&mut self, at: Duration) {
         self.ends_at = Some(at);
     }
 
@@ -108,13 +108,14 @@ impl LockGuard {
     pub async fn lost(&self) -> Loss {
         tokio::select! {
             () = self.session.lost() => Loss::Session,
-            () = self.hold_is_over() => Loss::Taken,
-            loss = self.taken() => loss,
+            () = self.wait_for_hold_expiry() => Loss::Taken,
+            loss = self.wait_for_revocation() => loss,
         }
     }
 
-    /// Needs no node: the one that is asked may be cut off.
-    async fn hold_is_over(&self) {
+    /// Waits until `max_hold` expires. This uses only the local clock, because the node that is
+    /// polled may be partitioned from the cluster.
+    async fn wait_for_hold_expiry(&self) {
         if self.ends_at.is_none() {
             return std::future::pending().await;
         }
@@ -123,13 +124,13 @@ impl LockGuard {
         }
     }
 
-    async fn taken(&self) -> Loss {
+    async fn wait_for_revocation(&self) -> Loss {
         loop {
-            let token = self.session.current(self.grant.token);
+            let token = self.session.current_token(self.grant.token);
             let client = &self.session.client;
             match await_change(client, &self.grant.lock, token, &GrantStatus::Held).await {
                 // Another guard of the same grant has converted it.
-                Some(GrantStatus::Gone) if self.session.current(self.grant.token) != token => {}
+                Some(GrantStatus::Gone) if self.session.current_token(self.grant.token) != token => {}
                 Some(GrantStatus::Gone) => return Loss::Taken,
                 Some(GrantStatus::Revoked { by, grace_ms }) => {
                     return Loss::Revoked { by, grace: Duration::from_millis(grace_ms) };
@@ -150,7 +151,7 @@ impl LockGuard {
     pub async fn release(mut self) -> Result<(), LockError> {
         // A withdrawn conversion may still have changed the token.
         drop(
-            tokio::time::timeout(self.session.client.call_timeout(), self.session.withdrawn())
+            tokio::time::timeout(self.session.client.call_timeout(), self.session.wait_for_withdrawals())
                 .await,
         );
         let session = &self.session;
@@ -160,9 +161,9 @@ impl LockGuard {
         let outcome =
             ask(&self.session.client, request.clone(), self.session.client.call_timeout()).await?;
         self.released = true;
-        self.session.answered(request.key);
+        self.session.mark_answered(request.key);
         if let Outcome::Released { token, remaining: 0 } = outcome {
-            self.session.gave_up(token);
+            self.session.forget_conversions(token);
         }
         if outcome == Outcome::SessionExpired {
             self.session.end();
@@ -170,7 +171,7 @@ impl LockGuard {
         if matches!(outcome, Outcome::Released { .. }) {
             return Ok(());
         }
-        Err(LockError::of(outcome))
+        Err(LockError::from_outcome(outcome))
     }
 
     /// Converts the lock between the shared and exclusive modes. A conversion to `Shared` is
@@ -189,26 +190,26 @@ impl LockGuard {
     pub async fn convert(&mut self, to: Mode, wait: Duration) -> Result<(), LockError> {
         // A withdrawn conversion may still have changed the token.
         drop(
-            tokio::time::timeout(self.session.client.call_timeout(), self.session.withdrawn())
+            tokio::time::timeout(self.session.client.call_timeout(), self.session.wait_for_withdrawals())
                 .await,
         );
         let lock = self.grant.lock.clone();
-        let token = self.session.current(self.grant.token);
+        let token = self.session.current_token(self.grant.token);
         let command = Command::Convert { lock, token, to, wait_ms: millis(wait) };
-        let outcome = decide(&self.session, command, wait, None).await?;
+        let outcome = send_and_await_outcome(&self.session, command, wait, None).await?;
         if let Outcome::Converted(grant) = outcome {
-            self.session.converted(token, &grant);
+            self.session.record_conversion(token, &grant);
             self.grant = grant;
             return Ok(());
         }
-        Err(LockError::of(outcome))
+        Err(LockError::from_outcome(outcome))
     }
 
     /// Keeps the lock without a guard. It is held until the session ends, or until someone releases
     /// it with the returned token.
     pub fn leak(mut self) -> Token {
         self.released = true;
-        self.session.current(self.grant.token)
+        self.session.current_token(self.grant.token)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Who holds a lock.
+//! Lists the holders of a lock.
 
 use dsync_core::Fault;
 use dsync_core::lock::HolderDetails;

@@ -24,7 +24,8 @@ pub(super) struct Inner {
     pub(super) client: Client,
     pub(super) id: SessionId,
     pub(super) owner: Name,
-    /// Some grant was given a maximum hold time, so one that is entered may have one.
+    /// Set once any lock was requested with `max_hold`, after which a re-entered lock may have one
+    /// too.
     pub(super) has_max_hold: AtomicBool,
     lease: Mutex<Lease>,
     seqs: Mutex<Seqs>,
@@ -37,7 +38,8 @@ pub(super) struct Inner {
     releases: watch::Sender<usize>,
     /// Cancelled when the session is lost or closed.
     over: CancellationToken,
-    /// Where the session was opened: guards may be dropped in threads without a runtime.
+    /// The runtime that opened the session, because guards may be dropped on threads without a
+    /// runtime.
     home: Option<Handle>,
 }
 
@@ -66,7 +68,7 @@ impl Inner {
         }
     }
 
-    /// Where to send what nobody waits for.
+    /// Returns the runtime on which to send background requests.
     fn runtime(&self) -> Option<Handle> {
         Handle::try_current().ok().or_else(|| self.home.clone())
     }
@@ -108,35 +110,36 @@ impl Inner {
         self.over.cancel();
     }
 
-    /// Whether the session is closed or lost.
+    /// Returns whether the session is closed or lost.
     pub(super) fn is_over(&self) -> bool {
         self.over.is_cancelled()
     }
 
-    /// Cancelled when the session ends.
+    /// Returns a token that is cancelled when the session ends.
     pub(super) fn over(&self) -> CancellationToken {
         self.over.clone()
     }
 
-    /// Records a keep-alive that was sent at this time, and acknowledged with this time left.
+    /// Records an acknowledged keep-alive that was sent at `sent` and extended the lease by
+    /// `expires_in`.
     pub(super) fn acknowledge(&self, sent: Duration, expires_in: Duration) {
         self.lease.lock().acknowledge(sent, expires_in);
     }
 
-    /// Creates a request with the next sequence number. It is outstanding until [`Self::answered`].
+    /// Creates a request with the next sequence number. It is outstanding until [`Self::mark_answered`].
     pub(super) fn request(&self, command: Command) -> Request {
         let mut seqs = self.seqs.lock();
         let key = RequestKey::Session { session: self.id, seq: seqs.begin() };
         Request { key, first_outstanding: seqs.first_outstanding(), command }
     }
 
-    /// Nobody waits for the answer of this request any more.
-    pub(super) fn answered(&self, key: RequestKey) {
+    /// Marks a request as no longer outstanding, so that the cluster can discard its reply.
+    pub(super) fn mark_answered(&self, key: RequestKey) {
         let RequestKey::Session { seq, .. } = key else { return };
         let mut seqs = self.seqs.lock();
         seqs.end(seq);
         if let Some(awaited) = seqs.backlog() {
-            let key = RequestKey::Session { session: self.id, seq: seqs.pass() };
+            let key = RequestKey::Session { session: self.id, seq: seqs.next_untracked() };
             let first_outstanding = seqs.first_outstanding();
             drop(seqs);
             self.acknowledge_answers(Request {
@@ -162,8 +165,9 @@ impl Inner {
         });
     }
 
-    /// The current token of a grant that had this one.
-    pub(super) fn current(&self, mut token: Token) -> Token {
+    /// Returns the current token of the grant that was issued with `token`, following any
+    /// conversions.
+    pub(super) fn current_token(&self, mut token: Token) -> Token {
         let upgraded = self.upgraded.lock();
         while let Some(next) = upgraded.get(&token) {
             token = *next;
@@ -172,14 +176,14 @@ impl Inner {
     }
 
     /// Records that a grant was converted, even if nobody waited for it any more.
-    pub(super) fn converted(&self, from: Token, grant: &Grant) {
+    pub(super) fn record_conversion(&self, from: Token, grant: &Grant) {
         if grant.token != from {
             self.upgraded.lock().insert(from, grant.token);
         }
     }
 
-    /// Nothing is held with this token any more.
-    pub(super) fn gave_up(&self, token: Token) {
+    /// Forgets the conversions that led to `token`, after its grant was fully released.
+    pub(super) fn forget_conversions(&self, token: Token) {
         let mut upgraded = self.upgraded.lock();
         let mut last = Some(token);
         while let Some(gone) = last {
@@ -190,12 +194,12 @@ impl Inner {
 
     /// Creates a request that releases a grant once.
     pub(super) fn release(&self, lock: Name, token: Token) -> Request {
-        let token = Some(self.current(token));
+        let token = Some(self.current_token(token));
         self.request(Command::Release { lock, token, owner: None, all: false })
     }
 
     /// Releases a grant in the background, after pending withdrawals, which may have changed its
-    /// token. `begun`: the request, if it was sent before.
+    /// token. `begun` is the release request, if one was already sent.
     pub(super) fn release_in_background(
         self: &Arc<Self>,
         begun: Option<Request>,
@@ -212,7 +216,7 @@ impl Inner {
             let request = if let Some(request) = request {
                 request
             } else {
-                inner.withdrawn().await;
+                inner.wait_for_withdrawals().await;
                 inner.release(lock, token)
             };
             inner.send(request, None).await;
@@ -222,21 +226,21 @@ impl Inner {
 
     /// Waits until no withdrawal or release is pending. A new request must not overtake them,
     /// because the cluster would count it as another acquisition by the current holder.
-    pub(super) async fn settled(&self) {
-        self.withdrawn().await;
+    pub(super) async fn wait_for_background_requests(&self) {
+        self.wait_for_withdrawals().await;
         let mut releases = self.releases.subscribe();
         drop(releases.wait_for(|count| *count == 0).await);
     }
 
     /// Waits until no withdrawal is pending.
-    pub(super) async fn withdrawn(&self) {
+    pub(super) async fn wait_for_withdrawals(&self) {
         let mut withdrawals = self.withdrawals.subscribe();
         // The sender lives as long as `self`, so this cannot fail.
         drop(withdrawals.wait_for(|count| *count == 0).await);
     }
 
-    /// Withdraws a request in the background; `converting`: the token of the grant that it should
-    /// convert.
+    /// Withdraws a request in the background. If the request is a conversion, `converting` is the
+    /// token of the grant being converted.
     pub(super) fn withdraw(self: &Arc<Self>, target: RequestKey, converting: Option<Token>) {
         let Some(runtime) = self.runtime() else { return };
         let request = self.request(Command::Cancel { target });
@@ -244,9 +248,9 @@ impl Inner {
         self.withdrawals.send_modify(|count| *count += 1);
         runtime.spawn(async move {
             inner.send(request, converting).await;
-            // Other requests may overtake the withdrawal. They must not let the cluster delete an
-            // outcome that it needs.
-            inner.answered(target);
+            // Mark the target as answered only now. Otherwise a request that overtakes the
+            // withdrawal could let the cluster delete the outcome that the withdrawal needs.
+            inner.mark_answered(target);
             inner.withdrawals.send_modify(|count| *count -= 1);
         });
     }
@@ -260,20 +264,20 @@ impl Inner {
                     tokio::time::sleep(self.lease().retry_after()).await;
                 }
                 Ok(Outcome::Converted(grant)) => {
-                    // It was too late to withdraw it.
+                    // The conversion completed before it could be withdrawn.
                     if let Some(from) = converting {
-                        self.converted(from, &grant);
+                        self.record_conversion(from, &grant);
                     }
                     break;
                 }
                 Ok(Outcome::Released { token, remaining: 0 }) => {
-                    self.gave_up(token);
+                    self.forget_conversions(token);
                     break;
                 }
                 _ => break,
             }
         }
-        self.answered(request.key);
+        self.mark_answered(request.key);
     }
 }
 

@@ -8,7 +8,7 @@ use dsync_core::lock::SessionId;
 use super::inner::Inner;
 use crate::lease::{self, CLOCK_CHECK_INTERVAL};
 
-/// Runs as long as the session has a handle and has not ended.
+/// Renews the lease for as long as the session has a handle and has not ended.
 pub(super) async fn keep_alive(session: Weak<Inner>) {
     let mut not_before = Duration::ZERO;
     loop {
@@ -30,9 +30,11 @@ pub(super) async fn keep_alive(session: Weak<Inner>) {
     }
 }
 
-/// Sends one keep-alive. Returns the time of the next one; `None` if the session has ended.
+/// Sends one keep-alive. Returns the earliest time for the next one, or `None` if the session has
+/// ended.
 ///
-/// While it waits, it does not keep the session alive, so that dropping the last handle ends it.
+/// No strong reference is held during the request, so that dropping the last handle ends the
+/// session.
 async fn renew(session: &Weak<Inner>) -> Option<Duration> {
     let inner = session.upgrade()?;
     let client = inner.client.clone();
@@ -40,7 +42,7 @@ async fn renew(session: &Weak<Inner>) -> Option<Duration> {
     let left = inner.time_left();
     if left.is_zero() {
         inner.end();
-        note(id, "its lease expired before a keep-alive was acknowledged", true);
+        log_renewal_failure(id, "its lease expired before a keep-alive was acknowledged", true);
         return None;
     }
     let sent = inner.now();
@@ -59,17 +61,17 @@ async fn renew(session: &Weak<Inner>) -> Option<Duration> {
         }
         Err(fault) if lease::has_ended(&fault) => {
             inner.end();
-            note(id, &fault.message, true);
+            log_renewal_failure(id, &fault.message, true);
             None
         }
         Err(fault) => {
-            note(id, &fault.message, false);
+            log_renewal_failure(id, &fault.message, false);
             Some(inner.now() + inner.lease().retry_after())
         }
     }
 }
 
-fn note(session: SessionId, why: &str, over: bool) {
+fn log_renewal_failure(session: SessionId, why: &str, over: bool) {
     if over {
         tracing::warn!(session = session.0, why, "the session has ended");
     } else {

@@ -32,7 +32,7 @@ impl Drop for Pending<'_> {
             // The request stays outstanding until the withdrawal completes.
             self.session.withdraw(self.key, self.converting);
         } else {
-            self.session.answered(self.key);
+            self.session.mark_answered(self.key);
         }
     }
 }
@@ -46,7 +46,7 @@ impl Drop for Pending<'_> {
 ///
 /// # Cancel safety
 /// The request is withdrawn in the background.
-pub(super) async fn decide(
+pub(super) async fn send_and_await_outcome(
     session: &Arc<Inner>,
     command: Command,
     wait: Duration,
@@ -61,7 +61,7 @@ pub(super) async fn decide(
     let until = session.now() + time;
     // An owner can wait for only one thing at a time, so earlier requests must be withdrawn first.
     tokio::select! {
-        () = session.settled() => {}
+        () = session.wait_for_background_requests() => {}
         () = session.lost() => return Err(LockError::SessionLost),
         () = tokio::time::sleep(time) => return Err(LockError::Timeout),
     }
@@ -82,7 +82,8 @@ pub(super) async fn decide(
     if let Ok(End::Decided(Outcome::SessionExpired)) = end {
         session.end();
     }
-    // After the machine was suspended, the answer and the loss are there at the same time.
+    // After the machine resumes from suspension, the reply and the loss of the session can be ready
+    // together. The loss takes precedence.
     if !session.is_valid() {
         return Err(LockError::SessionLost);
     }
@@ -156,6 +157,6 @@ struct MarkAnsweredOnDrop<'a>(&'a Inner, RequestKey);
 
 impl Drop for MarkAnsweredOnDrop<'_> {
     fn drop(&mut self) {
-        self.0.answered(self.1);
+        self.0.mark_answered(self.1);
     }
 }

@@ -1,12 +1,13 @@
-//! Sequence numbers of a session's requests. Pure.
+//! Tracks the sequence numbers of a session's requests, without doing any I/O.
 
 use std::collections::BTreeSet;
 
 use dsync_core::limits::tunable_limit::TunableLimit;
 use dsync_core::lock::AWAITED_MAX;
 
-/// Number of answers after an outstanding one, before the cluster is told to delete them.
-static PILE: TunableLimit = TunableLimit::new("lock: answers not acknowledged", 4, 512);
+/// The number of replies that may accumulate behind an outstanding request before the cluster is
+/// asked to delete them.
+static UNACKNOWLEDGED_REPLIES_MAX: TunableLimit = TunableLimit::new("lock: answers not acknowledged", 4, 512);
 
 /// Assigns sequence numbers, and tracks which requests are outstanding.
 #[derive(Debug, Default)]
@@ -18,43 +19,45 @@ pub(super) struct Seqs {
 }
 
 impl Seqs {
-    /// The next number, for a request that is outstanding from now on.
+    /// Allocates the next sequence number, and marks it as outstanding.
     pub(super) fn begin(&mut self) -> u64 {
-        let seq = self.pass();
+        let seq = self.next_untracked();
         self.outstanding.insert(seq);
         seq
     }
 
-    /// The next number, for a request whose answer nobody needs.
-    pub(super) fn pass(&mut self) -> u64 {
+    /// Allocates the next sequence number for a request whose reply is not needed.
+    pub(super) fn next_untracked(&mut self) -> u64 {
         self.last += 1;
         self.last
     }
 
-    /// The lowest outstanding number. The cluster deletes outcomes below it.
+    /// Returns the lowest outstanding sequence number. The cluster deletes outcomes below it.
     pub(super) fn first_outstanding(&self) -> u64 {
         self.outstanding.first().copied().unwrap_or(self.last + 1)
     }
 
-    /// The request with this number was answered.
+    /// Marks the request with this sequence number as answered.
     pub(super) fn end(&mut self, seq: u64) {
         if self.outstanding.remove(&seq) {
             self.answered += 1;
         }
     }
 
-    /// The outstanding numbers, if so many answers have accumulated after the lowest one that the
-    /// cluster should delete them. The more requests are outstanding, the less often this is
-    /// checked.
+    /// Returns the outstanding sequence numbers if enough replies have accumulated behind the
+    /// lowest one that the cluster should delete them.
+    ///
+    /// The more requests are outstanding, the less often this is checked.
     pub(super) fn backlog(&mut self) -> Option<Vec<u64>> {
-        let most = PILE.get().max(self.outstanding.len());
+        let most = UNACKNOWLEDGED_REPLIES_MAX.get().max(self.outstanding.len());
         if self.answered < most {
             return None;
         }
         self.answered = 0;
         let behind = self.last.saturating_add(1).saturating_sub(self.first_outstanding());
         let behind = usize::try_from(behind).unwrap_or(usize::MAX) - self.outstanding.len();
-        // Otherwise `first_outstanding` is sufficient.
+        // With only a few replies behind the lowest outstanding request, `first_outstanding` is
+        // sufficient.
         let fits = self.outstanding.len() <= AWAITED_MAX;
         (fits && behind >= most / 2).then(|| self.outstanding.iter().copied().collect())
     }
@@ -65,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_open_request_is_never_below_the_first_outstanding() {
+    fn first_outstanding_is_the_lowest_unanswered_sequence_number() {
         let mut seqs = Seqs::default();
         let (one, two) = (seqs.begin(), seqs.begin());
         assert_eq!((one, two, seqs.first_outstanding()), (1, 2, 1));
@@ -76,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_behind_one_that_is_awaited_are_told_now_and_then() {
+    fn replies_behind_an_outstanding_request_are_acknowledged_periodically() {
         let mut seqs = Seqs::default();
         let mut told = Vec::new();
         let mut answer = |seqs: &mut Seqs| {

@@ -164,7 +164,7 @@ impl Session {
         let sent = client.net().boot_time();
         let outcome = ask(client, request, client.call_timeout()).await?;
         let Outcome::SessionOpened { session: id, ttl_ms } = outcome else {
-            return Err(LockError::of(outcome));
+            return Err(LockError::from_outcome(outcome));
         };
         let lease = Lease { confirmed: sent, ttl: Duration::from_millis(ttl_ms) };
         let inner = Arc::new(Inner::new(client.clone(), id, owner, lease));
@@ -244,7 +244,7 @@ impl Session {
         if matches!(outcome, Outcome::SessionClosed | Outcome::SessionExpired) {
             return Ok(());
         }
-        Err(LockError::of(outcome))
+        Err(LockError::from_outcome(outcome))
     }
 
     /// Acquires a lock, and waits for it if necessary.

@@ -1,6 +1,7 @@
-//! Host names that were written with a final dot, which keeps search domains out of their lookups.
+//! Supports host names written with a trailing dot, which disables search domains in their lookups.
 //!
-//! Nodes compare, store and send addresses without the dot, so it is added here, at the last moment.
+//! Nodes compare, store and send addresses without the dot, so it is added here, just before a
+//! lookup.
 
 use std::io;
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use dsync_core::doctor::LookUp;
 use super::{Listener, Net, Network, Stream, split_address};
 use crate::secure::Token;
 
-/// The same network, on which these hosts are looked up with a final dot. So are the other hosts of
-/// their domains, because a node learns addresses that are not in its configuration.
+/// Wraps a network so that `hosts` are looked up with a trailing dot. So are other hosts in their
+/// domains, because a node learns addresses that are not in its configuration.
 pub fn with_absolute_names(inner: Net, hosts: &[String]) -> Net {
     if hosts.is_empty() { inner } else { Arc::new(Absolute { inner, hosts: hosts.to_vec() }) }
 }
@@ -29,7 +30,7 @@ fn domain(host: &str) -> Option<&str> {
 }
 
 impl Absolute {
-    fn written(&self, address: &str) -> String {
+    fn absolute_address(&self, address: &str) -> String {
         let Ok((host, port)) = split_address(address) else { return address.to_owned() };
         let is_like =
             |one: &String| one == host || domain(one).is_some_and(|of| domain(host) == Some(of));
@@ -40,19 +41,19 @@ impl Absolute {
 #[async_trait]
 impl Network for Absolute {
     async fn connect(&self, address: &str, timeout: Duration) -> io::Result<Stream> {
-        self.inner.connect(&self.written(address), timeout).await
+        self.inner.connect(&self.absolute_address(address), timeout).await
     }
 
     async fn addresses(&self, address: &str) -> io::Result<Vec<String>> {
-        self.inner.addresses(&self.written(address)).await
+        self.inner.addresses(&self.absolute_address(address)).await
     }
 
     async fn look_up(&self, address: &str, within: Duration) -> Option<LookUp> {
-        self.inner.look_up(&self.written(address), within).await
+        self.inner.look_up(&self.absolute_address(address), within).await
     }
 
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
-        self.inner.listen(&self.written(address)).await
+        self.inner.listen(&self.absolute_address(address)).await
     }
 
     fn token(&self) -> Option<&Token> {
@@ -78,14 +79,14 @@ mod tests {
     use crate::net::TcpNetwork;
 
     #[test]
-    fn the_dot_is_for_the_hosts_and_their_domains() {
+    fn trailing_dot_is_added_only_for_configured_hosts_and_their_domains() {
         let hosts = vec!["a.corp.test".to_owned(), "box".to_owned()];
         let net = Absolute { inner: Arc::new(TcpNetwork), hosts };
         for host in ["a.corp.test", "b.corp.test", "box"] {
-            assert_eq!(net.written(&format!("{host}:1")), format!("{host}.:1"));
+            assert_eq!(net.absolute_address(&format!("{host}:1")), format!("{host}.:1"));
         }
         for address in ["a.corp.test.:1", "corp.test:1", "other:1", "10.0.0.1:1", "[::1]:1", "a"] {
-            assert_eq!(net.written(address), address);
+            assert_eq!(net.absolute_address(address), address);
         }
     }
 }

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use super::Stream;
 use crate::secure::stream_under_tls;
 
-/// The address at which a connection has arrived; `None`: it is not plain TCP.
+/// Returns the local address of a connection, or `None` if the connection is not plain TCP.
 pub fn local_address(stream: &Stream) -> Option<SocketAddr> {
     let stream: &dyn Any = &**stream;
     stream.downcast_ref::<TcpStream>()?.local_addr().ok()

@@ -19,35 +19,36 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::NameError;
 use crate::dial::millis;
 
-/// How long a lookup is waited for if there are known addresses: enough for a healthy name server,
-/// and a small part of the time of a vote.
+/// How long to wait for a lookup if addresses are already known. This is enough for a healthy name
+/// server, and only a small part of a Raft vote's timeout.
 const GRACE: Duration = Duration::from_millis(50);
-/// A lookup that takes longer does not delay the next one: its packet may be lost, while the name
-/// server is back.
+/// After this time, a running lookup no longer prevents a new one: its packet may have been lost in
+/// an outage that is now over.
 const OVERDUE: Duration = Duration::from_secs(1);
-/// A running lookup of this age does not show how the name server answers now.
+/// A running lookup older than this does not reflect the current state of the name server.
 const OLD: Duration = Duration::from_millis(200);
-/// Maximum number of running lookups of one name for connections; as many more may be for reports.
+/// Maximum number of concurrent lookups of one name for connections. Diagnostic lookups may double
+/// this number.
 const RUNNING_MAX: usize = 8;
 /// Maximum number of cached names; the least recently used one is evicted.
 const NAMES_MAX: usize = 1_024;
 
-/// What is known about one name.
+/// The known addresses and the lookup state of one host name.
 #[derive(Debug, Default)]
 struct Resolution {
     addresses: Vec<SocketAddr>,
     /// When the lookup that returned these addresses started.
     since: Option<Instant>,
-    /// The starts of the running lookups, the oldest first.
+    /// The start times of the running lookups, oldest first.
     running: Vec<Instant>,
     /// The newest lookup that has ended: its start, its duration, and why it failed.
     last: Option<(Instant, Duration, Option<String>)>,
 }
 
-/// When a name was last used, and what is known of it.
+/// The time at which a host name was last used, and its resolution.
 type CacheEntry = (Instant, Arc<watch::Sender<Resolution>>);
 
-/// The names that were looked up.
+/// A cache of host names and their last known addresses.
 #[derive(Debug, Default)]
 pub struct Resolver(Mutex<BTreeMap<String, CacheEntry>>);
 
@@ -59,13 +60,13 @@ pub struct Query {
 }
 
 impl Query {
-    /// Records the addresses or why there are none, and the time that it took.
+    /// Records the result of the lookup and how long it took.
     pub fn answer(self, found: Result<Vec<SocketAddr>, String>, took: Duration) {
         let (addresses, why) = match found {
             Ok(addresses) => (Some(addresses), None),
             Err(why) => (None, Some(why)),
         };
-        // The drop wakes the waiters.
+        // Dropping `self` wakes the waiters, so no notification is needed here.
         self.name.send_if_modified(|known| {
             if known.last.as_ref().is_none_or(|(begun, ..)| *begun <= self.begun) {
                 known.last = Some((self.begun, took, why));
@@ -85,25 +86,26 @@ impl Drop for Query {
 }
 
 impl Resolver {
-    /// Knows no name.
+    /// Creates an empty resolver.
     pub const fn new() -> Self {
         Self(Mutex::new(BTreeMap::new()))
     }
 
-    /// The addresses of a host. `start` begins a lookup in the background, and must not block.
+    /// Returns the addresses of a host. `start` begins a lookup in the background, and must not
+    /// block.
     ///
     /// # Errors
     /// The lookup has failed, and no address is known.
     ///
     /// # Cancel safety
-    /// Cancel safe: the lookup goes on, and the next call has its answer.
+    /// Cancel safe: the lookup continues, and the next call uses its result.
     pub async fn find(
         &self,
         host: &str,
         start: impl FnOnce(Query),
     ) -> Result<Vec<SocketAddr>, NameError> {
         let now = Instant::now();
-        let name = self.name(host, now);
+        let name = self.cache_entry(host, now);
         let mut news = name.subscribe();
         let mut running = None;
         name.send_if_modified(|known| {
@@ -132,9 +134,10 @@ impl Resolver {
         Ok(known.addresses.clone())
     }
 
-    /// The state of the lookups for a host, after waiting at most `within` for a running one;
-    /// `None` if there was none. If that one is old, `start` begins another: it may date from a
-    /// past outage.
+    /// Returns the state of the lookups for a host, after waiting at most `within` for a running
+    /// one. Returns `None` if there has been no lookup.
+    ///
+    /// If the running lookup is old, it may date from a past outage, so `start` begins another one.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -172,7 +175,7 @@ impl Resolver {
         })
     }
 
-    fn name(&self, host: &str, now: Instant) -> Arc<watch::Sender<Resolution>> {
+    fn cache_entry(&self, host: &str, now: Instant) -> Arc<watch::Sender<Resolution>> {
         let mut names = self.0.lock();
         if names.len() >= NAMES_MAX && !names.contains_key(host) {
             let oldest = names.iter().min_by_key(|(_, (used, _))| *used);
@@ -192,11 +195,11 @@ mod tests {
 
     use super::*;
 
-    fn at(last: u8) -> Vec<SocketAddr> {
+    fn addresses_ending_in(last: u8) -> Vec<SocketAddr> {
         vec![SocketAddr::from(([10, 0, 0, last], 0))]
     }
 
-    async fn answered(
+    async fn resolve_with_result(
         names: &Resolver,
         found: Result<Vec<SocketAddr>, String>,
     ) -> Option<Vec<SocketAddr>> {
@@ -204,40 +207,40 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_follows_its_answers_and_outlasts_their_absence() {
+    async fn resolver_follows_new_addresses_and_keeps_them_when_dns_fails() {
         let names = Resolver::new();
         let down = || Err("down".to_owned());
-        assert_eq!(answered(&names, down()).await, None);
-        assert_eq!(answered(&names, Ok(at(1))).await, Some(at(1)));
-        assert_eq!(answered(&names, Ok(at(2))).await, Some(at(2)));
-        assert_eq!(answered(&names, down()).await, Some(at(2)));
+        assert_eq!(resolve_with_result(&names, down()).await, None);
+        assert_eq!(resolve_with_result(&names, Ok(addresses_ending_in(1))).await, Some(addresses_ending_in(1)));
+        assert_eq!(resolve_with_result(&names, Ok(addresses_ending_in(2))).await, Some(addresses_ending_in(2)));
+        assert_eq!(resolve_with_result(&names, down()).await, Some(addresses_ending_in(2)));
         let told = names.look_up("a", Duration::ZERO, drop).await;
         assert_eq!(told, Some(LookUp::Failed(3, "down".to_owned())));
     }
 
     #[tokio::test]
-    async fn a_report_is_not_about_a_look_up_from_an_outage_that_is_over() {
+    async fn lookup_report_ignores_a_stale_query_from_a_past_outage() {
         let names = Resolver::new();
         let mut lost = None;
-        answered(&names, Ok(at(1))).await;
-        assert_eq!(names.find("a", |query| lost = Some(query)).await, Ok(at(1)));
+        resolve_with_result(&names, Ok(addresses_ending_in(1))).await;
+        assert_eq!(names.find("a", |query| lost = Some(query)).await, Ok(addresses_ending_in(1)));
         tokio::time::sleep(OLD).await;
-        let answers = |query: Query| query.answer(Ok(at(1)), Duration::from_millis(2));
+        let answers = |query: Query| query.answer(Ok(addresses_ending_in(1)), Duration::from_millis(2));
         assert_eq!(names.look_up("a", OVERDUE, answers).await, Some(LookUp::Took(2)));
         lost.unwrap().answer(Err("timeout".to_owned()), OVERDUE);
         assert_eq!(names.look_up("a", OVERDUE, drop).await, Some(LookUp::Took(2)));
     }
 
     #[tokio::test]
-    async fn a_look_up_outlives_its_caller_and_a_late_answer_replaces_no_newer_one() {
+    async fn lookup_outlives_its_caller_and_late_results_do_not_replace_newer_ones() {
         let names = Resolver::new();
         let (mut first, mut late) = (None, None);
         assert!(names.find("a", |query| first = Some(query)).now_or_never().is_none());
-        first.unwrap().answer(Ok(at(1)), Duration::ZERO);
-        assert_eq!(names.find("a", |query| late = Some(query)).await, Ok(at(1)));
+        first.unwrap().answer(Ok(addresses_ending_in(1)), Duration::ZERO);
+        assert_eq!(names.find("a", |query| late = Some(query)).await, Ok(addresses_ending_in(1)));
         tokio::time::sleep(OVERDUE).await;
-        assert_eq!(answered(&names, Ok(at(2))).await, Some(at(2)));
-        late.unwrap().answer(Ok(at(1)), OVERDUE);
-        assert_eq!(names.find("a", drop).await, Ok(at(2)));
+        assert_eq!(resolve_with_result(&names, Ok(addresses_ending_in(2))).await, Some(addresses_ending_in(2)));
+        late.unwrap().answer(Ok(addresses_ending_in(1)), OVERDUE);
+        assert_eq!(names.find("a", drop).await, Ok(addresses_ending_in(2)));
     }
 }

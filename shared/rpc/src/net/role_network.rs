@@ -11,7 +11,7 @@ use dsync_core::node::Role;
 
 use super::{Listener, Net, Network, Stream};
 
-/// Wraps `inner` so that the greeting of every outgoing connection names `role`.
+/// Wraps `inner` so that the handshake of every outgoing connection names `role`.
 pub fn of_role(inner: Net, role: Role) -> Net {
     Arc::new(OfRole { inner, role })
 }

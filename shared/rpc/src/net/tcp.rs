@@ -22,17 +22,18 @@ static RESOLVER: Resolver = Resolver::new();
 const BACKLOG: u32 = 4_096;
 /// Idle time after which the kernel starts to send keepalive probes.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(10);
-/// Interval of these probes.
+/// Interval between keepalive probes.
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(5);
 /// Number of unanswered probes after which the connection is dead.
 const KEEPALIVE_TRIES: u32 = 3;
 /// Time after which a connection with unacknowledged data is dead.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const USER_TIMEOUT: Duration = Duration::from_secs(20);
-/// The clock that goes on while the machine sleeps.
+/// The clock that keeps running while the machine is suspended.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const BOOT_CLOCK: rustix::time::ClockId = rustix::time::ClockId::Boottime;
-/// The clock that goes on while the machine sleeps, as macOS calls it.
+/// The clock that keeps running while the machine is suspended. On macOS, this is the monotonic
+/// clock.
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 const BOOT_CLOCK: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
 
@@ -62,7 +63,7 @@ impl Network for TcpNetwork {
             let share = left / u32::try_from(count - i).unwrap_or(u32::MAX);
             match timeout(share, TcpStream::connect(addr)).await {
                 Ok(Ok(stream)) => {
-                    tune(&stream);
+                    set_socket_options(&stream);
                     return Ok(Box::new(stream));
                 }
                 Ok(Err(error)) => last = error,
@@ -77,9 +78,9 @@ impl Network for TcpNetwork {
     }
 
     async fn look_up(&self, address: &str, within: Duration) -> Option<LookUp> {
-        // No name server is asked for it.
+        // `localhost` is resolved without a name server, so there is nothing to report.
         let (host, _) = split_address(address).ok().filter(|(host, _)| *host != "localhost")?;
-        RESOLVER.look_up(host, within, |query| ask_system(host.to_owned(), query)).await
+        RESOLVER.look_up(host, within, |query| spawn_system_lookup(host.to_owned(), query)).await
     }
 
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
@@ -112,7 +113,7 @@ struct Tcp(TcpListener);
 impl Listener for Tcp {
     async fn accept(&self) -> io::Result<(Stream, SocketAddr)> {
         let (stream, from) = self.0.accept().await?;
-        tune(&stream);
+        set_socket_options(&stream);
         Ok((Box::new(stream), from))
     }
 
@@ -128,9 +129,9 @@ fn bind(addr: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// Sets the options. If this fails because the connection is already closed, its first use reports
-/// it.
-fn tune(stream: &TcpStream) {
+/// Sets the socket options. If this fails because the connection is already closed, its first use
+/// reports the error.
+fn set_socket_options(stream: &TcpStream) {
     let socket = SockRef::from(stream);
     let alive = TcpKeepalive::new()
         .with_time(KEEPALIVE_AFTER)
@@ -172,7 +173,7 @@ async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, port)]);
     }
-    let found = RESOLVER.find(host, |query| ask_system(host.to_owned(), query)).await;
+    let found = RESOLVER.find(host, |query| spawn_system_lookup(host.to_owned(), query)).await;
     let mut found = found.map_err(|error| io::Error::new(io::ErrorKind::NotFound, error))?;
     for one in &mut found {
         one.set_port(port);
@@ -180,9 +181,9 @@ async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     Ok(found)
 }
 
-/// Looks up a host on a thread of its own: on the blocking pool, the end of the runtime would wait
-/// for a name server.
-fn ask_system(host: String, query: Query) {
+/// Looks up a host on a dedicated thread. On tokio's blocking pool, a slow name server would delay
+/// the shutdown of the runtime.
+fn spawn_system_lookup(host: String, query: Query) {
     let ask = move || {
         let begun = Instant::now();
         let found = (host.as_str(), 0).to_socket_addrs().map(Iterator::collect);
@@ -212,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_dial_says() {
+    async fn connect_reports_success_refusal_and_dns_failure() {
         let net = TcpNetwork;
         let listener = net.listen("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap().to_string();
@@ -227,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn boot_time_runs() {
+    fn boot_time_is_positive_and_monotonic() {
         let first = TcpNetwork.boot_time();
         assert!(first > Duration::ZERO);
         assert!(TcpNetwork.boot_time() >= first);

@@ -1,4 +1,5 @@
-//! Requests between cache nodes. Append only.
+//! Requests between cache nodes. Variants may only be appended, because their position is their
+//! number on the wire.
 
 use dsync_core::cache::command::{BatchReply, StoreReply, StoreRequest};
 use dsync_core::cache::item::{GrantId, Item, Right, Session};
@@ -10,16 +11,17 @@ use dsync_core::node::ClusterId;
 use dsync_core::protocol::name::Name;
 use serde::{Deserialize, Serialize};
 
-/// The sender.
+/// Identifies the sender of a call between cache nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CacheSender {
     /// NODE_ID.
     pub node: Name,
-    /// The run of the node.
+    /// Identifies the current run of the sender's process.
     pub incarnation: u64,
-    /// Id of the store or of the cluster. Another one has another view.
+    /// The id of the backing store or of the cluster. Nodes with different ids have different
+    /// views.
     pub store: ClusterId,
-    /// The run of the receiver that is meant; 0: any.
+    /// The incarnation of the intended receiver, or 0 for any.
     pub to: u64,
 }
 
@@ -34,7 +36,8 @@ pub enum CacheCall {
     Open {
         /// Epoch of the sender's view.
         epoch: u64,
-        /// Increases with each such request in a run of the node, so that a late one opens nothing.
+        /// Increases with each `Open` in one run of the sender, so that a delayed request opens no
+        /// session.
         number: u64,
     },
     /// To a home node: renews a session.
@@ -69,7 +72,7 @@ pub enum CacheCall {
         /// The revocation.
         revocation: Revocation,
     },
-    /// To a home node: which nodes have a copy of the key.
+    /// To a home node: asks which nodes have a copy of the key.
     Directory {
         /// The key.
         key: Key,
@@ -83,7 +86,7 @@ pub enum CacheCall {
     Evict {
         /// Epoch of the sender's view.
         epoch: u64,
-        /// The keys, each only if it still has this version.
+        /// The keys to evict. Each is evicted only if it still has the given version.
         keys: Vec<(Key, u64)>,
     },
     /// Sends several requests to a home node, which replies as soon as some answers are ready. This
@@ -181,7 +184,7 @@ pub enum CacheAnswer {
     Renewed,
     /// Reply to `Renew`, `Line` and `Revoke`: the session has ended.
     Over,
-    /// Reply to `Line` and `Execute`: not possible at the moment.
+    /// Reply to `Line` and `Execute`: the request cannot be served at the moment.
     NotNow(String),
     /// Reply to `Line`.
     Granted {
@@ -209,7 +212,7 @@ pub enum CacheAnswer {
     Unknown,
     /// Reply to `Revoke`.
     Acknowledged {
-        /// The cache line stays, for reading only.
+        /// Whether the node keeps a read-only copy of the cache line.
         kept: bool,
     },
     /// Reply to `Directory`: the state as text, the nodes with a copy, and the number of waiting
@@ -217,7 +220,7 @@ pub enum CacheAnswer {
     Directory(String, Vec<Name>, u32),
     /// Reply to `Reads`: a count for each key.
     Reads(Vec<u8>),
-    /// Reply to `Evict`: most of the keys are dealt with.
+    /// Reply to `Evict`: most of the keys have been processed.
     Evicted,
     /// Reply to `Batch` and `Rest`.
     Answers {

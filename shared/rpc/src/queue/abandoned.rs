@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn it_goes_on_through_an_outage_of_hours_and_looks_once_more_for_a_late_pop() {
+    async fn requeue_outlasts_a_long_outage_and_retries_once_for_a_late_pop() {
         let back = Instant::now() + Duration::from_secs(5 * 3_600);
         let answers = Cell::new(0);
         let send = || async {

@@ -1,4 +1,4 @@
-//! Acknowledgements, which the jobs of one consumer send together.
+//! Sends the acknowledgements of one consumer's jobs in batches.
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Outcome, Receipt, Settled};
@@ -10,10 +10,10 @@ use super::error::QueueError;
 use super::gather::{Answers, ListCall};
 use crate::client::Client;
 
-/// The token of a receipt, and the length of its id.
+/// The encoded size of a receipt in addition to its id: the token and the id's length.
 const RECEIPT_BYTES: usize = 16;
 
-/// Where acknowledgements go.
+/// The client and queue to which acknowledgements are sent.
 pub(super) struct Acks {
     pub(super) client: Client,
     pub(super) queue: Name,

@@ -1,4 +1,4 @@
-//! Splits many jobs into commands that a node accepts. Pure.
+//! Splits many jobs into commands that a node accepts, without doing any I/O.
 
 use dsync_core::queue::{BATCH_BYTES_MAX, BATCH_MAX, NewJob, Submission};
 
@@ -7,7 +7,7 @@ use crate::codec::FRAME_MAX_CLIENT;
 /// Maximum size of the jobs in one command; the frame also has a header.
 const WIRE_MAX: usize = FRAME_MAX_CLIENT - 64 * 1024;
 
-/// What a batch has used of its limits.
+/// The size of a batch or job: its payloads and headers in `bytes`, and its encoded size in `wire`.
 #[derive(Debug, Default)]
 struct Fill {
     bytes: usize,
@@ -20,7 +20,8 @@ impl Fill {
         Self { bytes: job.payload.len() + headers, wire }
     }
 
-    /// Adds a job of that size. If it does not fit, returns the jobs before it.
+    /// Adds a job of the given size. If it does not fit, starts a new batch and returns the full
+    /// one.
     fn add<T>(&mut self, jobs: &mut Vec<T>, size: &Self, job: T) -> Option<Vec<T>> {
         let fits = jobs.len() < BATCH_MAX
             && self.bytes + size.bytes <= BATCH_BYTES_MAX
@@ -123,7 +124,7 @@ mod tests {
     use super::*;
     use crate::queue::Job;
 
-    /// The jobs as they would be pushed.
+    /// Splits the jobs into the batches in which they would be pushed.
     fn batches(jobs: impl IntoIterator<Item = NewJob>) -> Vec<Vec<NewJob>> {
         let mut batcher = Batcher::new();
         let mut all: Vec<_> = jobs.into_iter().filter_map(|job| batcher.add(job)).collect();
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_is_full_by_number_or_by_bytes() {
+    fn batches_are_split_at_the_job_and_byte_limits() {
         assert_eq!(lengths(&batches((0..2_500).map(|_| job(1)))), [1_000, 1_000, 500]);
         assert_eq!(lengths(&batches((0..7).map(|_| job(256 * 1024)))), [3, 3, 1]);
         assert_eq!(lengths(&batches((0..3).map(|_| job(PAYLOAD_MAX)))), [1, 1, 1]);
@@ -163,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn the_options_of_jobs_count_for_the_frame() {
+    fn job_options_count_toward_the_frame_size_limit() {
         let name = "n".repeat(255);
         let job = Job::new(vec![7; 700]).group(&name).unwrap();
         let job = job.named_fence(&name, crate::lock::Token(1)).unwrap().into_submission();
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn no_job_is_lost_or_moved() {
+    fn batching_preserves_all_jobs_in_order() {
         let jobs: Vec<_> = (0..3_000).map(|at| job(at % 700)).collect();
         assert_eq!(batches(jobs.clone()).concat(), jobs);
     }

@@ -16,9 +16,9 @@ use crate::dial::millis;
 pub(super) struct CommandOptions {
     /// Maximum wait of a pop.
     pub(super) wait: Duration,
-    /// Timeout in addition to the wait; `None`: that of the client.
+    /// The timeout in addition to the wait, or `None` for the client's timeout.
     pub(super) timeout: Option<Duration>,
-    /// Id of the request; 0: a random one.
+    /// The request id, or 0 for a random id.
     pub(super) request_id: u128,
     pub(super) durability: Option<Durability>,
 }
@@ -68,14 +68,14 @@ pub(super) async fn read(client: &Client, query: Query) -> Result<QueryResult, Q
     Ok(seen)
 }
 
-/// The counts of a queue; `None`: it does not exist.
+/// Returns the job counts of a queue, or `None` if the queue does not exist.
 pub(super) async fn stats(client: &Client, queue: &Name) -> Result<Option<Stats>, QueueError> {
     let seen = read(client, Query::Stats { queue: queue.clone() }).await?;
     let QueryResult::Stats(stats) = seen else { return Err(unexpected(&seen)) };
     Ok(stats)
 }
 
-/// What a queue knows under an id; `whole`: with all of the payload.
+/// Looks up a job by its id. If `whole` is set, the result includes the full payload.
 pub(super) async fn lookup(
     client: &Client,
     queue: &Name,

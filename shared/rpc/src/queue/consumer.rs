@@ -17,15 +17,15 @@ use super::acks::Acks;
 use super::error::QueueError;
 use super::gather::Gatherer;
 use super::guard::JobGuard;
-use super::source::{SLICE, Source, Taken};
+use super::source::{POP_WAIT_MAX, Source, Taken};
 use super::turns::Turns;
 use crate::client::Client;
 
-/// Longest wait: clocks cannot count to `Duration::MAX`.
+/// Maximum wait of a pop. Adding `Duration::MAX` to an `Instant` would overflow.
 const WAIT_MAX: Duration = Duration::from_millis(DELAY_MAX_MS);
 /// Maximum number of queues of a consumer: while it is idle, it has a request waiting at each.
 const QUEUES_MAX: usize = 100;
-/// The waits at several queues end this long before one of them is expected to have a job.
+/// When waiting on several queues, stop this long before one of them is expected to have a job.
 const BEFORE_DUE: Duration = Duration::from_millis(100);
 /// Shortest pause between two rounds in which no queue had a job.
 const ROUND_MIN: Duration = Duration::from_millis(5);
@@ -86,7 +86,7 @@ pub struct Consumer {
     pub(super) options: ConsumerOptions,
     pub(super) prefetch: u32,
     pub(super) stop: CancellationToken,
-    /// Ends the grace period.
+    /// Cancelled to end the grace period early.
     pub(super) stop_now: CancellationToken,
     /// Number of abandoned pops that may have leased jobs.
     unheard: Arc<watch::Sender<usize>>,
@@ -211,20 +211,21 @@ impl Consumer {
             return only.wait(max, until).await;
         }
         loop {
-            let Taken { jobs, next } = self.ask_in_turn(max).await?;
+            let Taken { jobs, next } = self.poll_queues_in_order(max).await?;
             let now = Instant::now();
             if !jobs.is_empty() || now >= until {
                 return Ok(jobs);
             }
-            // Jobs that are expected are taken in the next round, one after the other. Else queues
-            // with equal rates would answer together, and those given back would waste the rate.
+            // Pop jobs that are due soon in the next round, one queue at a time. Otherwise queues
+            // with equal rate limits would answer together, and the requeued jobs would waste their
+            // rate.
             let due = next.unwrap_or(Duration::MAX).max(ROUND_MIN);
             if due <= BEFORE_DUE * 2 {
                 tokio::time::sleep_until(until.min(now + due)).await;
                 continue;
             }
-            let wait = due.saturating_sub(BEFORE_DUE).min(SLICE);
-            let jobs = self.wait_at_all(until.min(now + wait)).await?;
+            let wait = due.saturating_sub(BEFORE_DUE).min(POP_WAIT_MAX);
+            let jobs = self.wait_on_all_queues(until.min(now + wait)).await?;
             if !jobs.is_empty() || Instant::now() >= until {
                 return Ok(jobs);
             }
@@ -232,7 +233,7 @@ impl Consumer {
     }
 
     /// Asks one queue after the other without waiting, until one has jobs.
-    async fn ask_in_turn(&self, max: u32) -> Result<Taken, QueueError> {
+    async fn poll_queues_in_order(&self, max: u32) -> Result<Taken, QueueError> {
         let order = self.turns.lock().order(max, self.client.net().boot_time());
         let mut next = None;
         for (at, share) in order {
@@ -248,9 +249,9 @@ impl Consumer {
         Ok(Taken { jobs: Vec::new(), next })
     }
 
-    /// Waits at all queues for one job. The other pops are then abandoned, which returns a job that
-    /// one of them got at the same moment.
-    async fn wait_at_all(&self, until: Instant) -> Result<Vec<JobGuard>, QueueError> {
+    /// Waits on all queues until one delivers a job. The other pops are then abandoned, which
+    /// requeues any job that they received at the same moment.
+    async fn wait_on_all_queues(&self, until: Instant) -> Result<Vec<JobGuard>, QueueError> {
         let mut waits = FuturesUnordered::new();
         for (at, source) in self.sources.iter().enumerate() {
             waits.push(async move { (at, source.wait(1, until).await) });

@@ -88,7 +88,7 @@ impl QueueError {
         })
     }
 
-    /// True if nobody knows whether the request was executed.
+    /// Returns whether it is unknown if the request was executed.
     pub(super) fn is_in_doubt(&self) -> bool {
         matches!(self, Self::Fault(fault) if fault.effect == Effect::Unknown)
     }

@@ -1,6 +1,7 @@
-//! Sends what many tasks ask for at the same moment as one command.
+//! Batches concurrent requests from many tasks into one command.
 //!
-//! Nothing waits for company: a request is sent at once, unless earlier calls are still in flight.
+//! Requests are not delayed to fill a batch: they are sent at once, unless earlier calls are still
+//! in flight.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,22 +16,23 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 
 use super::error::QueueError;
 
-/// Calls in flight before requests wait: one is executed while the other travels.
+/// The number of calls in flight at which new requests wait. With two, one call executes while the
+/// other is in transit.
 const IN_FLIGHT: usize = 2;
-/// Longest wait for earlier calls: if they hang, later ones must not use up their time too.
-const PATIENCE: Duration = Duration::from_millis(20);
+/// Maximum wait for earlier calls, so that a hung call does not use up the timeouts of later ones.
+const IN_FLIGHT_WAIT_MAX: Duration = Duration::from_millis(20);
 
-/// A command that takes a list, and answers for each item.
+/// A command that takes a list of items, and returns a result for each of them.
 pub(super) trait ListCall: Send + Sync + 'static {
     type Item: Clone + Send + Sync;
     type Answer: Send;
     /// Whether waiting items may [piggyback](Gatherer::take_for_piggyback) on another request.
     const CAN_PIGGYBACK: bool = false;
 
-    /// The bytes of an item in a request, or more.
+    /// Returns an upper bound on the encoded size of an item.
     fn size(item: &Self::Item) -> usize;
 
-    /// Gives one answer for each item, in their order.
+    /// Sends the items in one command, and returns one answer per item, in the same order.
     fn send(&self, items: Vec<Self::Item>) -> BoxFuture<'_, Answers<Self::Answer>>;
 }
 
@@ -41,7 +43,8 @@ type Request<C> = (<C as ListCall>::Item, Reply<C>);
 /// Gathers the items of one kind of command for one queue.
 pub(super) struct Gatherer<C: ListCall> {
     call: C,
-    /// While there are any, one task is on its way to send them.
+    /// The items that wait to be sent. Whenever this is not empty, a task has been spawned to send
+    /// them.
     waiting: Mutex<Vec<Request<C>>>,
     turns: Semaphore,
     left: Notify,
@@ -59,15 +62,16 @@ impl<C: ListCall> Gatherer<C> {
         Arc::new(Self { call, waiting: Mutex::default(), turns, left: Notify::new() })
     }
 
-    /// The call, for items that must go alone.
+    /// Returns the underlying call, for items that must be sent without batching.
     pub(super) const fn call(&self) -> &C {
         &self.call
     }
 
-    /// Sends an item with those of other tasks.
+    /// Sends an item in a batch with the items of other tasks, and waits for its answer.
     ///
     /// # Cancel safety
-    /// An item that still waits is not sent. A call goes on while somebody waits for its answer.
+    /// An item that is still queued is not sent. A call in flight continues as long as any caller
+    /// waits for its answer.
     pub(super) async fn ask(self: &Arc<Self>, item: C::Item) -> Result<C::Answer, QueueError> {
         let (reply, answer) = oneshot::channel();
         self.enqueue([(item, reply)], &Handle::current());
@@ -84,8 +88,9 @@ impl<C: ListCall> Gatherer<C> {
             was_empty && !waiting.is_empty()
         };
         if is_first {
-            // A task of its own, because this caller may give up while the others still wait.
-            drop(runtime.spawn(Departure { of: Arc::clone(self), has_left: false }.run()));
+            // Send from a separate task, because this caller may be cancelled while others still
+            // wait.
+            drop(runtime.spawn(SendTask { of: Arc::clone(self), has_left: false }.run()));
         }
     }
 
@@ -101,7 +106,7 @@ impl<C: ListCall> Gatherer<C> {
 
     /// Waits until the queued items have been taken for sending, so that the caller's request does
     /// not start before them.
-    pub(super) async fn departure(&self) {
+    pub(super) async fn wait_until_dispatched(&self) {
         let left = self.left.notified();
         if !self.waiting.lock().is_empty() {
             left.await;
@@ -132,7 +137,7 @@ impl<C: ListCall> Gatherer<C> {
                     drop(reply.send(Ok(answer)));
                 }
             }
-            Err(error) if may_be_about_one(&error) => {
+            Err(error) if may_be_caused_by_one_item(&error) => {
                 join_all(items.into_iter().zip(replies).map(|one| self.send_alone(one))).await;
             }
             Err(error) => {
@@ -183,13 +188,13 @@ impl<C: ListCall> Drop for Piggybacked<C> {
     }
 }
 
-/// The duty to send what waits.
-struct Departure<C: ListCall> {
+/// The task that sends the queued items.
+struct SendTask<C: ListCall> {
     of: Arc<Gatherer<C>>,
     has_left: bool,
 }
 
-impl<C: ListCall> Departure<C> {
+impl<C: ListCall> SendTask<C> {
     async fn run(mut self) {
         let of = Arc::clone(&self.of);
         if C::CAN_PIGGYBACK {
@@ -197,8 +202,8 @@ impl<C: ListCall> Departure<C> {
             // items with it.
             tokio::task::yield_now().await;
         }
-        let _turn = tokio::time::timeout(PATIENCE, of.turns.acquire()).await;
-        join_all(parts::<C>(self.take()).into_iter().map(|part| of.send(part))).await;
+        let _turn = tokio::time::timeout(IN_FLIGHT_WAIT_MAX, of.turns.acquire()).await;
+        join_all(split_into_batches::<C>(self.take()).into_iter().map(|part| of.send(part))).await;
     }
 
     fn take(&mut self) -> Vec<Request<C>> {
@@ -209,8 +214,9 @@ impl<C: ListCall> Departure<C> {
     }
 }
 
-impl<C: ListCall> Drop for Departure<C> {
-    /// If its runtime ends, callers on other runtimes must not wait for ever.
+impl<C: ListCall> Drop for SendTask<C> {
+    /// Fails the queued items if this task's runtime shuts down, so that callers on other runtimes
+    /// do not wait forever.
     fn drop(&mut self) {
         if !self.has_left {
             drop(self.take());
@@ -218,8 +224,9 @@ impl<C: ListCall> Drop for Departure<C> {
     }
 }
 
-/// The requests that somebody still waits for, in lists that fit into a command.
-fn parts<C: ListCall>(requests: Vec<Request<C>>) -> Vec<Vec<Request<C>>> {
+/// Drops the requests whose callers are gone, and splits the rest into batches that each fit into a
+/// command.
+fn split_into_batches<C: ListCall>(requests: Vec<Request<C>>) -> Vec<Vec<Request<C>>> {
     let mut parts = Vec::<Vec<_>>::new();
     let mut bytes = 0;
     for request in requests.into_iter().filter(|(_, reply)| !reply.is_closed()) {
@@ -238,8 +245,8 @@ fn parts<C: ListCall>(requests: Vec<Request<C>>) -> Vec<Vec<Request<C>>> {
     parts
 }
 
-/// Whether nothing was done, for a reason that a single item may have given.
-fn may_be_about_one(error: &QueueError) -> bool {
+/// Returns whether a batch had no effect and may have failed because of a single item.
+fn may_be_caused_by_one_item(error: &QueueError) -> bool {
     let QueueError::Fault(Fault { code, effect: Effect::None, .. }) = error else { return false };
     matches!(code, Code::InvalidArgument | Code::LimitReached | Code::Incompatible)
 }
@@ -255,7 +262,8 @@ mod tests {
     const DOUBTFUL: usize = 14;
     const HANGS: usize = 15;
 
-    /// Doubles numbers, which are also their sizes, in a millisecond; remembers its calls.
+    /// A fake call that doubles each number after a millisecond, and records its batches. An item's
+    /// value is also its size.
     #[derive(Default)]
     struct Double(Mutex<Vec<Vec<usize>>>);
 
@@ -289,26 +297,26 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn requests_of_one_moment_share_a_call_and_get_their_own_answers() {
+    async fn concurrent_requests_share_a_call_and_get_their_own_answers() {
         let (answers, calls) = ask_all(&[1, 2, 3]).await;
         assert_eq!((answers, calls), (vec![Some(2), Some(4), Some(6)], vec![vec![1, 2, 3]]));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_call_is_full_by_number_or_by_bytes() {
+    async fn calls_are_split_at_the_item_and_byte_limits() {
         let lengths = |calls: Vec<Vec<usize>>| calls.iter().map(Vec::len).collect::<Vec<_>>();
         assert_eq!(lengths(ask_all(&[1; 2_001]).await.1), [1_000, 1_000, 1]);
         assert_eq!(lengths(ask_all(&[BATCH_BYTES_MAX / 2; 3]).await.1), [2, 1]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_invalid_item_fails_alone_but_a_call_in_doubt_is_not_repeated() {
+    async fn invalid_item_fails_alone_and_unknown_outcome_is_not_retried() {
         assert_eq!(ask_all(&[1, INVALID, 3]).await.0, [Some(2), None, Some(6)]);
         assert_eq!(ask_all(&[1, DOUBTFUL]).await, (vec![None, None], vec![vec![1, DOUBTFUL]]));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_caller_that_gives_up_takes_only_its_own_item_along() {
+    async fn cancelled_caller_removes_only_its_own_item() {
         let gatherer = Gatherer::new(Double::default());
         assert!(gatherer.ask(1).now_or_never().is_none());
         assert_eq!(gatherer.ask(2).await, Ok(4));
@@ -316,14 +324,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn riders_are_sent_by_themselves_only_if_their_ride_brings_no_answer() {
+    async fn piggybacked_items_are_resent_only_if_they_get_no_answer() {
         let gatherer = Gatherer::new(Double::default());
         for (item, answer, calls) in [(1, Some(7), 0), (2, None, 1)] {
             let mut asking = gatherer.ask(item).boxed();
             assert!(futures::poll!(&mut asking).is_pending());
             let piggybacked = gatherer.take_for_piggyback().unwrap();
             assert_eq!(piggybacked.items(), [item]);
-            sleep(PATIENCE).await;
+            sleep(IN_FLIGHT_WAIT_MAX).await;
             match answer {
                 Some(answer) => piggybacked.answer(vec![answer]),
                 None => drop(piggybacked),
@@ -334,20 +342,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn calls_that_hang_delay_the_next_only_briefly_and_end_with_their_callers() {
+    async fn hung_calls_delay_later_ones_briefly_and_end_when_callers_cancel() {
         let gatherer = Gatherer::new(Double::default());
         let mut hanging = Vec::new();
         for _ in 0..IN_FLIGHT {
             let mut asking = gatherer.ask(HANGS).boxed();
             assert!(futures::poll!(&mut asking).is_pending());
-            gatherer.departure().await;
+            gatherer.wait_until_dispatched().await;
             hanging.push(asking);
         }
         let begun = Instant::now();
         assert_eq!(gatherer.ask(1).await, Ok(2));
-        assert_eq!(begun.elapsed(), PATIENCE + Duration::from_millis(1));
+        assert_eq!(begun.elapsed(), IN_FLIGHT_WAIT_MAX + Duration::from_millis(1));
         drop(hanging);
-        sleep(PATIENCE).await;
+        sleep(IN_FLIGHT_WAIT_MAX).await;
         assert_eq!(gatherer.turns.available_permits(), IN_FLIGHT);
     }
 }

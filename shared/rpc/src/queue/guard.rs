@@ -29,8 +29,9 @@ use crate::dial::millis;
 /// suspended, but the lease continues.
 pub(super) const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Time for asking why a lease is not extended: meanwhile another consumer may have the job.
-const ASKING_WHY: Duration = Duration::from_millis(500);
+/// Timeout for asking why a lease was not extended. It is short, because another consumer may
+/// already have the job.
+const STOP_REASON_LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The shared state of a job.
 pub(super) struct JobLease {
@@ -45,10 +46,10 @@ pub(super) struct JobLease {
     pub(super) observed_stop: OnceLock<StopReason>,
     /// Set when the guard is dropped.
     pub(super) is_dropped: AtomicBool,
-    /// Notified when one of these two is set.
+    /// Notified when `stop` or `is_dropped` is set.
     pub(super) changed: Notify,
     limit: Option<TimeLimit>,
-    /// What the ack will leave for the producer.
+    /// The result that the acknowledgement will store for the producer.
     result: Mutex<Option<JobResult>>,
 }
 
@@ -110,7 +111,7 @@ impl JobLease {
         held.acknowledge(sent, lease);
     }
 
-    /// Stops the job for good. The first reason counts.
+    /// Stops the job permanently. If it already has a stop reason, that reason is kept.
     pub(super) fn stop(&self, reason: StopReason) {
         let reason = self.stop_reason().unwrap_or(reason);
         self.stop.get_or_init(|| reason);
@@ -118,11 +119,11 @@ impl JobLease {
     }
 
     pub(super) fn stop_reason(&self) -> Option<StopReason> {
-        let by_clock = || StopReason::by_clock(self.now(), self.lease().deadline(), self.limit);
+        let by_clock = || StopReason::from_deadlines(self.now(), self.lease().deadline(), self.limit);
         self.stop.get().copied().or_else(by_clock)
     }
 
-    /// The time for which the work may go on without another extension.
+    /// Returns how long the work may continue without another lease extension.
     pub(super) fn time_left(&self) -> Duration {
         if self.stop.get().is_some() {
             return Duration::ZERO;
@@ -142,8 +143,9 @@ impl JobLease {
         }
     }
 
-    /// Sends a command that only a consumer may send who may go on; if it is stale, stops the job.
-    pub(super) async fn go_on(
+    /// Sends a command that is valid only while the work may continue, such as an extension. If the
+    /// node rejects it as stale, looks up the reason and stops the job.
+    pub(super) async fn send_or_stop_if_stale(
         &self,
         command: Command,
         options: CommandOptions,
@@ -152,9 +154,9 @@ impl JobLease {
         if let Err(QueueError::Stale { receipt }) = &answer
             && self.stop_reason().is_none()
         {
-            let client = self.client.clone().timeout(ASKING_WHY);
+            let client = self.client.clone().timeout(STOP_REASON_LOOKUP_TIMEOUT);
             let found = lookup(&client, &self.queue, &receipt.id, false).await;
-            let reason = found.map(|found| StopReason::of_stale(&found, receipt.token));
+            let reason = found.map(|found| StopReason::from_stale_lookup(&found, receipt.token));
             self.stop(reason.unwrap_or(StopReason::LeaseLost));
         }
         answer
@@ -259,7 +261,7 @@ impl Delivered {
     /// The report may have arrived.
     pub async fn progress(&self, text: impl Into<String>) -> Result<(), QueueError> {
         let command = Command::Progress { receipt: self.receipt().clone(), text: text.into() };
-        let result = self.0.go_on(command, CommandOptions::default()).await;
+        let result = self.0.send_or_stop_if_stale(command, CommandOptions::default()).await;
         if let (Err(QueueError::Stale { .. }), Some(reason)) = (&result, self.0.stop_reason()) {
             self.0.observed_stop.get_or_init(|| reason);
         }
@@ -319,7 +321,7 @@ impl Delivered {
 impl JobGuard {
     /// Creates the guards for the jobs of a pop, whose leases were requested at `sent` and started
     /// no earlier.
-    pub(super) fn of_pop(
+    pub(super) fn from_pop(
         acks: &Arc<Gatherer<Acks>>,
         deliveries: impl Iterator<Item = Delivery>,
         lease: Duration,
@@ -329,7 +331,7 @@ impl JobGuard {
         let now = client.net().boot_time();
         let held = deliveries.map(|delivery| {
             let left = Duration::from_millis(delivery.lease_ms).min(lease);
-            // A repeated answer only has the rest of its lease.
+            // The reply to a retried pop reports only the remainder of the lease.
             let confirmed = (sent + left).saturating_sub(lease);
             Arc::new(JobLease {
                 client: client.clone(),
@@ -352,10 +354,10 @@ impl JobGuard {
 
     /// Reports the result of the job, and retries while the lease is valid. The lease is renewed
     /// meanwhile, so that an outage does not cause finished work to be repeated.
-    async fn say(&self, command: Command) -> Result<Settled, QueueError> {
+    async fn report_result(&self, command: Command) -> Result<Settled, QueueError> {
         loop {
-            match self.say_once(&command).await {
-                Err(error) if may_pass(&error) && self.job.0.now() < self.deadline() => {
+            match self.report_result_once(&command).await {
+                Err(error) if is_transient(&error) && self.job.0.now() < self.deadline() => {
                     tracing::debug!(%error, "the result of a job was not confirmed; retrying");
                     tokio::time::sleep(self.job.0.lease().retry_after()).await;
                 }
@@ -364,7 +366,7 @@ impl JobGuard {
         }
     }
 
-    async fn say_once(&self, command: &Command) -> Result<Settled, QueueError> {
+    async fn report_result_once(&self, command: &Command) -> Result<Settled, QueueError> {
         // An ack that piggybacks on a pop may be confirmed late. A renewal in that interval would
         // find the job gone and report it as lost, so send the ack alone if a renewal is due soon.
         let is_due = self.job.0.lease().renew_at() < self.job.0.now() + ACK_AND_POP_WAIT * 2;
@@ -396,15 +398,16 @@ impl JobGuard {
         let receipt = self.receipt().clone();
         let result = self.job.0.result.lock().take();
         if let Some(result) = result {
-            match self.say(Command::ack_with_result(receipt.clone(), result)).await {
-                // The work is done, and must not be repeated for want of a place for its result.
-                Err(error) if is_too_new(&error) => {
+            match self.report_result(Command::ack_with_result(receipt.clone(), result)).await {
+                // The work is done, and must not be repeated only because its result cannot be
+                // stored.
+                Err(error) if is_unsupported_by_cluster(&error) => {
                     tracing::warn!(%receipt, %error, "the cluster cannot store the job's result");
                 }
                 said => return said.map(drop),
             }
         }
-        self.say(Command::ack(vec![receipt])).await.map(drop)
+        self.report_result(Command::ack(vec![receipt])).await.map(drop)
     }
 
     /// Reports a failure: the job is delivered again after `delay` (`None`: its own backoff), or
@@ -422,8 +425,8 @@ impl JobGuard {
     ) -> Result<bool, QueueError> {
         let receipts = vec![self.receipt().clone()];
         let command =
-            Command::Nack { receipts, delay_ms: delay.map(millis), error: shortened(error) };
-        Ok(self.say(command).await? == Settled::Dead)
+            Command::Nack { receipts, delay_ms: delay.map(millis), error: truncate_error(error) };
+        Ok(self.report_result(command).await? == Settled::Dead)
     }
 
     /// Reports a permanent failure: the job moves to the dead letters.
@@ -435,8 +438,8 @@ impl JobGuard {
     /// See [`Self::ack`].
     pub async fn reject(self, error: impl Into<String>) -> Result<(), QueueError> {
         let receipts = vec![self.receipt().clone()];
-        let command = Command::Reject { receipts, error: shortened(error) };
-        self.say(command).await.map(drop)
+        let command = Command::Reject { receipts, error: truncate_error(error) };
+        self.report_result(command).await.map(drop)
     }
 
     /// Returns the job to the queue: it is available immediately, and this delivery does not count.
@@ -459,7 +462,7 @@ impl JobGuard {
     /// # Cancel safety
     /// See [`Self::ack`].
     pub async fn release_after(self, delay: Duration) -> Result<(), QueueError> {
-        self.say(Command::release(vec![self.receipt().clone()], millis(delay))).await.map(drop)
+        self.report_result(Command::release(vec![self.receipt().clone()], millis(delay))).await.map(drop)
     }
 
     /// Changes the length of the lease, which starts again now and is renewed as before.
@@ -475,14 +478,14 @@ impl JobGuard {
     }
 }
 
-pub(super) fn is_too_new(error: &QueueError) -> bool {
+pub(super) fn is_unsupported_by_cluster(error: &QueueError) -> bool {
     matches!(error, QueueError::Fault(fault) if fault.code == Code::Incompatible)
 }
 
-fn may_pass(error: &QueueError) -> bool {
-    error.is_retryable() && !is_too_new(error)
+fn is_transient(error: &QueueError) -> bool {
+    error.is_retryable() && !is_unsupported_by_cluster(error)
 }
 
-fn shortened(error: impl Into<String>) -> String {
+fn truncate_error(error: impl Into<String>) -> String {
     dsync_core::text::abridged(&error.into(), dsync_core::queue::ERROR_MAX)
 }

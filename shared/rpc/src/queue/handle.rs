@@ -1,4 +1,4 @@
-//! One job by its id, and the settings of a queue.
+//! Manages a queue: its settings, and individual jobs by their ids.
 
 use std::time::{Duration, SystemTime};
 
@@ -11,15 +11,15 @@ use tokio::time::Instant;
 
 use super::call::{CommandOptions, ask, find, lookup, read, stats, unexpected};
 use super::error::QueueError;
-use super::guard::is_too_new;
+use super::guard::is_unsupported_by_cluster;
 use super::job::instant_ms;
 use crate::client::Client;
 use crate::dial::millis;
 
-/// The first pause between two looks at a job that is waited for; doubled each time.
-const LOOK_MIN: Duration = Duration::from_millis(10);
-/// The longest one.
-const LOOK_MAX: Duration = Duration::from_millis(500);
+/// The initial interval between polls of an awaited job. It doubles after each poll.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
+/// The maximum interval between polls of an awaited job.
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
 /// A handle for managing a queue: its counts, settings, single jobs and dead letters.
 ///
@@ -131,7 +131,7 @@ impl Queue {
         match self.ask(Command::Adjust(Box::new(SettingsChange::between(&old, &new)))).await {
             Ok(Outcome::Set) => Ok(()),
             Ok(other) => Err(QueueError::of(other)),
-            Err(error) if is_too_new(&error) => self.configure(new).await,
+            Err(error) if is_unsupported_by_cluster(&error) => self.configure(new).await,
             Err(error) => Err(error),
         }
     }
@@ -201,7 +201,7 @@ impl Queue {
         wait: Duration,
     ) -> Result<Option<Finished>, QueueError> {
         let begun = Instant::now();
-        let mut pause = LOOK_MIN;
+        let mut pause = POLL_INTERVAL_MIN;
         loop {
             let query = Query::lookup_awaited_job(self.name.clone(), id.clone(), generation);
             let found = find(&self.client, query).await;
@@ -220,7 +220,7 @@ impl Queue {
                 Err(error) if left.is_zero() || !error.is_retryable() => return Err(error),
                 Ok(JobLookup::Present(_)) | Err(_) => tokio::time::sleep(pause.min(left)).await,
             }
-            pause = (pause * 2).min(LOOK_MAX);
+            pause = (pause * 2).min(POLL_INTERVAL_MAX);
         }
     }
 

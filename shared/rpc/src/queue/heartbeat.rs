@@ -13,10 +13,10 @@ use super::guard::{CLOCK_CHECK_INTERVAL, JobLease};
 use super::stop::StopReason;
 use crate::dial::millis;
 
-/// Keeps up the lease of a job until it is dropped.
+/// Keeps the lease of a job renewed until this value is dropped.
 pub(super) struct Heartbeat {
     held: Arc<JobLease>,
-    /// Shared by the jobs of a pop: the last one ends their common wait.
+    /// Shared by the jobs of one pop. Dropping the last clone cancels their shared timer.
     _pop: Arc<oneshot::Sender<()>>,
 }
 
@@ -27,7 +27,7 @@ impl Drop for Heartbeat {
     }
 }
 
-/// Starts the heartbeats for the jobs of a pop. They wait together for the first look at the clock,
+/// Starts the heartbeats for the jobs of a pop. They share one timer until the first clock check,
 /// so a quick job needs no task or timer of its own.
 pub(super) fn start(
     jobs: Vec<Arc<JobLease>>,
@@ -53,12 +53,12 @@ pub(super) fn start(
 async fn run(held: Arc<JobLease>) {
     tokio::select! {
         biased;
-        () = dropped(&held) => {}
-        () = keep(&held) => held.stop(StopReason::LeaseLost),
+        () = wait_until_dropped(&held) => {}
+        () = renew_until_stopped(&held) => held.stop(StopReason::LeaseLost),
     }
 }
 
-async fn dropped(held: &JobLease) {
+async fn wait_until_dropped(held: &JobLease) {
     loop {
         let changed = held.changed.notified();
         if held.is_dropped.load(Ordering::SeqCst) {
@@ -68,8 +68,8 @@ async fn dropped(held: &JobLease) {
     }
 }
 
-/// Returns when the work must stop.
-async fn keep(held: &JobLease) {
+/// Extends the lease whenever a renewal is due, and returns when the work must stop.
+async fn renew_until_stopped(held: &JobLease) {
     let mut not_before = Duration::ZERO;
     loop {
         let due = held.lease().renew_in(held.now(), not_before);
@@ -77,8 +77,9 @@ async fn keep(held: &JobLease) {
         if due > CLOCK_CHECK_INTERVAL {
             continue;
         }
-        // Boxed: most jobs end before this, and their tasks stay small.
-        match Box::pin(beat(held)).await {
+        // Most jobs finish before their first extension, so box this future to keep their tasks
+        // small.
+        match Box::pin(try_extend_lease(held)).await {
             Some(next) => not_before = next,
             None => return,
         }
@@ -87,12 +88,12 @@ async fn keep(held: &JobLease) {
 
 /// Extends the lease once. Returns the time before which it must not be tried again (0 after a
 /// success), or `None` if the lease is lost.
-async fn beat(held: &JobLease) -> Option<Duration> {
+async fn try_extend_lease(held: &JobLease) -> Option<Duration> {
     let receipt = &held.delivery.receipt;
     let lease = held.lease();
     let left = held.time_left();
     if left.is_zero() {
-        note_end(held, "the lease expired before an extension was acknowledged");
+        log_lease_loss(held, "the lease expired before an extension was acknowledged");
         return None;
     }
     // There must be time for another attempt before the lease ends.
@@ -101,7 +102,7 @@ async fn beat(held: &JobLease) -> Option<Duration> {
     match extend(held, None, options).await {
         Ok(()) => Some(Duration::ZERO),
         Err(QueueError::Stale { .. }) => {
-            note_end(held, "the node refused to extend the lease");
+            log_lease_loss(held, "the node refused to extend the lease");
             None
         }
         Err(error) => {
@@ -111,7 +112,7 @@ async fn beat(held: &JobLease) -> Option<Duration> {
     }
 }
 
-fn note_end(held: &JobLease, why: &str) {
+fn log_lease_loss(held: &JobLease, why: &str) {
     if held.stop_reason() == Some(StopReason::LeaseLost) {
         tracing::warn!(receipt = %held.delivery.receipt, why, "the lease of a job was lost");
     }
@@ -123,13 +124,13 @@ pub(super) async fn extend(
     lease: Option<Duration>,
     options: CommandOptions,
 ) -> Result<(), QueueError> {
-    // One at a time: if two extensions overtook each other, the node and this side would have
-    // different lengths.
+    // Send one extension at a time. If two were reordered, the node and this client would disagree
+    // about the length of the lease.
     let _turn = held.extending.lock().await;
     let lease = lease.unwrap_or_else(|| held.lease().ttl);
     let receipts = vec![held.delivery.receipt.clone()];
     let sent = held.now();
-    held.go_on(Command::Extend { receipts, lease_ms: millis(lease) }, options).await?;
+    held.send_or_stop_if_stale(Command::Extend { receipts, lease_ms: millis(lease) }, options).await?;
     held.acknowledge(sent, lease);
     Ok(())
 }

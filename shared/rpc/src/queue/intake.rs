@@ -1,4 +1,4 @@
-//! The jobs of a worker between their pop and their start.
+//! Buffers a worker's jobs between their pop and their start.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,8 +17,9 @@ use super::places::Places;
 
 /// A job that has not started after this time goes back to its queue.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// The time limit of a job runs while it waits, so it waits only this part of the limit.
-const LIMIT_PART: u32 = 50;
+/// A job's time limit runs while it waits to start, so it waits at most the limit divided by this
+/// number.
+const TIME_LIMIT_DIVISOR: u32 = 50;
 
 #[derive(Debug)]
 struct Shared {
@@ -26,29 +27,31 @@ struct Shared {
     changed: Notify,
 }
 
-/// Holds the jobs of a worker until they may start, and says how many to ask for.
+/// Holds the jobs of a worker until they may start, and decides how many more to pop.
 #[derive(Debug)]
 pub struct Intake {
     shared: Arc<Shared>,
     waiting: VecDeque<JobGuard>,
-    /// When each of them is overdue, or a later one is.
+    /// For each waiting job, the earliest time at which it or any later job has waited too long.
     overdue: VecDeque<Instant>,
-    /// Each gives the number of jobs that have arrived.
+    /// The tasks that requeue jobs. Each returns the number of jobs that it requeued.
     returning: JoinSet<usize>,
     not_returned: usize,
 }
 
-/// The place of one job in a worker; it is free again when this is dropped.
+/// A job's concurrency slot in a worker, which is freed when this is dropped.
 #[derive(Debug)]
 pub struct Place {
     shared: Arc<Shared>,
-    /// `None`: the job has a time limit, and its kind is not fetched ahead.
+    /// When the job started. `None` for a job with a time limit, because such jobs turn prefetching
+    /// off.
     begun: Option<Instant>,
     is_done: bool,
 }
 
 impl Intake {
-    /// For a worker that runs so many jobs at once, and holds up to `prefetch` more.
+    /// Creates the intake of a worker that runs `concurrency` jobs at once, and buffers up to
+    /// `prefetch` more.
     pub fn new(concurrency: u32, prefetch: u32) -> Self {
         let places = Mutex::new(Places::new(concurrency, prefetch));
         Self {
@@ -60,9 +63,9 @@ impl Intake {
         }
     }
 
-    /// How many jobs the next pop may take.
+    /// Returns how many jobs the next pop may take.
     pub fn room(&self) -> u32 {
-        // They would come back behind later jobs.
+        // Do not pop while jobs are being requeued, or later jobs would overtake them.
         if !self.returning.is_empty() {
             return 0;
         }
@@ -70,12 +73,12 @@ impl Intake {
         self.shared.places.lock().room(self.waiting()).min(most)
     }
 
-    /// How many jobs wait for a place.
+    /// Returns how many jobs are waiting for a slot.
     pub fn waiting(&self) -> u32 {
         u32::try_from(self.waiting.len()).unwrap_or(u32::MAX)
     }
 
-    /// Whether no job waits, and none is on its way back.
+    /// Returns whether no job is waiting or being requeued.
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.returning.is_empty()
     }
@@ -84,7 +87,7 @@ impl Intake {
     pub fn add(&mut self, jobs: Vec<JobGuard>) {
         let now = Instant::now();
         for job in jobs {
-            let wait = job.time_limit().map_or(WAIT_MAX, |limit| WAIT_MAX.min(limit / LIMIT_PART));
+            let wait = job.time_limit().map_or(WAIT_MAX, |limit| WAIT_MAX.min(limit / TIME_LIMIT_DIVISOR));
             let overdue = now + wait;
             for earlier in self.overdue.iter_mut().rev().take_while(|at| **at > overdue) {
                 *earlier = overdue;
@@ -94,7 +97,7 @@ impl Intake {
         }
     }
 
-    /// The next job, if it may start now.
+    /// Returns the next job and its slot, if the job may start now.
     pub fn start(&mut self) -> Option<(JobGuard, Place)> {
         // This program was paused, or the job was cancelled while it waited.
         if self.waiting.front()?.0.stop_reason().is_some() {
@@ -110,8 +113,8 @@ impl Intake {
         Some((job, Place { shared: Arc::clone(&self.shared), begun, is_done: false }))
     }
 
-    /// Waits until there may be room or a free place; true if jobs have gone back to their queue.
-    /// Returns the jobs that have waited too long meanwhile.
+    /// Waits until there may be capacity for a pop or a free slot, and meanwhile requeues jobs that
+    /// have waited too long. Returns true if a requeue has finished.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -131,12 +134,12 @@ impl Intake {
                 Some(()) = overdue => {}
                 () = self.shared.changed.notified() => return false,
             }
-            self.shared.places.lock().stuck();
+            self.shared.places.lock().mark_stuck();
             self.give_back();
         }
     }
 
-    /// Returns the waiting jobs to their queues, in the background. That is not an attempt.
+    /// Requeues the waiting jobs in the background, without using up an attempt.
     pub fn give_back(&mut self) {
         self.overdue.clear();
         if !self.waiting.is_empty() {
@@ -145,25 +148,25 @@ impl Intake {
         }
     }
 
-    /// Waits until the jobs that were given back have arrived.
+    /// Waits until all requeues in progress have finished.
     ///
     /// # Cancel safety
-    /// Cancel safe. Jobs that have not arrived when the intake is dropped come back when their
-    /// leases end.
+    /// Cancel safe. Jobs that are not yet requeued when the intake is dropped are delivered again
+    /// when their leases end.
     pub async fn given_back(&mut self) {
         while let Some(returned) = self.returning.join_next().await {
             self.not_returned -= returned.unwrap_or(0);
         }
     }
 
-    /// How many jobs were given back without a confirmation so far.
+    /// Returns the number of jobs whose requeue has not been confirmed so far.
     pub const fn not_returned(&self) -> usize {
         self.not_returned
     }
 }
 
 impl Place {
-    /// The job has succeeded, and is about to be acknowledged.
+    /// Records that the job has succeeded, and is about to be acknowledged.
     pub fn done(&mut self) {
         if !std::mem::replace(&mut self.is_done, true) {
             let took = self.begun.map_or(Duration::MAX, |begun| begun.elapsed());
@@ -180,15 +183,16 @@ impl Drop for Place {
     }
 }
 
-/// With one command for many jobs of a queue, which keeps their order. Gives the number that arrived.
+/// Requeues jobs in batches per queue, which preserves their order. Returns the number of jobs that
+/// were requeued.
 async fn release(mut jobs: Vec<JobGuard>) -> usize {
     jobs.sort_by(|one, other| one.queue().cmp(other.queue()));
     let parts = jobs.chunk_by(|one, other| one.queue() == other.queue());
-    // Jobs that return go to the head of the queue, so the last ones go first.
+    // Requeued jobs go to the head of the queue, so send the last batch first.
     let parts: Vec<_> = parts.flat_map(|part| part.rchunks(BATCH_MAX)).collect();
     let mut returned = 0;
     for part in parts {
-        match release_part(part).await {
+        match release_batch(part).await {
             Ok(count) => returned += count,
             Err(error) => {
                 tracing::warn!(%error, "cannot requeue unstarted jobs; their leases will expire");
@@ -198,8 +202,9 @@ async fn release(mut jobs: Vec<JobGuard>) -> usize {
     returned
 }
 
-/// Tries for as long as a lease lasts: an outage must not cost these jobs an attempt.
-async fn release_part(jobs: &[JobGuard]) -> Result<usize, QueueError> {
+/// Requeues one batch, and retries while any of its leases is valid, so that an outage does not
+/// cost these jobs an attempt.
+async fn release_batch(jobs: &[JobGuard]) -> Result<usize, QueueError> {
     let Some(first) = jobs.first() else { return Ok(0) };
     let held = &first.0;
     let receipts = jobs.iter().map(|job| job.receipt().clone()).collect();

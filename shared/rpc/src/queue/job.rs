@@ -12,12 +12,13 @@ use dsync_core::queue::{
 
 use crate::dial::millis;
 
-/// Milliseconds since 1970; 0 for an earlier time.
+/// Converts a time to milliseconds since 1970, or to 0 if it is earlier.
 pub(super) fn instant_ms(time: SystemTime) -> u64 {
     time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, millis)
 }
 
-/// Nodes of an earlier format know no instants: for them, the jobs get delays by this clock.
+/// Sets the delay of each job that has an absolute start time, using the local clock. Nodes on
+/// earlier formats support only delays.
 pub(super) fn fill_delays(jobs: &mut [Submission]) {
     let mut now = None;
     for Submission { job, options } in jobs {

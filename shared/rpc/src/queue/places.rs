@@ -1,27 +1,28 @@
-//! How many jobs a worker may start, and how many it may ask for. Pure.
+//! Decides how many jobs a worker may start and how many it may pop, without doing any I/O.
 //!
-//! A job that is done frees its place for the next *pop* at once, so that this pop travels with the
-//! acknowledgement. Without a prefetch, the next job *starts* only when that is confirmed.
+//! A finished job frees its slot for the next *pop* at once, so that the pop can be sent with the
+//! acknowledgement. Without prefetching, the next job *starts* only when the acknowledgement is
+//! confirmed.
 
 use std::time::Duration;
 
 /// Maximum prefetch.
 const PREFETCH_MAX: u32 = 1_000;
-/// A worker takes as many jobs ahead as it does in this time.
-const AHEAD: Duration = Duration::from_millis(500);
+/// A worker prefetches at most as many jobs as it can finish in this time.
+const PREFETCH_HORIZON: Duration = Duration::from_millis(500);
 
-/// The places of a worker.
+/// The concurrency slots and the prefetch window of a worker.
 #[derive(Debug)]
 pub(super) struct Places {
     concurrency: u32,
     prefetch: u32,
-    /// How much of the prefetch is in use. It begins at 0, and grows with each quick job: a worker
-    /// with slow jobs would only keep jobs from others.
+    /// The current prefetch window. It starts at 0 and grows with each quick job, because a worker
+    /// with slow jobs would only withhold jobs from other workers.
     ahead: u32,
     running: u32,
     /// Jobs that are done, and whose acknowledgement is not yet confirmed.
     confirming: u32,
-    /// Jobs have waited too long, and no place has become free since.
+    /// Set if jobs have waited too long, and no slot has become free since.
     is_stuck: bool,
 }
 
@@ -31,9 +32,10 @@ impl Places {
         Self { concurrency, prefetch, ahead: 0, running: 0, confirming: 0, is_stuck: false }
     }
 
-    /// How many jobs to ask for, if so many already wait.
+    /// Returns how many jobs to pop, given that `waiting` jobs are already buffered.
     pub(super) fn room(&self, waiting: u32) -> u32 {
-        // Half of the prefetch at a time, or each job would have a pop of its own.
+        // Refill only when half of the prefetch window is empty, or each job would need its own
+        // pop.
         if waiting > self.ahead / 2 && self.ahead > 0 {
             return 0;
         }
@@ -41,7 +43,7 @@ impl Places {
         self.concurrency.saturating_add(self.ahead).saturating_sub(taken)
     }
 
-    /// Takes a place for a job, if one is free.
+    /// Takes a slot for a job. Returns false if no slot is free.
     pub(super) fn start(&mut self) -> bool {
         let is_free = self.running < self.concurrency
             && self.running + self.confirming < self.concurrency.saturating_add(self.ahead);
@@ -49,15 +51,15 @@ impl Places {
         is_free
     }
 
-    /// A running job is done after this time, and is being acknowledged.
+    /// Records that a job has succeeded after running for `took`, and is being acknowledged.
     pub(super) fn done(&mut self, took: Duration) {
         self.running -= 1;
         self.confirming += 1;
-        let each = u32::try_from(AHEAD.as_micros() / took.as_micros().max(1)).unwrap_or(u32::MAX);
+        let each = u32::try_from(PREFETCH_HORIZON.as_micros() / took.as_micros().max(1)).unwrap_or(u32::MAX);
         self.ahead = self.prefetch.min(self.ahead + 1).min(each.saturating_mul(self.concurrency));
     }
 
-    /// A job has ended, with all that was to be reported.
+    /// Frees the slot of a job that has ended and whose result needs no further reporting.
     pub(super) fn free(&mut self, was_done: bool) {
         if was_done {
             self.confirming -= 1;
@@ -67,8 +69,8 @@ impl Places {
         self.is_stuck = false;
     }
 
-    /// Jobs have waited too long for a place.
-    pub(super) fn stuck(&mut self) {
+    /// Records that jobs have waited too long for a slot, and resets the prefetch window.
+    pub(super) fn mark_stuck(&mut self) {
         (self.ahead, self.is_stuck) = (0, true);
     }
 }
@@ -78,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_next_pop_leaves_with_the_ack_and_its_job_starts_after_the_answer() {
+    fn next_pop_is_sent_with_the_ack_but_its_job_waits_for_confirmation() {
         let mut places = Places::new(1, 0);
         assert!(places.start());
         assert_eq!(places.room(0), 0);
@@ -90,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn the_prefetch_grows_with_quick_jobs_up_to_its_bound_and_what_is_soon_done() {
+    fn prefetch_grows_to_its_limit_with_quick_jobs_and_shrinks_with_slow_ones() {
         let mut places = Places::new(2, 3);
         let mut rooms = vec![places.room(0)];
         for took_ms in [1, 1, 1, 1, 400, 600] {
@@ -103,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn unconfirmed_jobs_are_bounded_and_a_stuck_worker_asks_for_nothing() {
+    fn unconfirmed_jobs_are_bounded_and_a_stuck_worker_stops_popping() {
         let mut places = Places::new(2, 3);
         let mut unconfirmed = 0;
         while places.start() {
@@ -111,7 +113,7 @@ mod tests {
             unconfirmed += 1;
         }
         assert_eq!(unconfirmed, 5);
-        places.stuck();
+        places.mark_stuck();
         assert_eq!(places.room(0), 0);
         places.free(true);
         assert_eq!(places.room(0), 2);

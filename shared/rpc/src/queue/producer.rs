@@ -31,7 +31,7 @@ impl std::fmt::Debug for Producer {
     }
 }
 
-/// Where and how jobs are pushed.
+/// The client, queue and durability with which a producer pushes jobs.
 #[derive(Debug, Clone)]
 struct Pushes {
     client: Client,

@@ -25,16 +25,16 @@ impl Recurring {
     /// Schedules `job` at the times of a crontab expression such as `0 3 * * 1-5`, in a time zone
     /// such as `Europe/Berlin` or `UTC`.
     pub fn cron(expression: &str, zone: &str, job: Job) -> Self {
-        Self::of(Timing::Cron { expression: expression.to_owned(), zone: zone.to_owned() }, job)
+        Self::with_timing(Timing::Cron { expression: expression.to_owned(), zone: zone.to_owned() }, job)
     }
 
     /// Schedules `job` at every multiple of `interval` since 1970. The interval must be whole
     /// seconds, and at most 366 days.
     pub fn every(interval: Duration, job: Job) -> Self {
-        Self::of(Timing::Every { interval_ms: millis(interval) }, job)
+        Self::with_timing(Timing::Every { interval_ms: millis(interval) }, job)
     }
 
-    fn of(timing: Timing, job: Job) -> Self {
+    fn with_timing(timing: Timing, job: Job) -> Self {
         Self(Schedule { timing, missed: Missed::default(), job: job.into_submission() })
     }
 

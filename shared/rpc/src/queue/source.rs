@@ -25,9 +25,9 @@ use crate::dial::millis;
 const EMPTY_PAUSE: Duration = Duration::from_millis(250);
 /// Longest wait of one request: proxies cut connections that are silent for 10 s, and a frozen node
 /// is noticed only after the wait.
-pub(super) const SLICE: Duration = Duration::from_secs(5);
-/// A pop may arrive this much later than the command that returns its jobs.
-const OVERTAKEN: Duration = Duration::from_millis(150);
+pub(super) const POP_WAIT_MAX: Duration = Duration::from_secs(5);
+/// How much later a pop may arrive than the command that requeues its jobs.
+const LATE_POP_DELAY: Duration = Duration::from_millis(150);
 
 /// One queue of a consumer.
 #[derive(Debug)]
@@ -39,25 +39,25 @@ pub(super) struct Source {
     /// Set once a pop has succeeded without confirming its piggybacked acknowledgements, as happens
     /// with older nodes. Acknowledgements are then sent separately.
     pub(super) send_acks_separately: AtomicBool,
-    /// Zero: that of the queue.
+    /// The lease of popped jobs, or zero for the queue's default.
     pub(super) lease: Duration,
     /// Number of the consumer's abandoned pops that may have leased jobs.
     pub(super) unheard: Arc<watch::Sender<usize>>,
 }
 
-/// What one pop gave.
+/// The result of one pop.
 pub(super) struct Taken {
     pub(super) jobs: Vec<JobGuard>,
-    /// If there are none: after what time there may be some without a new push.
+    /// If there are no jobs, the time after which some may become ready without a new push.
     pub(super) next: Option<Duration>,
 }
 
 impl Source {
-    /// Pops jobs, and waits for them until that time.
+    /// Pops up to `max` jobs, waiting for them until `until`.
     pub(super) async fn wait(&self, max: u32, until: Instant) -> Result<Vec<JobGuard>, QueueError> {
         loop {
             let begun = Instant::now();
-            let slice = until.saturating_duration_since(begun).min(SLICE);
+            let slice = until.saturating_duration_since(begun).min(POP_WAIT_MAX);
             let Taken { jobs, .. } = self.take(max, slice).await?;
             let left = until.saturating_duration_since(Instant::now());
             if !jobs.is_empty() || left.is_zero() {
@@ -92,33 +92,37 @@ impl Source {
         max: u32,
         wait: Duration,
     ) -> Result<Taken, QueueError> {
-        // Behind the acknowledgements, which may let further jobs through a limit.
-        self.acks.departure().await;
+        // Let queued acknowledgements go first, because they may free capacity under a queue's
+        // limit.
+        self.acks.wait_until_dispatched().await;
         let sent = self.client.net().boot_time();
         let (popped, mut unheard) = self.pop(piggybacked, max, wait).await?;
-        let jobs = self.still_held(popped.jobs, sent).await?;
+        let jobs = self.guard_held_jobs(popped.jobs, sent).await?;
         unheard.armed = false;
         Ok(Taken { jobs, next: popped.next_ms.map(Duration::from_millis) })
     }
 
-    /// The length with which the leases of these jobs are renewed. A repeated answer tells only
-    /// what is left of the queue's lease, which may be less than a node grants.
-    fn lease_of(&self, jobs: &[Delivery]) -> Duration {
+    /// Returns the lease length with which these jobs are renewed. The reply to a retried pop
+    /// reports only the remainder of the queue's lease, which may be below the minimum that a node
+    /// accepts.
+    fn renewal_lease(&self, jobs: &[Delivery]) -> Duration {
         if !self.lease.is_zero() {
             return self.lease;
         }
         Duration::from_millis(jobs.iter().map(|job| job.lease_ms).fold(LEASE_MIN_MS, u64::max))
     }
 
-    /// The jobs of a pop that was sent at this time. It is unknown when it was answered: it may
-    /// have waited, and this program may have been paused since. So if necessary, the leases are
-    /// first renewed, and jobs that another consumer may have are skipped.
-    async fn still_held(
+    /// Creates guards for those jobs of a pop that this consumer still holds.
+    ///
+    /// The pop was sent at `sent`, but it may have waited, and this program may have been paused
+    /// since. If much time has passed, the leases are renewed first, and jobs that another consumer
+    /// may have are skipped.
+    async fn guard_held_jobs(
         &self,
         jobs: Vec<Delivery>,
         mut sent: Duration,
     ) -> Result<Vec<JobGuard>, QueueError> {
-        let lease = self.lease_of(&jobs);
+        let lease = self.renewal_lease(&jobs);
         let mut held = vec![Settled::Done; jobs.len()];
         if !jobs.is_empty() && self.client.net().boot_time().saturating_sub(sent) > lease / 10 {
             let receipts = jobs.iter().map(|job| job.receipt.clone()).collect();
@@ -133,11 +137,11 @@ impl Source {
             held = settled;
         }
         let held = jobs.into_iter().zip(held).filter(|(_, held)| *held == Settled::Done);
-        Ok(JobGuard::of_pop(&self.acks, held.map(|(job, _)| job), lease, sent))
+        Ok(JobGuard::from_pop(&self.acks, held.map(|(job, _)| job), lease, sent))
     }
 
-    /// Sends one pop with its own request id, which only its repetitions share. Its jobs are
-    /// returned unless the caller receives them.
+    /// Sends one pop with a new request id, which only its retries share. Its jobs are requeued
+    /// unless the caller receives them.
     async fn pop(
         &self,
         piggybacked: Option<Piggybacked<Acks>>,
@@ -159,7 +163,7 @@ impl Source {
             Some(piggybacked) => self.ack_and_pop(piggybacked, &command, opts).await,
             None => ask(&self.client, &self.queue, command, opts).await.map(|(outcome, _)| outcome),
         };
-        // Without an answer, it may have taken jobs.
+        // If the outcome is unknown, the pop may have leased jobs.
         unheard.armed = answer.as_ref().is_err_and(QueueError::is_in_doubt);
         let outcome = answer?;
         unheard.armed = false;
@@ -189,7 +193,7 @@ impl Source {
         Ok(outcome)
     }
 
-    /// Returns the jobs of an abandoned pop.
+    /// Requeues the jobs of an abandoned pop in the background.
     fn give_back(&self, request: u128, runtime: &Handle) {
         let client = self.client.clone();
         let queue = self.queue.clone();
@@ -205,7 +209,7 @@ impl Source {
                     Ok(_) | Err(_) => Returned::Refused,
                 }
             };
-            requeue_with_retries(send, OVERTAKEN, unheard).await;
+            requeue_with_retries(send, LATE_POP_DELAY, unheard).await;
         });
     }
 }
@@ -220,11 +224,12 @@ impl Drop for AbandonedPopGuard {
 }
 
 /// A pop in flight. If it is dropped after the node has answered, the node does not notice, so the
-/// jobs must be returned.
+/// drop handler requeues the jobs.
 struct PendingPop<'a> {
     source: &'a Source,
     request: u128,
-    /// Where it began: it may be dropped in a thread without a runtime.
+    /// The runtime that started the pop, because this value may be dropped on a thread without a
+    /// runtime.
     runtime: Handle,
     armed: bool,
 }

@@ -1,4 +1,4 @@
-//! Why the work on a job must stop. Pure.
+//! Determines why the work on a job must stop, without doing any I/O.
 
 use std::fmt;
 use std::time::Duration;
@@ -22,12 +22,12 @@ pub enum StopReason {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TimeLimit {
     pub(super) length: Duration,
-    /// On the boot clock.
+    /// The time on the boot clock at which the limit expires.
     pub(super) end: Duration,
 }
 
 impl TimeLimit {
-    /// That of a job with these headers, which arrives now.
+    /// Reads the time limit from the headers of a job that was delivered at `now`.
     pub(super) fn of(headers: &[(String, String)], now: Duration) -> Option<Self> {
         let (_, value) = headers.iter().find(|(name, _)| name == TIMEOUT_HEADER)?;
         let length = Duration::from_millis(value.parse().ok().filter(|ms| *ms > 0)?);
@@ -36,8 +36,9 @@ impl TimeLimit {
 }
 
 impl StopReason {
-    /// What the clock says of a lease that lasts until `deadline`: whichever came first.
-    pub(super) fn by_clock(
+    /// Returns the stop reason if the lease (which ends at `deadline`) or the time limit has
+    /// expired by `now`. If both have, the one that expired first is the reason.
+    pub(super) fn from_deadlines(
         now: Duration,
         deadline: Duration,
         limit: Option<TimeLimit>,
@@ -48,8 +49,8 @@ impl StopReason {
         }
     }
 
-    /// Why the lease with this token is not extended, by what the queue knows of the job.
-    pub(super) fn of_stale(found: &JobLookup, token: u64) -> Self {
+    /// Infers from a lookup of the job why the lease with this token was not extended.
+    pub(super) fn from_stale_lookup(found: &JobLookup, token: u64) -> Self {
         match found {
             JobLookup::Present(job) if job.token != Some(token) => Self::LeaseLost,
             JobLookup::Present(job) if job.is_cancelled => Self::Cancelled,
@@ -78,10 +79,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_earlier_of_lease_and_time_limit_is_the_reason() {
+    fn stop_reason_is_the_earlier_of_lease_expiry_and_time_limit() {
         let s = Duration::from_secs;
         let limit = TimeLimit::of(&[(TIMEOUT_HEADER.to_owned(), "5000".to_owned())], s(100));
-        let reason = |now, deadline| StopReason::by_clock(s(now), s(deadline), limit);
+        let reason = |now, deadline| StopReason::from_deadlines(s(now), s(deadline), limit);
         assert_eq!(reason(104, 130), None);
         assert_eq!(reason(105, 130), Some(StopReason::TimeLimit(s(5))));
         assert_eq!(reason(200, 130), Some(StopReason::TimeLimit(s(5))));

@@ -1,7 +1,7 @@
-//! Which of its queues a consumer asks next, and for how many jobs. Pure.
+//! Decides which queue a consumer pops from next, and how many jobs it requests.
 //!
 //! Each job costs its queue the inverse of its weight, and the queue that has spent least is next.
-//! A queue without jobs saves nothing up.
+//! An empty queue accumulates no credit.
 //!
 //! # Source
 //! P. Goyal, H. Vin, H. Cheng, "Start-time Fair Queueing" (SIGCOMM 1996).
@@ -11,15 +11,15 @@ use std::time::Duration;
 
 /// The cost of a job at weight 1; large, so that rounding does not matter.
 const COST: u128 = 1 << 64;
-/// For this time, a queue that had no job is asked last: it must not cost the others a round trip
-/// for each of their jobs.
-const REST: Duration = Duration::from_millis(100);
+/// How long a queue that was found empty is polled last, so that it does not add a round trip to
+/// every pop from the other queues.
+const EMPTY_QUEUE_BACKOFF: Duration = Duration::from_millis(100);
 
-/// What the queues of a consumer have had.
+/// The state of weighted fair scheduling among the queues of a consumer.
 #[derive(Debug)]
 pub(super) struct Turns {
     queues: Vec<Account>,
-    /// What the queue that was served last had spent before.
+    /// The virtual time: what the most recently served queue had spent before it was served.
     floor: u128,
 }
 
@@ -36,8 +36,8 @@ impl Turns {
         Self { queues: weights.into_iter().map(account).collect(), floor: 0 }
     }
 
-    /// All queues by their positions, in the order in which to ask them until one has jobs. Each
-    /// has its share of `max`, given that those before it have none.
+    /// Returns the indexes of all queues in the order in which to poll them. Each comes with its
+    /// share of `max`, assuming that the queues before it are empty.
     pub(super) fn order(&self, max: u32, now: Duration) -> Vec<(usize, u32)> {
         let rests = |queue: &Account| queue.rests_until > now;
         let mut queues: Vec<_> = self.queues.iter().enumerate().collect();
@@ -51,11 +51,11 @@ impl Turns {
         shares.collect()
     }
 
-    /// The queue at that position gave so many jobs.
+    /// Records that a pop from the queue at index `at` returned `jobs` jobs.
     pub(super) fn count(&mut self, at: usize, jobs: usize, now: Duration) {
         let Some(queue) = self.queues.get_mut(at) else { return };
         if jobs == 0 {
-            queue.rests_until = now + REST;
+            queue.rests_until = now + EMPTY_QUEUE_BACKOFF;
             return;
         }
         self.floor = self.floor.max(queue.spent);
@@ -69,7 +69,8 @@ impl Turns {
 mod tests {
     use super::*;
 
-    /// Takes jobs, a round each millisecond; returns the jobs of each queue, and the pops in vain.
+    /// Simulates one round of pops per millisecond for a second. Returns the number of jobs from
+    /// each queue, and the number of empty pops.
     fn serve(turns: &mut Turns, max: u32, has_jobs: [bool; 3], from_ms: u64) -> ([u32; 3], u32) {
         let mut served = [0; 3];
         let mut in_vain = 0;
@@ -100,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_queue_is_seldom_asked_and_saves_nothing_up() {
+    fn empty_queue_is_rarely_polled_and_accumulates_no_credit() {
         let mut turns = Turns::new([6, 3, 1]);
         let (served, in_vain) = serve(&mut turns, 1, [false, true, true], 0);
         assert_eq!(served, [0, 750, 250]);

@@ -21,18 +21,19 @@ use super::stop::StopReason;
 
 /// Pause after a failed pop; doubled each time.
 const RETRY_MIN: Duration = Duration::from_millis(100);
-/// Maximum pause.
+/// Maximum pause after a failed pop.
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// While draining, the wait for jobs that a limit holds back, before the queue is counted again.
-const HELD_BACK: Duration = Duration::from_secs(1);
+/// While draining, how long to wait for jobs that a limit holds back before checking the queue's
+/// counts again.
+const THROTTLED_JOB_WAIT: Duration = Duration::from_secs(1);
 
-/// Time to return a job after the grace period.
-const GIVING_BACK: Duration = Duration::from_secs(10);
-/// Time to confirm the result of a finished job after the grace period.
-const LAST_WORD: Duration = Duration::from_secs(2);
-/// Time for a stopped handler to reach an `.await`.
-const LAST_STEP: Duration = Duration::from_secs(1);
+/// Timeout for requeuing a job after the grace period.
+const REQUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for confirming the result of a finished job after the grace period.
+const FINAL_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for an aborted handler to reach an `.await`.
+const HANDLER_ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a handler did not complete a job. Any error can be converted to `Retry` with `?`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,7 +75,7 @@ impl<E: std::error::Error> From<E> for Failure {
     }
 }
 
-/// A pop in flight; `None`: the queue that is drained has nothing ready.
+/// A pop in flight. It yields `None` if the worker is draining and no job is ready.
 type PopInFlight = Pin<Box<dyn Future<Output = Result<Option<Vec<JobGuard>>, QueueError>> + Send>>;
 
 /// What a worker does when the queue has nothing ready.
@@ -92,7 +93,8 @@ struct Pops<'a> {
     pause: Duration,
     /// The last pop found nothing ready.
     is_empty: bool,
-    /// A job has ended or gone back since the last pop began, which may have made one ready.
+    /// Set if a job has ended or was requeued since the last pop began, which may have made a job
+    /// ready.
     has_changed: bool,
 }
 
@@ -107,8 +109,8 @@ impl<'a> Pops<'a> {
         self.is_empty && !self.has_changed
     }
 
-    /// The jobs of the pop in flight, or of a new one for `room` jobs; never, if there is no reason
-    /// for one. Cancel safe.
+    /// Waits for the pop in flight, or starts one for `room` jobs. Stays pending if there is no
+    /// room or the queues are drained. Cancel safe.
     async fn next(&mut self, room: u32) -> Result<Vec<JobGuard>, QueueError> {
         if self.in_flight.is_none() && room > 0 && !self.is_drained() {
             (self.is_empty, self.has_changed) = (false, false);
@@ -124,7 +126,7 @@ impl<'a> Pops<'a> {
             }
             Err(error) if error.is_retryable() => {
                 tracing::warn!(%error, "cannot pop jobs; retrying");
-                self.in_flight = Some(later(self.pause));
+                self.in_flight = Some(empty_pop_after(self.pause));
                 self.pause = (self.pause * 2).min(RETRY_MAX);
                 Ok(Vec::new())
             }
@@ -213,7 +215,7 @@ impl Consumer {
                 // The call itself may panic before it returns a future.
                 let handling =
                     tokio::spawn(run_in_job_scope(async move { handler(delivered).await }));
-                working.spawn(see_through(job, place, handling, hurry.clone()));
+                working.spawn(supervise_job(job, place, handling, hurry.clone()));
             }
             if pops.is_drained() && working.is_empty() && intake.is_empty() {
                 break Ok(());
@@ -223,7 +225,7 @@ impl Consumer {
                 biased;
                 () = &mut stopped => break Ok(()),
                 Some(ended) = working.join_next() => {
-                    note_end(ended);
+                    log_task_failure(ended);
                     pops.has_changed = true;
                 }
                 has_returned = intake.changed() => pops.has_changed |= has_returned,
@@ -236,7 +238,7 @@ impl Consumer {
         drop(pops);
         intake.give_back();
         self.finish(working, &hurry).await;
-        drop(tokio::time::timeout(GIVING_BACK, intake.given_back()).await);
+        drop(tokio::time::timeout(REQUEUE_TIMEOUT, intake.given_back()).await);
         drop(tokio::time::timeout(self.options.grace, self.given_back()).await);
         result
     }
@@ -251,7 +253,7 @@ impl Consumer {
         })
     }
 
-    /// Pops jobs; `None`: none is ready, or the queue is paused.
+    /// Pops jobs while draining. Returns `None` if every queue is paused or has no ready job.
     async fn next_ready(&self, max: u32) -> Result<Option<Vec<JobGuard>>, QueueError> {
         let jobs = self.next_batch(max, Duration::ZERO).await?;
         if !jobs.is_empty() {
@@ -260,7 +262,7 @@ impl Consumer {
         for queue in self.queues() {
             let stats = stats(&self.client, queue).await?;
             if stats.is_some_and(|stats| stats.ready > 0 && stats.paused.is_none()) {
-                return self.next_batch(max, HELD_BACK).await.map(Some);
+                return self.next_batch(max, THROTTLED_JOB_WAIT).await.map(Some);
             }
         }
         Ok(None)
@@ -270,32 +272,32 @@ impl Consumer {
     async fn finish(&self, mut working: JoinSet<()>, hurry: &CancellationToken) {
         let all = async {
             while let Some(ended) = working.join_next().await {
-                note_end(ended);
+                log_task_failure(ended);
             }
         };
         let in_grace = tokio::time::timeout(self.options.grace, all);
         if !matches!(self.stop_now.run_until_cancelled(in_grace).await, Some(Ok(()))) {
             hurry.cancel();
             while let Some(ended) = working.join_next().await {
-                note_end(ended);
+                log_task_failure(ended);
             }
         }
     }
 }
 
-/// Returns no jobs, after a pause.
-fn later(pause: Duration) -> PopInFlight {
+/// Returns a placeholder pop that yields no jobs after `pause`, which delays the next retry.
+fn empty_pop_after(pause: Duration) -> PopInFlight {
     tokio::time::sleep(pause).map(|()| Ok(Some(Vec::new()))).boxed()
 }
 
-fn note_end(ended: Result<(), JoinError>) {
+fn log_task_failure(ended: Result<(), JoinError>) {
     if let Err(error) = ended {
         tracing::error!(%error, "a worker's task failed");
     }
 }
 
 /// Waits for the handler, and reports the result of the job.
-async fn see_through(
+async fn supervise_job(
     job: JobGuard,
     mut place: Place,
     handling: JoinHandle<Result<(), Failure>>,
@@ -308,22 +310,23 @@ async fn see_through(
         biased;
         said = &mut handling => said,
         reason = job.0.stopped() => {
-            note(&receipt, &format!("{reason}; stopping the handler"));
+            log_job_warning(&receipt, &format!("{reason}; stopping the handler"));
             if reason == StopReason::LeaseLost {
                 return;
             }
-            // Its lease keeps the job and its group from other consumers until the handler is gone.
+            // Keep the lease until the handler has stopped, so that no other consumer gets the job
+            // or its group's slot.
             handling.abort();
-            let stopped = tokio::time::timeout(LAST_STEP, handling).await;
+            let stopped = tokio::time::timeout(HANDLER_ABORT_TIMEOUT, handling).await;
             stopped.unwrap_or_else(|_| Ok(Err(Failure::retry(reason))))
         }
         () = hurry.cancelled() => {
             // The handler stops at its next `.await`; only then can another consumer start.
             handling.abort();
-            drop(tokio::time::timeout(LAST_STEP, handling).await);
-            return match tokio::time::timeout(GIVING_BACK, job.release()).await {
-                Ok(released) => note_settled(&receipt, released),
-                Err(_) => note(&receipt, "requeuing the job was not confirmed in time"),
+            drop(tokio::time::timeout(HANDLER_ABORT_TIMEOUT, handling).await);
+            return match tokio::time::timeout(REQUEUE_TIMEOUT, job.release()).await {
+                Ok(released) => log_report_failure(&receipt, released),
+                Err(_) => log_job_warning(&receipt, "requeuing the job was not confirmed in time"),
             };
         }
     };
@@ -336,11 +339,12 @@ async fn see_through(
     if matches!(said, Ok(Ok(()))) {
         place.done();
     }
-    // Giving up at once would cancel the acknowledgement of a job that is done.
-    let too_late = hurry.cancelled().then(|()| tokio::time::sleep(LAST_WORD));
+    // Allow some time after the grace period, or the acknowledgement of a finished job would be
+    // cancelled.
+    let too_late = hurry.cancelled().then(|()| tokio::time::sleep(FINAL_REPORT_TIMEOUT));
     tokio::select! {
-        settled = settle(job, said) => note_settled(&receipt, settled),
-        () = too_late => note(&receipt, "the result of a job was not confirmed in time"),
+        settled = settle(job, said) => log_report_failure(&receipt, settled),
+        () = too_late => log_job_warning(&receipt, "the result of a job was not confirmed in time"),
     }
 }
 
@@ -369,11 +373,11 @@ async fn settle(
     }
 }
 
-fn note(receipt: &super::Receipt, what: &str) {
+fn log_job_warning(receipt: &super::Receipt, what: &str) {
     tracing::warn!(%receipt, "{what}");
 }
 
-fn note_settled(receipt: &super::Receipt, settled: Result<(), QueueError>) {
+fn log_report_failure(receipt: &super::Receipt, settled: Result<(), QueueError>) {
     if let Err(error) = settled {
         let what = "the result of a job could not be reported; the job will be delivered again";
         tracing::warn!(%receipt, %error, "{what}");
@@ -394,14 +398,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_panic_is_told_in_its_own_words() {
+    async fn handler_panic_is_reported_with_its_message() {
         let panicked = tokio::spawn(async { panic!("no such order") });
         let text = panic_text(panicked.await.unwrap_err());
         assert_eq!(text, "the handler panicked: no such order");
     }
 
     #[test]
-    fn any_error_is_a_retry() {
+    fn any_error_converts_to_a_retry_failure() {
         let parsed = || -> Result<u32, Failure> { Ok("x".parse::<u32>()?) };
         let error = "invalid digit found in string".to_owned();
         assert_eq!(parsed(), Err(Failure::Retry { delay: None, error }));

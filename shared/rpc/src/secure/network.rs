@@ -40,13 +40,14 @@ pub(crate) struct NoHandshake(String);
 /// Protocol name for ALPN.
 const PROTOCOL: &[u8] = b"dsync/1";
 
-/// The library prefers a key exchange with P-384, which takes ten times as long as X25519.
+/// Returns a crypto provider that uses only X25519. By default, rustls prefers a key exchange with
+/// P-384, which takes ten times as long.
 pub(super) fn provider() -> Arc<CryptoProvider> {
-    exchanging(vec![ring::kx_group::X25519])
+    provider_with_kx_groups(vec![ring::kx_group::X25519])
 }
 
 #[expect(deprecated, reason = "the other provider wants cmake and minutes to build")]
-fn exchanging(kx_groups: Vec<&'static dyn SupportedKxGroup>) -> Arc<CryptoProvider> {
+fn provider_with_kx_groups(kx_groups: Vec<&'static dyn SupportedKxGroup>) -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })
 }
 
@@ -54,7 +55,8 @@ fn exchanging(kx_groups: Vec<&'static dyn SupportedKxGroup>) -> Arc<CryptoProvid
 #[derive(Debug)]
 pub struct Credentials {
     current: RwLock<Arc<CertifiedKey>>,
-    /// Whom this node trusts now, if that has changed since its connectors and acceptors were made.
+    /// The CAs that this node trusts, if they have changed since its connectors and acceptors were
+    /// created.
     pub(super) trust: RwLock<Option<Trust>>,
 }
 
@@ -86,7 +88,7 @@ impl Credentials {
         *self.current.write() = newer.current.into_inner();
     }
 
-    /// Trusts other CAs in new connections with these credentials.
+    /// Replaces the trusted CAs for new connections that use these credentials.
     #[doc(hidden)]
     pub fn renew_trust(&self, trust: Trust) {
         *self.trust.write() = Some(trust);
@@ -207,7 +209,8 @@ impl Network for SecureNetwork {
 #[derive(Clone)]
 pub struct Acceptor {
     tls: TlsAcceptor,
-    /// For callers that do not ask for dsync's own protocol, if they are served.
+    /// The TLS configuration for callers that do not request dsync's protocol, if they are served
+    /// separately.
     web: Option<Arc<ServerConfig>>,
 }
 
@@ -245,14 +248,14 @@ impl Acceptor {
     #[must_use]
     #[doc(hidden)]
     pub fn with_web(mut self, web: Arc<Credentials>) -> Self {
-        self.web = Some(Arc::new(for_web(web)));
+        self.web = Some(Arc::new(http_server_config(web)));
         self
     }
 
     /// Creates an acceptor for HTTP clients, which presents the certificate `me` and requests no
     /// client certificate.
     pub fn for_http(me: Arc<Credentials>) -> Self {
-        Self { tls: TlsAcceptor::from(Arc::new(for_web(me))), web: None }
+        Self { tls: TlsAcceptor::from(Arc::new(http_server_config(me))), web: None }
     }
 
     /// Performs a handshake if the caller starts one, and otherwise continues without encryption.
@@ -305,11 +308,11 @@ impl Acceptor {
     }
 }
 
-/// How HTTP clients are served.
+/// Builds the TLS configuration for HTTP clients.
 #[expect(clippy::expect_used, reason = "ring has cipher suites of both versions")]
-fn for_web(me: Arc<Credentials>) -> ServerConfig {
-    let provider = exchanging(vec![ring::kx_group::X25519, ring::kx_group::SECP256R1]);
-    // Programs on Windows Server 2019 know no later version than 1.2.
+fn http_server_config(me: Arc<Credentials>) -> ServerConfig {
+    let provider = provider_with_kx_groups(vec![ring::kx_group::X25519, ring::kx_group::SECP256R1]);
+    // Programs on Windows Server 2019 support at most TLS 1.2.
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13, &TLS12])
         .expect("TLS 1.2 and 1.3")

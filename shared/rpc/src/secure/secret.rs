@@ -75,7 +75,7 @@ impl ClusterSecret {
         self.derive("ca")
     }
 
-    /// The private key (P-256) of the CA for HTTP clients.
+    /// Returns the private key (P-256) of the CA for HTTP clients.
     #[doc(hidden)]
     pub fn web_authority_key(&self) -> [u8; 32] {
         self.derive("ca/web")
@@ -109,7 +109,7 @@ impl ClusterSecret {
 pub struct Fingerprint([u8; 32]);
 
 impl Fingerprint {
-    /// The fingerprint of a public key in certificate format (`SubjectPublicKeyInfo`).
+    /// Computes the fingerprint of a public key in certificate format (`SubjectPublicKeyInfo`).
     pub(super) fn of_key(key: &[u8]) -> Self {
         Self(sha256(key))
     }
@@ -205,10 +205,11 @@ fn sha256(bytes: &[u8]) -> [u8; 32] {
 mod tests {
     use super::*;
 
-    /// Clusters and contexts live longer than a version of this program. The values were computed
-    /// by another implementation (HMAC-SHA256 by RFC 5869, Ed25519).
+    /// Derived values must not change, because clusters and contexts outlive a version of this
+    /// program. The expected values come from another implementation (HMAC-SHA256 by RFC 5869,
+    /// Ed25519).
     #[test]
-    fn what_is_derived_stays_as_it_is() {
+    fn derived_keys_and_tokens_match_known_values() {
         let secret = ClusterSecret::new([7; 32]);
         let again = ClusterSecret::parse(&format!(" {}\n", secret.print())).unwrap();
         assert_eq!(secret, again);
@@ -231,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_secret_is_shown() {
+    fn debug_output_and_errors_do_not_reveal_secrets() {
         let secret = ClusterSecret::new([7; 32]);
         let shown = format!("{secret:?} {:?}", secret.token(Right::Admin));
         assert_eq!(shown, "ClusterSecret(****) Token(****)");
@@ -242,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_are_read_whole() {
+    fn token_parser_trims_whitespace_and_rejects_malformed_tokens() {
         let token = ClusterSecret::new([7; 32]).token(Right::Reader);
         assert_eq!(Token::parse(&format!("{}\n", token.expose())), Ok(token));
         for bad in ["", "dsync-", "dsync-boss-x", "dsync-admin-", "dsync-admin-a b", "admin"] {

@@ -30,7 +30,8 @@ pub struct Trust {
 }
 
 impl Trust {
-    /// The node in this certificate, if a CA of the cluster signed it.
+    /// Verifies that a CA of the cluster signed the certificate, and returns the node that it
+    /// names.
     fn check(
         &self,
         certificate: &CertificateDer<'_>,
@@ -40,12 +41,12 @@ impl Trust {
         provider: &CryptoProvider,
     ) -> Result<Member, Error> {
         let leaf = EndEntityCert::try_from(certificate).map_err(|_| bad_encoding())?;
-        let known = others.iter().filter_map(|one| anchor(one)).filter(|one| self.knows(one));
+        let known = others.iter().filter_map(|one| anchor(one)).filter(|one| self.trusts_key_of(one));
         let roots = self.roots.iter().filter_map(|one| anchor(one));
         let anchors: Vec<TrustAnchor<'_>> = roots.chain(known).collect();
         let algorithms = provider.signature_verification_algorithms.all;
         leaf.verify_for_usage(algorithms, &anchors, others, now, usage, None, None)
-            .map_err(|error| Error::InvalidCertificate(reason(&error)))?;
+            .map_err(|error| Error::InvalidCertificate(to_certificate_error(&error)))?;
         let named = name_in(&leaf);
         match (&self.cluster, &named) {
             (Some(cluster), Some(member)) if *cluster != member.cluster => {}
@@ -109,7 +110,7 @@ impl Trust {
         chain
     }
 
-    fn knows(&self, authority: &TrustAnchor<'_>) -> bool {
+    fn trusts_key_of(&self, authority: &TrustAnchor<'_>) -> bool {
         self.keys.contains(&Fingerprint::of_key(&spki_for_anchor(authority)))
     }
 }
@@ -171,7 +172,7 @@ fn bad_encoding() -> Error {
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "whoever is no member is a stranger")]
-fn reason(error: &webpki::Error) -> CertificateError {
+fn to_certificate_error(error: &webpki::Error) -> CertificateError {
     match error {
         &webpki::Error::CertExpired { time, not_after } => {
             CertificateError::ExpiredContext { time, not_after }
@@ -202,7 +203,7 @@ pub(super) fn validity_period(der: &CertificateDer<'_>) -> Option<(u64, u64)> {
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) trust: Trust,
-    /// A node's own credentials, which may have a newer trust.
+    /// The node's own credentials, whose trusted CAs override `trust` once they have been renewed.
     pub(super) me: Option<Arc<Credentials>>,
     pub(super) provider: Arc<CryptoProvider>,
 }

@@ -15,16 +15,16 @@ pub struct InFlightLimit {
     limit: usize,
     closed: AtomicBool,
     waker: AtomicWaker,
-    /// Too much data waits to be sent.
+    /// Whether too much data is waiting to be sent.
     full: AtomicBool,
-    /// Requests that wait for the end of that state.
+    /// The wakers of requests that wait for `full` to be cleared.
     held: Mutex<Vec<Waker>>,
     /// The reserved space of the last long message.
     arrived: Mutex<Option<OwnedSemaphorePermit>>,
 }
 
 impl InFlightLimit {
-    /// Creates a gate for `limit` requests.
+    /// Creates a limit of `limit` requests in flight.
     pub fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self {
             in_flight: AtomicUsize::new(0),
@@ -37,8 +37,8 @@ impl InFlightLimit {
         })
     }
 
-    /// Counts a new request until the pass is dropped, which also frees the space of a long
-    /// request.
+    /// Counts a new request until the permit is dropped, which also frees the memory reserved for a
+    /// long request.
     #[must_use]
     pub fn enter(self: &Arc<Self>) -> Permit {
         self.in_flight.fetch_add(1, Ordering::AcqRel);
@@ -72,7 +72,7 @@ impl InFlightLimit {
         }
     }
 
-    /// Number of requests in flight.
+    /// Returns the number of requests in flight.
     pub fn in_flight(&self) -> usize {
         self.in_flight.load(Ordering::Acquire)
     }
@@ -82,21 +82,21 @@ impl InFlightLimit {
         self.closed.store(true, Ordering::Release);
     }
 
-    /// Called when a message has arrived, with its reserved space.
+    /// Stores the memory reservation of the message that has just arrived, for its permit to take.
     pub(super) fn arrived(&self, room: Option<OwnedSemaphorePermit>) {
         *self.arrived.lock() = room;
     }
 
-    fn shut(&self) -> bool {
+    fn is_blocked(&self) -> bool {
         self.closed.load(Ordering::Acquire) || self.in_flight() >= self.limit
     }
 
     pub(super) fn poll_open(&self, cx: &Context<'_>) -> Poll<()> {
-        if !self.shut() {
+        if !self.is_blocked() {
             return Poll::Ready(());
         }
         self.waker.register(cx.waker());
-        if self.shut() { Poll::Pending } else { Poll::Ready(()) }
+        if self.is_blocked() { Poll::Pending } else { Poll::Ready(()) }
     }
 }
 
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_has_not_begun_waits_while_answers_pile_up() {
+    async fn new_requests_wait_while_the_write_buffer_is_full() {
         let gate = InFlightLimit::new(9);
         gate.writable().await;
         gate.set_full(true);
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_message_has_its_room_until_it_is_answered() {
+    fn long_message_holds_its_memory_until_it_is_answered() {
         let gate = InFlightLimit::new(9);
         let room = Arc::new(Semaphore::new(5));
         gate.arrived(Arc::clone(&room).try_acquire_many_owned(5).ok());

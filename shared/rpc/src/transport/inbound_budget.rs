@@ -36,8 +36,10 @@ impl InboundBudget {
         Arc::new(Self { memory, bytes, full: Box::new(full) })
     }
 
-    /// Waits for the space of a message that does not come through a [`Transport`](super::Transport). It is
-    /// free again when the result is dropped; `None`: nothing is counted any more.
+    /// Reserves memory for a message that does not come through a [`Transport`](super::Transport),
+    /// waiting if necessary.
+    ///
+    /// Dropping the result frees the memory. Returns `None` if the budget is no longer enforced.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -51,7 +53,7 @@ impl InboundBudget {
     }
 }
 
-/// The share of one connection.
+/// One connection's reservation in the inbound budget.
 #[derive(Debug)]
 pub(super) struct Share {
     inbound_budget: Arc<InboundBudget>,
@@ -71,7 +73,7 @@ impl Share {
         Self { inbound_budget, wanted: None, held: None }
     }
 
-    /// Called when a message starts of which this much is missing.
+    /// Requests memory for a long message of which `bytes` bytes have not arrived yet.
     pub(super) fn begin(&mut self, bytes: usize) {
         // A message that is longer than the limit uses all of the space.
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.inbound_budget.bytes);
@@ -79,7 +81,8 @@ impl Share {
         self.wanted = Some(Reservation { memory, bytes, reported: false });
     }
 
-    /// Ready if the rest of the message may be read; the first time, with its length.
+    /// Waits until the rest of the message may be read. Returns the reserved size once, when the
+    /// reservation succeeds.
     pub(super) fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>> {
         let Some(wanted) = &mut self.wanted else { return Poll::Ready(None) };
         let memory = wanted.memory.poll_acquire_many(cx, wanted.bytes);
@@ -92,7 +95,7 @@ impl Share {
         Poll::Ready(bytes.and_then(|bytes| usize::try_from(bytes).ok()))
     }
 
-    /// Called when a message is complete; returns the space of a long one.
+    /// Takes the reservation of a completed message. Only long messages have one.
     pub(super) fn end(&mut self) -> Option<OwnedSemaphorePermit> {
         self.held.take()
     }

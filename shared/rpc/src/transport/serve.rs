@@ -1,6 +1,8 @@
-//! The accepting side of a connection after its greeting: reads requests, and writes what a [`Service`] answers.
+//! The server side of an established connection: reads requests, and writes the replies of a
+//! [`Service`].
 //!
-//! Nothing generic leaves this file, so tarpc's server is compiled once, here, with this crate's optimization.
+//! This file exports no generic entry point to tarpc's server, so that server is compiled once,
+//! with this crate's optimization level.
 
 use std::any::Any;
 use std::future::{Future, poll_fn};
@@ -29,18 +31,22 @@ use crate::connection::{DEADLINE_SLACK, whole_steps};
 use crate::net::Stream;
 use crate::peer::{PeerRequest, PeerResponse};
 
-/// How long a stopping node waits for the first request of a connection that it has just greeted. That request is
-/// probably on its way, and without an answer its caller could not know that nothing was done.
+/// How long a stopping node waits for the first request after a handshake.
+///
+/// That request is probably in transit, and without a reply its caller could not know that it was
+/// not executed.
 pub const FIRST_REQUEST: Duration = Duration::from_millis(250);
 
 /// Answers the requests of one connection.
 ///
-/// tarpc moves the request, the reply and the future between them several times, so all three come in boxes.
+/// tarpc moves the request, the reply and the future several times, so all three are boxed.
 pub trait Service<Req, Resp>: Sync {
-    /// The reply for a caller that waits until that time. The future is dropped if the caller cancels the request.
+    /// Answers a request whose caller waits until `until`. The future is dropped if the caller
+    /// cancels the request.
     fn answer(&self, until: Instant, request: Box<Req>) -> BoxFuture<'_, Answered<Resp>>;
 
-    /// The reply, if it needs no waiting. Then the request costs no future, timer or span.
+    /// Returns the reply if it is available without waiting, which saves the request a future, a
+    /// timer and a span.
     fn answer_at_once(&self, _request: &Req) -> Option<Box<Resp>> {
         None
     }
@@ -62,17 +68,17 @@ impl<Resp> From<Box<Resp>> for Answered<Resp> {
     }
 }
 
-/// A connection after its greeting.
+/// An accepted connection whose handshake has completed.
 pub struct Link {
-    /// Its socket.
+    /// The connection's socket.
     pub stream: Stream,
-    /// What was read after the greeting.
+    /// The bytes that were already read after the handshake.
     pub leftover: BytesMut,
     /// The format that the other side has announced.
     pub peer_format: Format,
-    /// How long it may make no progress.
+    /// How long the connection may make no progress.
     pub stall_timeouts: StallTimeouts,
-    /// Long messages wait here for memory.
+    /// The memory budget in which long messages must reserve space.
     pub inbound_budget: Option<Arc<InboundBudget>>,
 }
 
@@ -89,7 +95,7 @@ pub struct ConnectionLimits {
     pub frame_max: usize,
     /// Maximum number of requests in flight.
     pub in_flight: usize,
-    /// How long these may take after the node has begun to stop.
+    /// How long requests in flight may take after the node has begun to stop.
     pub drain: Duration,
 }
 
@@ -110,7 +116,7 @@ impl Link {
         serve(self, service, room, busy, stop).boxed()
     }
 
-    /// Serves requests of a node in the same way.
+    /// Serves the requests of another node, like `serve_client`.
     ///
     /// # Errors
     /// Same as [`Self::serve_client`].
@@ -124,7 +130,7 @@ impl Link {
     }
 }
 
-/// A service as tarpc wants it.
+/// Adapts a service to tarpc's `Serve` trait.
 struct TarpcAdapter<'a, Req, Resp>(&'a dyn Service<Req, Resp>);
 
 impl<Req: RequestName, Resp> Serve for TarpcAdapter<'_, Req, Resp> {
@@ -140,7 +146,7 @@ impl<Req: RequestName, Resp> Serve for TarpcAdapter<'_, Req, Resp> {
     }
 }
 
-/// A codec that keeps from tarpc the requests which the service answers at once.
+/// A codec that bypasses tarpc for requests that the service can answer immediately.
 struct Answering<'a, Req, Resp> {
     codec: ServerCodec<Box<Req>, Box<Resp>>,
     service: &'a dyn Service<Req, Resp>,
@@ -223,7 +229,7 @@ async fn run<Req: DeserializeOwned + RequestName, Resp: Reply>(
             biased;
             // Checked first: a client that always sends another request must not delay a stop.
             () = &mut stopped, if first_by.is_none() => break,
-            () = stopped_by(stop, first_by), if first_by.is_some() => break,
+            () = wait_for_stop(stop, first_by), if first_by.is_some() => break,
             next = requests.next() => match next {
                 Some(Ok(request)) => {
                     first_by = None;
@@ -251,8 +257,8 @@ async fn run<Req: DeserializeOwned + RequestName, Resp: Reply>(
     finish_within(room.drain, last).await
 }
 
-/// Returns once the node stops, but not before this time.
-async fn stopped_by(stop: &CancellationToken, earliest: Option<Instant>) {
+/// Waits until the node begins to stop, but at least until `earliest`.
+async fn wait_for_stop(stop: &CancellationToken, earliest: Option<Instant>) {
     stop.cancelled().await;
     tokio::time::sleep_until(earliest.unwrap_or_else(Instant::now)).await;
 }
@@ -260,13 +266,13 @@ async fn stopped_by(stop: &CancellationToken, earliest: Option<Instant>) {
 /// Waits for the last answers on a connection of a stopping node, and drops those that are late.
 ///
 /// # Errors
-/// That of `last`.
+/// Returns the error of `last`.
 pub async fn finish_within<T>(
     drain: Duration,
     last: impl Future<Output = Result<(), T>>,
 ) -> Result<(), T> {
     tokio::time::timeout(drain, last).await.unwrap_or_else(|_| {
-        // The target by which operators know this line, and which their `LOG_LEVEL` may name.
+        // Keep this log target, because operators may search for it or name it in `LOG_LEVEL`.
         tracing::warn!(
             target: "dsd::server::serve",
             "a request had no answer {drain:?} after this node began to stop"
@@ -275,7 +281,7 @@ pub async fn finish_within<T>(
     })
 }
 
-/// Ready when every request in flight was answered, or when the connection has ended.
+/// Polls until every request in flight has been answered, or the connection has ended.
 fn finish<Req, Resp, F>(
     requests: &mut Pin<&mut Requests<Wire<'_, Req, Resp>>>,
     running: &mut FuturesUnordered<F>,
@@ -307,16 +313,16 @@ fn into_io(error: ChannelError<io::Error>) -> io::Error {
     io::Error::new(source.kind(), source.to_string())
 }
 
-/// When the caller stops waiting.
+/// Returns the time at which the caller stops waiting.
 #[expect(clippy::disallowed_types, reason = "tarpc counts its deadlines on std's clock")]
 fn deadline_of(context: &tarpc::context::Context) -> Instant {
     let left = context.deadline.saturating_duration_since(std::time::Instant::now());
-    Instant::now() + time_asked_for(left)
+    Instant::now() + requested_timeout(left)
 }
 
-/// The caller's timeout, calculated from the remaining time on the wire. The time of the transfer
-/// is added back, because it must not influence a simulation run that is repeated.
-fn time_asked_for(left: Duration) -> Duration {
+/// Recovers the caller's timeout from the time left until the deadline on the wire. Rounding up
+/// removes the transfer time, which must not influence a repeated simulation run.
+fn requested_timeout(left: Duration) -> Duration {
     // Clients other than dsync's may send less than the slack.
     whole_steps(left.checked_sub(DEADLINE_SLACK).unwrap_or(left))
 }

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_time_on_the_processor_counts() {
+    fn measurement_counts_cpu_time_but_not_sleep() {
         let long = Duration::from_millis(100);
         assert!(measure_cpu_time(|| std::thread::park_timeout(long)).1 < long / 2);
         let end = cpu_time() + long;

@@ -123,8 +123,8 @@ impl From<KeyRequest> for CacheRequest {
 }
 
 impl KeyRequest {
-    /// The same request in the first format, if it can be said there.
-    pub(crate) fn in_first_format(&self) -> Option<CacheRequest> {
+    /// Converts the request to its equivalent in the first format, if that format can express it.
+    pub(crate) fn to_first_format(&self) -> Option<CacheRequest> {
         Some(match self {
             Self::Get { keys, max_stale_ms } => CacheRequest::Get {
                 keys: keys.iter().map(LongKey::as_name).collect::<Option<_>>()?,
@@ -176,7 +176,8 @@ impl KeyRequest {
 }
 
 impl CacheRequest {
-    /// The same as a [`KeyRequest`], if there is one with the same reply.
+    /// Converts the request to a [`KeyRequest`] that has the same reply, or returns it unchanged if
+    /// there is none.
     #[must_use]
     #[doc(hidden)]
     pub fn widened(self) -> Self {

@@ -9,7 +9,7 @@ use crate::cache::Selector;
 use crate::net::TcpNetwork;
 
 #[tokio::test]
-async fn an_unanswered_last_attempt_keeps_the_progress_of_an_earlier_one() {
+async fn final_timeout_keeps_the_error_cause_of_an_earlier_attempt() {
     let config =
         ClientConfig { endpoints: Vec::new(), connect_timeout: DAY, name: "test".to_owned() };
     let client = Client::new(config, Arc::new(TcpNetwork));
@@ -24,6 +24,6 @@ async fn an_unanswered_last_attempt_keeps_the_progress_of_an_earlier_one() {
         fields: ReplyFields::default(),
     };
     call.classify::<CacheRequest>(&link, answer);
-    call.no_reply(&link, &CallError::TimedOut(LAST_ATTEMPT));
+    call.record_missing_reply(&link, &CallError::TimedOut(ATTEMPT_TIME_MIN));
     assert_eq!(call.give_up().cause(), Some(&progress));
 }
