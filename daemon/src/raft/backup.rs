@@ -35,16 +35,16 @@ mod transfer_slots;
 /// Size of a piece in the log: below the maximum size of a command.
 static LOG_PIECE: TunableLimit = TunableLimit::new("raft: piece of a restore", 1_024, 96 * 1024);
 /// Timeout for a quorum to confirm the leader, however long the backup itself may take.
-const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
+const CONFIRM_LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A piece of a backup from a client.
 #[derive(Debug)]
 pub struct Upload {
-    /// Chosen by the client.
+    /// The id of the transfer, chosen by the client.
     pub id: u64,
-    /// Position of the piece.
+    /// Byte offset of this piece within the backup.
     pub offset: u64,
-    /// The piece.
+    /// The bytes of this piece.
     pub data: Vec<u8>,
     /// True for the last piece.
     pub done: bool,
@@ -57,7 +57,7 @@ pub struct Transfers {
     into: TransferSlots<Chunks>,
 }
 
-fn not_done(error: &ProposeError) -> CausedFault {
+fn proposal_error(error: &ProposeError) -> CausedFault {
     match error {
         ProposeError::Refused(why) => CausedFault::new(Code::InvalidArgument, why.clone()),
         ProposeError::NotLeader
@@ -67,7 +67,8 @@ fn not_done(error: &ProposeError) -> CausedFault {
     }
 }
 
-/// The last piece was not accepted yet, so the state is unchanged.
+/// Returns the error for a restore that failed before its last piece was accepted, which leaves the
+/// state unchanged.
 fn interrupted(why: &str) -> CausedFault {
     CausedFault::outage(Cause::RestoreInterrupted).detail(why).hint("run the command again")
 }
@@ -83,8 +84,9 @@ fn interrupted_by(error: &ProposeError) -> CausedFault {
     }
 }
 
-/// The last piece may have replaced the state, although there was no answer.
-fn in_doubt(error: &ProposeError) -> CausedFault {
+/// Converts an error from proposing the last piece. If the outcome is unknown, the message says
+/// that the state may have been replaced.
+fn last_piece_error(error: &ProposeError) -> CausedFault {
     match error {
         ProposeError::NotLeader | ProposeError::Stopped(_) => {
             let text =
@@ -93,7 +95,7 @@ fn in_doubt(error: &ProposeError) -> CausedFault {
                 .hint("check the state; it is safe to restore again")
         }
         ProposeError::NotAppended => interrupted_by(error),
-        ProposeError::Refused(_) | ProposeError::NoQuorum(_) => not_done(error),
+        ProposeError::Refused(_) | ProposeError::NoQuorum(_) => proposal_error(error),
     }
 }
 
@@ -125,7 +127,7 @@ impl Transfers {
             .hint("run the command again")
         })?;
         let reply = engine.run_blocking(move || taken.read_piece(id, offset)).await;
-        let reply = reply.map_err(|error| failed(&error))??;
+        let reply = reply.map_err(|error| internal_error(&error))??;
         if let AdminReply::Snapshot { total, data, .. } = &reply
             && offset + u64::try_from(data.len()).unwrap_or(0) >= *total
         {
@@ -152,7 +154,7 @@ impl Transfers {
         let written = self.write_piece(engine, role, upload, within).await;
         written.map_err(|fault| {
             drop(self.into.end(id));
-            // The pieces before it are gone, so it is useless to repeat this one.
+            // The earlier pieces were just discarded, so only the first piece can be retried.
             CausedFault { retryable: fault.retryable && is_first, ..fault }
         })
     }
@@ -172,17 +174,17 @@ impl Transfers {
             if engine.has_unfinished_restore() {
                 // Drop the pieces of an interrupted restore. Otherwise they would stay in memory in
                 // addition to this whole backup.
-                before_the_end(until, engine.restore(Piece::default())).await?;
+                await_preparatory_write(until, engine.restore(Piece::default())).await?;
             }
             slot.begin(Chunks::default());
         }
         let bytes = self.collect(upload)?;
-        engine.check_room_for(bytes)?;
+        engine.check_disks_for_restore(bytes)?;
         make_room(engine, bytes, until).await?;
         let whole = if done { self.into.end(id) } else { None };
         let Some((_place, whole)) = whole else { return Ok("taken".to_owned()) };
         let opened = engine.run_blocking(move || open(whole, role)).await;
-        let (header, state) = opened.map_err(|error| failed(&error))??;
+        let (header, state) = opened.map_err(|error| internal_error(&error))??;
         let end = state.pieces.last_bytes();
         make_room(engine, memory_needed_for(end, state.pieces.len()), until).await?;
         let count = replicate(engine, state, until).await?;
@@ -191,7 +193,7 @@ impl Transfers {
         Ok(text)
     }
 
-    /// Adds a piece; returns the size of all so far.
+    /// Adds a piece to its upload, and returns the number of bytes received so far.
     fn collect(&self, upload: Upload) -> Result<u64, CausedFault> {
         let size = |pieces: &Chunks| u64::try_from(pieces.len()).unwrap_or(u64::MAX);
         let added = self.into.with(upload.id, |pieces| {
@@ -212,30 +214,33 @@ impl Transfers {
 /// # Errors
 /// `LimitReached`.
 pub(super) fn check_restore(engine: &Core, backup: &RestoreCheck) -> Result<(), CausedFault> {
-    engine.check_room_for(backup.bytes)?;
+    engine.check_disks_for_restore(backup.bytes)?;
     let before_checksum = backup.end.split_last_chunk::<8>().map(|(rest, _)| rest);
     let end = before_checksum.and_then(<[u8]>::last_chunk).copied();
-    // Without a trailer, the file may be truncated. The upload tells that from a lack of memory.
+    // A file without a memory trailer may be truncated. Assume only its own size here, so that the
+    // upload reports the damage instead of a lack of memory.
     engine.check_memory_for_restore(memory_needed_for(end, 0).max(backup.bytes))
 }
 
-/// Makes sure that `bytes` fit in memory alongside the current state, whose history yields to them.
+/// Ensures that `bytes` fit in memory alongside the current state, trimming that state's history if
+/// necessary.
 async fn make_room(engine: &Core, bytes: u64, until: Instant) -> Result<(), CausedFault> {
     engine.check_memory_for_restore(bytes)?;
-    before_the_end(until, engine.free_memory_for_restore(bytes)).await
+    await_preparatory_write(until, engine.free_memory_for_restore(bytes)).await
 }
 
-/// Sends a state through the log; the last piece replaces that of all nodes. Returns how many
-/// locks, jobs or keys came back.
+/// Replicates `state` through the log in pieces; the last piece replaces the state on all nodes.
+/// Returns the number of restored locks, jobs or keys.
 async fn replicate(engine: &Core, mut state: State, until: Instant) -> Result<u64, CausedFault> {
-    if !engine.tells_format() {
-        // The origin comes with it. Without that, a new cluster may take the backup for its own.
-        before_the_end(until, engine.set_format(engine.format())).await?;
+    if !engine.is_format_logged() {
+        // The format entry also carries the cluster's origin. Without an origin, a new cluster
+        // could mistake the backup for one of its own.
+        await_preparatory_write(until, engine.set_format(engine.format())).await?;
     }
     let id = restore_id(wall_ms(), rand::random());
     let mut offset = 0;
     loop {
-        // The pieces fill up the disks.
+        // Check before each piece, because the pieces themselves use disk space.
         engine.check_disks()?;
         let data = state.pieces.take(LOG_PIECE.get());
         let next = offset + u64::try_from(data.len()).unwrap_or(0);
@@ -245,15 +250,16 @@ async fn replicate(engine: &Core, mut state: State, until: Instant) -> Result<u6
             return tokio::time::timeout_at(until, engine.restore(piece))
                 .await
                 .map_err(|_| CausedFault::unknown("the restore did not finish in time"))?
-                .map_err(|error| in_doubt(&error));
+                .map_err(|error| last_piece_error(&error));
         }
-        before_the_end(until, engine.restore(piece)).await?;
+        await_preparatory_write(until, engine.restore(piece)).await?;
         offset = next;
     }
 }
 
-/// Waits for an entry that restores nothing yet.
-async fn before_the_end<T>(
+/// Waits for a log write that precedes the last piece of a restore. A failure here means that
+/// nothing was restored.
+async fn await_preparatory_write<T>(
     until: Instant,
     written: impl Future<Output = Result<T, ProposeError>>,
 ) -> Result<T, CausedFault> {
@@ -278,25 +284,25 @@ async fn take(
     slot: TransferSlot<Arc<EncodedBackup>>,
     within: Duration,
 ) -> Result<AdminReply, CausedFault> {
-    engine.catch_up(within.min(CONFIRMED_WITHIN)).await.map_err(|e| not_done(&e))?;
+    engine.catch_up(within.min(CONFIRM_LEADER_TIMEOUT)).await.map_err(|e| proposal_error(&e))?;
     // An untrimmed backup is better than none, for example if the disks are full.
     drop(tokio::time::timeout(within / 4, engine.free_memory_for_backup()).await);
     let (index, t_ms, state) = engine.backup();
     let backup = with_header_and_checksum(&Header { format: FORMAT, role, index, t_ms }, state);
     let core = engine.clone();
-    // Encoding a large state takes long, so it must block neither the state nor the runtime. The
-    // slot stays taken until that ends, even if the client has gone.
+    // Encoding a large state is slow, so it must block neither the state machine nor the runtime.
+    // The slot stays reserved until encoding ends, even if the client has disconnected.
     let encode = move || {
         let taken = EncodedBackup::new(&core, backup)?;
         Ok::<_, CausedFault>((taken.read_piece(slot.id(), 0)?, slot, taken))
     };
     let (first, slot, taken) =
-        engine.run_blocking(encode).await.map_err(|error| failed(&error))??;
+        engine.run_blocking(encode).await.map_err(|error| internal_error(&error))??;
     begin_download(slot, taken);
     Ok(first)
 }
 
-fn failed(error: &std::io::Error) -> CausedFault {
+fn internal_error(error: &std::io::Error) -> CausedFault {
     CausedFault::new(Code::Internal, format!("backup: {error}"))
 }
 
@@ -319,7 +325,8 @@ fn open(mut whole: Chunks, role: Role) -> Result<(Header, State), CausedFault> {
     while head.len() < HEADER_MAX && whole.len() > 0 {
         head.extend(whole.take(HEADER_MAX - head.len()));
     }
-    // If it is not a backup at all, this error is more helpful.
+    // Parse the header before reporting a checksum mismatch, because its error is more helpful if
+    // the file is not a backup at all.
     let (header, rest) = Header::read(&head).map_err(|why| bad(&why))?;
     if !is_whole {
         return Err(bad("its checksum does not match: it is damaged or truncated"));
@@ -353,43 +360,43 @@ mod tests {
         encode::to_vec(&with_header_and_checksum(&header, encode::encode_later(*b"state"))).unwrap()
     }
 
-    /// As it arrives, in pieces of that size.
-    fn pieces(of: &[u8], size: usize) -> Chunks {
+    /// Splits a backup into pieces of `size` bytes, as an upload does.
+    fn split_into_pieces(of: &[u8], size: usize) -> Chunks {
         let mut pieces = Chunks::default();
         of.chunks(size).for_each(|piece| pieces.push(Bytes::copy_from_slice(piece)));
         pieces
     }
 
     #[test]
-    fn a_backup_opens_and_every_damage_is_refused() {
+    fn intact_backup_opens_and_damaged_backup_is_refused() {
         let good = sample();
         for size in [1, 3, 1_000] {
-            let (header, state) = open(pieces(&good, size), Role::Lock).unwrap();
+            let (header, state) = open(split_into_pieces(&good, size), Role::Lock).unwrap();
             assert_eq!((header.index, state.checksum), (9, xxh3_64(b"state")));
             assert_eq!(state.pieces.joined(), b"state");
         }
-        let refused = open(pieces(&good, 9), Role::Queue).unwrap_err();
+        let refused = open(split_into_pieces(&good, 9), Role::Queue).unwrap_err();
         assert!(refused.message.contains("lock nodes"), "{refused}");
         for at in 0..good.len() {
             let mut bad = good.clone();
             bad[at] ^= 1;
-            assert!(open(pieces(&bad, 9), Role::Lock).is_err(), "flipped byte {at}");
-            assert!(open(pieces(&good[..at], 9), Role::Lock).is_err(), "cut at {at}");
+            assert!(open(split_into_pieces(&bad, 9), Role::Lock).is_err(), "flipped byte {at}");
+            assert!(open(split_into_pieces(&good[..at], 9), Role::Lock).is_err(), "cut at {at}");
         }
     }
 
     #[test]
-    fn a_backup_tells_the_memory_of_its_state_unless_an_earlier_version_took_it() {
+    fn memory_need_comes_from_the_trailer_or_is_estimated_from_the_size() {
         let state = || encode::encode_later([7_u8; 30]);
         let of = |state| {
-            let state = pieces(&encode::to_vec(&state).unwrap(), 7);
+            let state = split_into_pieces(&encode::to_vec(&state).unwrap(), 7);
             memory_needed_for(state.last_bytes(), state.len())
         };
         assert_eq!([of(with_memory_trailer(state(), 900)), of(state())], [900, 120]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_backup_of_one_piece_is_not_on_its_way_any_more() {
+    async fn single_piece_backup_releases_its_transfer_slot() {
         let out = TransferSlots::default();
         let slots = u64::try_from(SLOTS).unwrap();
         for id in 0..=slots {
@@ -405,7 +412,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn pieces_must_follow_each_other() {
+    async fn out_of_order_upload_pieces_are_refused() {
         let transfers = Transfers::default();
         let piece = |offset| Upload { id: 7, offset, data: vec![1, 2, 3], done: false };
         let refused = transfers.collect(piece(0)).unwrap_err();

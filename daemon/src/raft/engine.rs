@@ -1,5 +1,5 @@
-//! The Raft engine of a machine: proposes commands, executes linearizable reads, and reports its
-//! state.
+//! The Raft engine for a state machine. It proposes commands, runs linearizable reads, and reports
+//! its status.
 
 use std::io;
 use std::ops::Deref;
@@ -67,7 +67,7 @@ impl<M: Machine> std::fmt::Debug for Engine<M> {
     }
 }
 
-/// What an engine can do without its machine.
+/// Exposes the operations that do not depend on the type of the state machine.
 impl<M: Machine> Deref for Engine<M> {
     type Target = Core;
 
@@ -80,7 +80,7 @@ impl<M: Machine> Engine<M> {
     /// Starts the engine with the data on disk. It takes part in Raft once the cluster is formed.
     ///
     /// # Errors
-    /// The log or the latest snapshot cannot be read; the text has the file.
+    /// Fails if the log or the latest snapshot cannot be read. The message names the file.
     pub async fn open(
         machine: M,
         log: LogStore,
@@ -118,11 +118,12 @@ impl<M: Machine> Engine<M> {
         }
     }
 
-    /// Accesses the state after all proposals that were answered before the call.
+    /// Runs a linearizable read: `look` sees the effects of all proposals that were answered before
+    /// this call.
     ///
     /// # Errors
-    /// [`ProposeError::NotLeader`] here, [`ProposeError::NoQuorum`] without an acknowledgement within
-    /// `timeout`.
+    /// [`ProposeError::NotLeader`] if this node is not the leader; [`ProposeError::NoQuorum`] if no
+    /// quorum confirms its leadership within `timeout`.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -146,9 +147,9 @@ impl<M: Machine> Engine<M> {
     pub async fn propose(&self, command: &M::Command) -> Result<M::Response, ProposeError> {
         match self.core.write(encode(Kind::Command, command)?).await? {
             Response::Command(response) => {
-                response.downcast().map(|response| *response).map_err(|_| core::other_answer())
+                response.downcast().map(|response| *response).map_err(|_| core::unexpected_response())
             }
-            Response::Restore(_) | Response::Noted => Err(core::other_answer()),
+            Response::Restore(_) | Response::Noted => Err(core::unexpected_response()),
         }
     }
 }

@@ -34,9 +34,9 @@ use super::types::RaftNode;
 use crate::cluster::discovery::Discovery;
 
 /// Timeout for closing the log during a stop.
-const CLOSED_WITHIN: Duration = Duration::from_secs(3);
+const LOG_CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The group that replicates a machine.
+/// The Raft group that replicates one role's state machine.
 pub struct RaftGroup {
     engine: Core,
     members: Arc<Members>,
@@ -44,13 +44,13 @@ pub struct RaftGroup {
     backups: Transfers,
     leadership: watch::Receiver<Leadership>,
     role: Role,
-    /// An entry without effect.
+    /// The encoded no-op command, which probes write to the log.
     noop: Result<Vec<u8>, ProposeError>,
 }
 
 impl RaftGroup {
-    /// `seed` is used for the id of a cluster that this node forms; `noop` is the command of a
-    /// probe.
+    /// Creates the group. `seed` determines the cluster id if this node forms the cluster, and
+    /// `noop` is the command that probes write to the log.
     pub fn new<M: Machine>(
         engine: &Engine<M>,
         identity: &Arc<Mutex<Identity>>,
@@ -105,8 +105,8 @@ impl RaftGroup {
 
     /// Returns whether this node has applied the entries that it missed while down or partitioned.
     pub fn has_caught_up(&self) -> bool {
-        let (_, applied) = self.engine.covered();
-        self.leads() || applied >= self.engine.transport().owed()
+        let (_, applied) = self.engine.snapshot_and_applied_index();
+        self.leads() || applied >= self.engine.transport().catch_up_index()
     }
 
     /// Returns a receiver that watches the id of this node's cluster.
@@ -124,7 +124,7 @@ impl RaftGroup {
         self.members.voters()
     }
 
-    /// True once the log contains a membership.
+    /// Returns true once the log contains a membership.
     pub async fn initialized(&self) -> bool {
         self.members.initialized().await
     }
@@ -135,12 +135,12 @@ impl RaftGroup {
     }
 
     /// Exchanges log positions and rosters with the peers, then advances cluster formation and
-    /// membership changes. Called after each round of greetings.
+    /// membership changes. Called after each discovery round.
     pub async fn step(&self, me: &Hello, peers: &[PeerAnswer]) {
         let formats = peers
             .iter()
             .filter_map(|peer| Some((peer.hello.as_ref().ok()?.node.to_string(), peer.format)));
-        self.engine.stand_before_all(&formats.collect()).await;
+        self.engine.report_position_to_all(&formats.collect()).await;
         self.engine.compare_all_rosters(peers).await;
         self.members.step(me, peers).await;
     }
@@ -325,8 +325,9 @@ impl RaftGroup {
             // The successor may need the vote of this node, which takes two syncs.
             let allowance = self.engine.extra_commit_timeout().min(WRITE_TIMEOUT);
             self.members.hand_over(within + allowance).await;
-            // Once its server stops, it cannot learn what became of the entries that callers wait for.
-            let last = self.engine.extents().0.index;
+            // Wait for the remaining entries to be applied. Once the server stops, this node can no
+            // longer learn the outcome of proposals that callers are waiting for.
+            let last = self.engine.log_positions().0.index;
             let mut applied = self.engine.applied();
             let settled = applied.wait_for(|state| state.last.is_some_and(|id| id.index() >= last));
             drop(tokio::time::timeout(within / 2, settled).await);
@@ -335,11 +336,12 @@ impl RaftGroup {
 
     /// Stops the engine.
     ///
-    /// Returns when the log is closed: its last record shows the next start that it is complete.
+    /// Waits for the log to be closed, because its final record tells the next startup that the log
+    /// is complete.
     pub async fn shutdown(&self) {
-        self.engine.learn();
+        self.engine.record_follower_positions();
         self.engine.shutdown().await;
-        if tokio::time::timeout(CLOSED_WITHIN, self.engine.log().closed()).await.is_err() {
+        if tokio::time::timeout(LOG_CLOSE_TIMEOUT, self.engine.log().closed()).await.is_err() {
             tracing::warn!("the log was not closed in time");
         }
         self.engine.report_final_position().await;

@@ -29,10 +29,12 @@ mod replace;
 pub use self::changes::Wanted;
 use self::replace::PendingVoter;
 
-/// A node without peers listens for this time before it founds a cluster: a leader calls a missing member twice a second.
-const LISTENING: Duration = Duration::from_secs(1);
-/// After such a call, it waits this long for the next one.
-const MISSED: Duration = Duration::from_secs(10);
+/// How long a node without peers waits before forming a cluster, in case it belongs to an existing
+/// one. A leader calls a missing member twice a second.
+const STARTUP_LISTEN_TIME: Duration = Duration::from_secs(1);
+/// A node does not form a cluster for this long after an existing cluster has called a member with
+/// its name.
+const EXISTING_CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
 /// A voter that answered this recently is alive, and cannot be replaced.
 const ALIVE: Duration = Duration::from_secs(3);
 /// A voter that lacks more entries than this cannot become the leader soon.
@@ -47,18 +49,20 @@ pub struct Members {
     seed: u64,
     /// The encoded no-op command.
     noop: Result<Vec<u8>, ProposeError>,
-    said: Mutex<String>,
+    waiting_reason: Mutex<String>,
     /// Locked during a membership change: there is only one at a time.
     changing: Arc<tokio::sync::Mutex<()>>,
-    /// Locked while the request of an operator is checked and written, so that the next one is checked against it.
-    asking: tokio::sync::Mutex<()>,
-    /// Locked by the task that carries such requests out.
-    driving: Arc<tokio::sync::Mutex<()>>,
-    taken_in: PendingVoter,
+    /// Held while an operator's request is validated and written, so that the next request is
+    /// validated against the result.
+    request_lock: tokio::sync::Mutex<()>,
+    /// Held by the background task that carries out the operators' requests.
+    driver_lock: Arc<tokio::sync::Mutex<()>>,
+    pending_voter: PendingVoter,
 }
 
 impl Members {
-    /// `seed` is used for the id of a cluster that this node forms.
+    /// Creates the membership manager. `seed` determines the cluster id if this node forms the
+    /// cluster.
     pub fn new(
         engine: Core,
         identity: Arc<Mutex<Identity>>,
@@ -66,16 +70,16 @@ impl Members {
         seed: u64,
         noop: Result<Vec<u8>, ProposeError>,
     ) -> Self {
-        let said = Mutex::new(String::new());
+        let waiting_reason = Mutex::new(String::new());
         let changing = Arc::default();
-        let (asking, driving, taken_in) = <_>::default();
-        Self { engine, identity, role, seed, noop, said, changing, asking, driving, taken_in }
+        let (request_lock, driver_lock, pending_voter) = <_>::default();
+        Self { engine, identity, role, seed, noop, waiting_reason, changing, request_lock, driver_lock, pending_voter }
     }
 
-    /// True once the log contains a membership.
+    /// Returns true once the log contains a membership.
     pub async fn initialized(&self) -> bool {
-        // Check the log first: greetings need this result, and openraft does not answer while it
-        // waits for the disk.
+        // Check the log first, because discovery needs this result, and openraft does not answer
+        // while it waits for the disk.
         let log = self.engine.log().status();
         log.last.is_some()
             || log.vote.is_some_and(|vote| vote.leader_id().term > 0)
@@ -83,53 +87,54 @@ impl Members {
             || self.engine.raft().is_initialized().await.unwrap_or(false)
     }
 
-    /// Why this node is not a member yet; empty if it is.
+    /// Returns why this node is not a member yet, or an empty string if it is.
     pub fn waiting_for(&self) -> String {
-        // The log may have come since the last round of greetings.
-        if self.voters().is_empty() { self.said.lock().clone() } else { String::new() }
+        // The node may have received a membership since the last discovery round.
+        if self.voters().is_empty() { self.waiting_reason.lock().clone() } else { String::new() }
     }
 
-    /// Logs a state once per change.
-    fn say(&self, text: String) {
-        let mut said = self.said.lock();
-        if *said != text {
+    /// Records what this node is waiting for, and logs it if it has changed.
+    fn set_waiting_reason(&self, text: String) {
+        let mut waiting_reason = self.waiting_reason.lock();
+        if *waiting_reason != text {
             if !text.is_empty() {
                 tracing::info!("{text}");
             }
-            *said = text;
+            *waiting_reason = text;
         }
     }
 
-    /// Called after each round of greetings.
+    /// Advances cluster formation or, once the cluster is formed, membership changes. Called after
+    /// each discovery round.
     pub async fn step(self: &Arc<Self>, me: &Hello, peers: &[PeerAnswer]) {
         if self.initialized().await {
-            self.say(String::new());
+            self.set_waiting_reason(String::new());
             self.repair(me, peers);
-            self.go_on();
+            self.drive_pending_change();
             return;
         }
         match formation::decide(me, peers) {
-            Decision::Wait(why) => self.say(why),
-            Decision::LeaveTo(first) => self.say(format!("{first} forms the cluster")),
+            Decision::Wait(why) => self.set_waiting_reason(why),
+            Decision::LeaveTo(first) => self.set_waiting_reason(format!("{first} forms the cluster")),
             Decision::Join(member) => {
                 let text = join_text(me, peers, &member, self.identity.lock().dir());
-                self.say(text);
+                self.set_waiting_reason(text);
             }
-            Decision::Initialize if self.engine.transport().is_missed(MISSED) => {
-                self.say(format!(
+            Decision::Initialize if self.engine.transport().was_other_instance_called(EXISTING_CLUSTER_TIMEOUT) => {
+                self.set_waiting_reason(format!(
                     "an existing cluster has a member called {}: not forming a second cluster",
                     me.node
                 ));
             }
-            Decision::Initialize if peers.is_empty() && self.engine.uptime() < LISTENING => {
-                self.say(
+            Decision::Initialize if peers.is_empty() && self.engine.uptime() < STARTUP_LISTEN_TIME => {
+                self.set_waiting_reason(
                     "this node has no JOIN and no peers: waiting in case an existing cluster contacts it"
                         .to_owned(),
                 );
             }
             Decision::Initialize => {
                 if let Err(why) = self.initialize(me, peers).await {
-                    self.say(why);
+                    self.set_waiting_reason(why);
                 }
             }
         }
@@ -164,7 +169,7 @@ impl Members {
         stored.map_err(|error| format!("cannot write the cluster's id to DATA_DIR: {error}"))?;
         self.engine.transport().set_cluster(cluster);
         log_cluster_formation(me, cluster, &members, self.identity.lock().dir());
-        self.say(String::new());
+        self.set_waiting_reason(String::new());
         // NotAllowed means that the cluster is already formed, which is fine.
         if let Err(error) = self.engine.raft().initialize(members).await {
             tracing::info!(%error, "another node has formed the cluster meanwhile");
@@ -172,10 +177,10 @@ impl Members {
         Ok(cluster)
     }
 
-    /// For the leader of a new cluster: writes the format of the cluster to the log, for nodes that
-    /// do not read it from the cluster's id.
-    fn tell_format(&self, turn: OwnedMutexGuard<()>) {
-        if self.engine.tells_format() {
+    /// Writes the cluster's format to the log if it is not there yet, for nodes that do not read
+    /// the format from the cluster id. Called on the leader.
+    fn write_format_to_log(&self, turn: OwnedMutexGuard<()>) {
+        if self.engine.is_format_logged() {
             return;
         }
         let engine = self.engine.clone();
@@ -193,21 +198,21 @@ impl Members {
         contact.and_then(|c| c.last_success).is_some_and(|at| at.elapsed() < ALIVE)
     }
 
-    /// Names of the voters and learners.
+    /// Returns the names of the voters and learners.
     pub fn names(&self) -> impl Iterator<Item = String> {
         let membership = self.engine.metrics().membership_config;
         let names: Vec<_> = membership.membership().nodes().map(|(_, n)| n.node.clone()).collect();
         names.into_iter()
     }
 
-    /// Voters and learners by name, with their addresses in the log.
+    /// Returns the voters and learners by name, with their addresses in the log.
     pub fn addresses(&self) -> VecMap<String, String> {
         let membership = self.engine.metrics().membership_config;
         let members = membership.membership().nodes();
         members.map(|(_, member)| (member.node.clone(), member.address.clone())).collect()
     }
 
-    /// Members in the log, by raft id.
+    /// Returns the members in the log, by raft id.
     pub fn members(&self) -> formation::Members {
         let membership = self.engine.metrics().membership_config;
         let membership = membership.membership();
@@ -218,7 +223,7 @@ impl Members {
         }
     }
 
-    /// Voters by raft id.
+    /// Returns the voters by raft id.
     pub fn voters(&self) -> VecMap<RaftId, RaftNode> {
         let membership = self.engine.metrics().membership_config;
         let membership = membership.membership();
@@ -228,7 +233,7 @@ impl Members {
             .collect()
     }
 
-    /// The voter with that name.
+    /// Returns the raft id of the voter named `node`.
     fn voter(&self, node: &str) -> Result<RaftId, CausedFault> {
         let voters = self.voters();
         voters.iter().find(|(_, n)| n.node == node).map(|(id, _)| *id).ok_or_else(|| {
@@ -242,7 +247,7 @@ impl Members {
         })
     }
 
-    /// Transfers leadership to that voter.
+    /// Transfers leadership to the voter named `node`.
     ///
     /// # Errors
     /// `NotFound`: no such voter; `Unavailable`: it did not become the leader in time.
@@ -337,7 +342,7 @@ impl Members {
     /// until there is a new leader.
     fn can_take_over(&self, to: RaftId, node: &str) -> Result<(), CausedFault> {
         let Some(behind) = self.entries_behind(to) else { return Ok(()) };
-        if !self.answers(to) {
+        if !self.is_responsive(to) {
             return Err(CausedFault::unavailable(format!(
                 "{node} does not answer; nothing was changed"
             ))
@@ -350,13 +355,13 @@ impl Members {
         Ok(())
     }
 
-    /// Transfers leadership to the live voter with the longest log. Stops waiting if that one no
-    /// longer answers, because all nodes may be stopping together.
+    /// Transfers leadership to the live voter with the longest log. Gives up if that voter stops
+    /// answering, because all nodes may be shutting down together.
     pub async fn hand_over(&self, within: Duration) {
         let Some((to, node)) = self.successor() else { return };
         let told = tokio::select! {
             told = self.transfer_leadership_and_wait(to, &node, within) => told,
-            () = self.falls_silent(to) => Err(CausedFault::unavailable(format!(
+            () = self.wait_until_unresponsive(to) => Err(CausedFault::unavailable(format!(
                 "{node} no longer answers"))),
         };
         match told {
@@ -365,21 +370,21 @@ impl Members {
         }
     }
 
-    /// The live voter with the longest log, except this node.
+    /// Returns the live voter with the longest log, except this node.
     fn successor(&self) -> Option<(RaftId, String)> {
         let metrics = self.engine.metrics();
         let me = self.engine.transport().raft_id();
         let voters = self.voters();
         let best = metrics.replication.iter().flatten().filter(|(id, at)| {
-            **id != me && voters.contains_key(id) && at.is_some() && self.answers(**id)
+            **id != me && voters.contains_key(id) && at.is_some() && self.is_responsive(**id)
         });
         let best = best.max_by_key(|(_, at)| at.as_ref().map(openraft::LogId::index));
         let (id, _) = best?;
         Some((*id, voters.get(id)?.node.clone()))
     }
 
-    /// True if the last call to the voter succeeded recently.
-    fn answers(&self, id: RaftId) -> bool {
+    /// Returns whether the last call to the voter succeeded recently.
+    fn is_responsive(&self, id: RaftId) -> bool {
         self.is_alive(id) && !self.failed_last(id)
     }
 
@@ -388,8 +393,8 @@ impl Members {
         contact.is_some_and(|contact| contact.failed_last())
     }
 
-    /// Returns when a call to that voter has failed without a later success.
-    async fn falls_silent(&self, id: RaftId) {
+    /// Waits until the most recent call to voter `id` has failed.
+    async fn wait_until_unresponsive(&self, id: RaftId) {
         while !self.failed_last(id) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

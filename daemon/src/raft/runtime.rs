@@ -23,7 +23,7 @@ pub fn seed_this_thread(seed: u64) {
     SEEDED.set(Some(SmallRng::seed_from_u64(seed)));
 }
 
-/// tokio's runtime in the form that openraft needs.
+/// Adapts tokio's runtime to openraft's runtime trait.
 #[derive(Debug)]
 pub struct Runtime(Inner);
 
@@ -45,7 +45,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        // Boxed, all tasks with one type of result are compiled once.
+        // Box the future, so that the task code is compiled once per output type.
         Inner::spawn(future.boxed())
     }
 

@@ -68,9 +68,9 @@ impl fmt::Debug for Proposal {
 /// A member in openraft's format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftNode {
-    /// NODE_ID.
+    /// The member's NODE_ID.
     pub node: String,
-    /// `host:port`.
+    /// The member's address, as `host:port`.
     pub address: String,
 }
 
@@ -86,7 +86,7 @@ pub enum Unusable {
     /// A vote without a candidate.
     #[error("a vote of term {term} names no candidate")]
     VoteForNobody {
-        /// Its term.
+        /// The term of the vote.
         term: u64,
     },
     /// A membership with an empty set of voters, or a voter without an address.
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_survive_the_way_to_openraft_and_back() {
+    fn entries_round_trip_through_openraft_types() {
         let payloads = [
             peer::Payload::Blank,
             peer::Payload::Normal { t_ms: 7, nonce: 8, data: Bytes::from_static(b"abc") },
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn votes_survive_the_way_to_openraft_and_back() {
+    fn votes_round_trip_through_openraft_types() {
         for committed in [false, true] {
             let vote = peer::Vote { term: 9, node: Some(4), committed };
             assert_eq!(vote_to_peer(&vote_from_peer(&vote).unwrap()), vote);

@@ -9,7 +9,7 @@ use dsync_core::limits::memory::Usage;
 use dsync_core::protocol::error::CausedFault;
 use xxhash_rust::xxh3::Xxh3Default;
 
-use super::failed;
+use super::internal_error;
 use super::transfer_slots::SLOTS;
 use crate::raft::engine::Core;
 use crate::raft::state::encode::{self, Encode, FnWriter};
@@ -33,8 +33,7 @@ pub(crate) fn with_memory_trailer(state: Encode, memory: u64) -> Encode {
 }
 
 /// Returns the memory needed by the state in a backup, given its last bytes. Without a trailer,
-/// assumes four times the
-/// encoded size, because the state may consist of small records.
+/// assumes four times the encoded size, because the state may consist of small records.
 pub(super) fn memory_needed_for(end: Option<[u8; 16]>, length: usize) -> u64 {
     let recorded =
         end.as_ref().and_then(|end| end.strip_prefix(&MEMORY_TRAILER_MAGIC)?.try_into().ok());
@@ -82,13 +81,13 @@ impl EncodedBackup {
         if let Ok(Ok(written)) = engine.write_backup_file(&backup) {
             return Ok(Self::OnDisk(written));
         }
-        if !fits_in_memory(engine.memory(), &backup.state).map_err(|error| failed(&error))? {
+        if !fits_in_memory(engine.memory(), &backup.state).map_err(|error| internal_error(&error))? {
             let text = "the leader has neither enough disk space nor enough memory for a backup";
             return Err(CausedFault::new(Code::LimitReached, text).hint(
                 "free space on the disk of its DATA_DIR, or stop a node and use `--from DATA_DIR`",
             ));
         }
-        encode::to_vec(&backup.state).map(Self::InMemory).map_err(|error| failed(&error))
+        encode::to_vec(&backup.state).map(Self::InMemory).map_err(|error| internal_error(&error))
     }
 
     fn len(&self) -> u64 {
@@ -111,7 +110,7 @@ impl EncodedBackup {
         let length = usize::try_from(left).map_or(PIECE, |left| left.min(PIECE));
         let data = match self {
             Self::OnDisk(file) => {
-                file.read(offset, length).map_err(|error| failed(&error.into()))?
+                file.read(offset, length).map_err(|error| internal_error(&error.into()))?
             }
             Self::InMemory(bytes) => {
                 let start = usize::try_from(offset).map_err(|_| past_end())?;
@@ -127,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_backup_in_memory_leaves_room_for_one_beside_it() {
+    fn in_memory_backup_requires_room_for_a_second_backup() {
         let memory = Usage { used: 400, own: 800, limit: 800 };
         let of = |bytes: usize| {
             fits_in_memory(memory, &encode::encode_later(vec![7_u8; bytes])).unwrap()

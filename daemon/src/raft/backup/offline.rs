@@ -36,7 +36,8 @@ impl fmt::Debug for EmptyMachine {
     }
 }
 
-/// The state in a data directory as a backup, with its owner. The directory is not changed.
+/// Creates a backup from a data directory without changing the directory. Returns the directory's
+/// owner and the backup.
 ///
 /// # Errors
 /// The node is running, the directory does not belong to a member, or its data is damaged.
@@ -85,7 +86,7 @@ pub fn backup(
     Ok((owner, whole))
 }
 
-/// The data on disk.
+/// The cluster id, snapshot and log entries read from a data directory.
 struct StoredData {
     cluster: ClusterId,
     snapshot: Option<Stored>,
@@ -93,7 +94,8 @@ struct StoredData {
 }
 
 impl StoredData {
-    /// Index and time of the last entry, and the state after all entries.
+    /// Applies the snapshot and the later entries to `replica`. Returns the last log index, the
+    /// cluster time and the resulting state.
     fn replay(self, replica: &mut Replica) -> io::Result<(u64, u64, Encode)> {
         replica.enter(self.cluster.format())?;
         let mut last = 0;

@@ -9,7 +9,7 @@ use dsync_core::protocol::error::CausedFault;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Number of slots.
+/// Maximum number of concurrent transfers in each direction.
 pub(super) const SLOTS: usize = 2;
 /// A transfer that was idle for this time can be preempted by another one: its client was probably
 /// interrupted.
@@ -21,12 +21,12 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 struct Transfer<T> {
-    /// `None`: it has not begun yet.
+    /// The transfer's data, or `None` if the slot is reserved but no transfer is running in it.
     data: Option<T>,
     touched: Instant,
 }
 
-/// The slots for one direction. Cheap to clone.
+/// The transfer slots for either uploads or downloads. Cheap to clone.
 #[derive(Debug)]
 pub(super) struct TransferSlots<T>(Arc<Mutex<VecMap<u64, Transfer<T>>>>);
 
@@ -88,7 +88,7 @@ impl<T: Send + 'static> TransferSlots<T> {
         true
     }
 
-    /// Uses a transfer, if it exists.
+    /// Calls `with` on the data of transfer `id`, if it exists, and resets its idle timer.
     pub(super) fn with<R>(&self, id: u64, with: impl FnOnce(&mut T) -> R) -> Option<R> {
         let mut all = self.0.lock();
         let transfer = all.get_mut(&id)?;
@@ -111,12 +111,13 @@ pub(super) struct TransferSlot<T> {
 }
 
 impl<T: Send + 'static> TransferSlot<T> {
-    /// The id of the transfer.
+    /// Returns the id of the transfer.
     pub(super) const fn id(&self) -> u64 {
         self.id
     }
 
-    /// Begins the transfer. It ends when it is idle for too long, because it may use gigabytes.
+    /// Starts the transfer. Its data is dropped after the idle timeout, because it may take
+    /// gigabytes.
     pub(super) fn begin(self, data: T) {
         let begun = Transfer { data: Some(data), touched: Instant::now() };
         self.all.0.lock().insert(self.id, begun);
@@ -150,12 +151,12 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_stopped_asking_makes_way_within_seconds() {
+    async fn idle_transfer_is_preempted_within_seconds() {
         let slots = TransferSlots::default();
         for id in [1, 2] {
             slots.take(id).await.unwrap().begin(id);
         }
-        // Its client goes on.
+        // The client of transfer 1 keeps sending requests.
         let asks = slots.clone();
         let begun = Instant::now();
         let asking = tokio::spawn(async move {
@@ -169,7 +170,7 @@ mod tests {
         assert!(slots.end(2).is_none());
         asking.await.unwrap();
 
-        // One that has not begun keeps its place until it is given up.
+        // A reserved slot whose transfer has not started cannot be preempted.
         let fourth = slots.take(4).await.unwrap();
         assert!(slots.take(5).await.unwrap_err().message.contains("already being transferred"));
         drop(third);
@@ -180,7 +181,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_restore_replaces_an_abandoned_one_and_no_running_one() {
+    async fn new_restore_preempts_an_abandoned_restore_but_not_a_running_one() {
         let slots = TransferSlots::default();
         slots.take_exclusive(1).await.unwrap().begin(1);
         slots.take_exclusive(2).await.unwrap().begin(2);

@@ -76,7 +76,7 @@ impl fmt::Display for Halt {
 impl Core {
     /// Stops this node permanently. Blocks while the reason is written to disk.
     pub(crate) fn halt(&self, why: Halt) {
-        if self.ended().is_some() {
+        if self.failure_reason().is_some() {
             return;
         }
         let explanation = why.explanation();

@@ -1,10 +1,11 @@
 //! Refuses a leader that contradicts this node's committed entries, and stops the node if that
 //! leader has a majority.
 //!
-//! Raft rules this out as long as disks keep what they acknowledged, so openraft takes any entry at or
-//! below the committed index for a match. But if a member is put back to an older image, it can help
-//! to elect a leader that lacks committed entries. A node that has applied them would keep its state,
-//! and apply the rest of the other log to it; or depose that leader by its higher term.
+//! Raft rules out such conflicts as long as disks keep what they acknowledged, so openraft assumes
+//! that any entry at or below the committed index matches. But a member that is restored from an
+//! older disk image can help to elect a leader that lacks committed entries. A node that has
+//! applied those entries would then keep its state and apply the rest of the other log on top of
+//! it, or depose that leader with its higher term.
 
 use std::time::Duration;
 

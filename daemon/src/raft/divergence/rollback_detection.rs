@@ -1,11 +1,11 @@
 //! Nodes remember the log positions of each other, to detect a node that comes back with older
 //! data.
 //!
-//! A committed entry on a node's disk never disappears. So with every round of greetings, each
-//! member reports its position to the others, and learns which position they remember. A restored
-//! disk image, virtual machine snapshot or copy of the data has fewer entries: such a node could
-//! help to elect a leader that lacks acknowledged entries. So it stops, and the others ignore its
-//! votes.
+//! A committed entry on a node's disk never disappears. So in every discovery round, each member
+//! reports its position to the others, and learns which position they remember. A node that was
+//! restored from a disk image, a virtual machine snapshot or a copy of its data has fewer entries,
+//! and could help to elect a leader that lacks acknowledged entries. Such a node therefore stops,
+//! and the others ignore its votes.
 //!
 //! After a start, a node gives its vote only to candidates that have confirmed its position. Nodes
 //! store the positions of the others as they learn them, because images are restored after crashes.
@@ -32,34 +32,37 @@ use crate::raft::storage::identity::Identity;
 use crate::raft::types::{LogId, RaftNode};
 use crate::task::{join_few, spawn};
 
-/// Timeout of one request.
-const WITHIN: Duration = Duration::from_secs(1);
-/// Timeout of the first requests to all members, because a vote waits for them.
-const ALL_WITHIN: Duration = Duration::from_millis(200);
-/// After this time without contact to any member, a node votes without confirmation.
-const LONG_ENOUGH: Duration = Duration::from_secs(10);
-/// Pause after a leader could not be asked.
+/// Timeout for reporting this node's position to one member.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for reporting to all members at once. It is short because a vote waits for the replies.
+const REPORT_ALL_TIMEOUT: Duration = Duration::from_millis(200);
+/// Once a node has been running for this long, it votes even if no member has confirmed its log
+/// position.
+const VOTE_UNCONFIRMED_AFTER: Duration = Duration::from_secs(10);
+/// Delay before asking a leader again to confirm this node's log position, after a failed attempt.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The last report of a member.
 #[derive(Debug, Clone, Copy)]
 struct PeerReport {
     kept: LogRange,
-    /// Whether its disk was nearly full; `None`: no report since this node started.
+    /// Whether the member's disk was nearly full, and when it reported that. `None` if it has not
+    /// reported since this node started.
     short: Option<(bool, Instant)>,
 }
 
-/// What this node and the others know about each other.
+/// The log positions, disk space and conflicts that this node tracks for its group.
 #[derive(Debug, Default)]
 pub(crate) struct PeerReports {
     reports: Mutex<VecMap<RaftId, PeerReport>>,
     /// Members that have confirmed this node's position since it started.
     confirmed_by: Mutex<BTreeSet<RaftId>>,
-    /// The last one of them, because most calls come from the leader.
+    /// The leader that most recently passed the position check. Cached because most calls come from
+    /// the leader.
     last: AtomicU64,
-    /// When the last attempt to ask a leader failed: it may reach this node, but not the other way
-    /// round.
-    in_vain: Mutex<Option<Instant>>,
+    /// When a leader last failed to confirm this node's position. A leader may be able to reach
+    /// this node while this node cannot reach the leader.
+    confirm_failed_at: Mutex<Option<Instant>>,
     /// Since when this node's disk is nearly full.
     short: Mutex<Option<Instant>>,
     /// Notified when this node's disk becomes nearly full, or has enough space again.
@@ -81,12 +84,12 @@ pub(crate) struct PeerReports {
     is_queued: AtomicBool,
 }
 
-/// True if entries are missing.
+/// Returns whether `has` has a lower term or index than the earlier position `before`.
 pub(crate) fn is_behind(has: LogRange, before: LogRange) -> bool {
     has.term < before.term || has.index < before.index
 }
 
-fn most(one: LogRange, other: LogRange) -> LogRange {
+fn max_position(one: LogRange, other: LogRange) -> LogRange {
     LogRange { term: one.term.max(other.term), index: one.index.max(other.index) }
 }
 
@@ -94,11 +97,11 @@ impl PeerReports {
     /// Loads the stored positions from `identity`, and uses it to store future updates.
     pub(crate) fn attach_identity(&self, identity: &Arc<Mutex<Identity>>) {
         self.identity.get_or_init(|| Arc::downgrade(identity));
-        self.begin(identity.lock().seen());
+        self.load_positions(identity.lock().seen());
         *self.terms.lock() = identity.lock().committed_positions_by_term().clone();
     }
 
-    fn begin(&self, seen: &VecMap<RaftId, LogRange>) {
+    fn load_positions(&self, seen: &VecMap<RaftId, LogRange>) {
         let reports = seen.iter().map(|(id, kept)| (*id, PeerReport { kept: *kept, short: None }));
         self.reports.lock().extend(reports);
     }
@@ -107,8 +110,8 @@ impl PeerReports {
         self.identity.get()?.upgrade()
     }
 
-    /// The positions of these members to store.
-    fn of(&self, is_member: impl Fn(&RaftId) -> bool) -> VecMap<RaftId, LogRange> {
+    /// Returns the known log positions of the nodes that satisfy `is_member`.
+    fn positions_of(&self, is_member: impl Fn(&RaftId) -> bool) -> VecMap<RaftId, LogRange> {
         let reports = self.reports.lock();
         let of_member = reports.iter().filter(|(id, _)| is_member(id));
         of_member.map(|(id, reports)| (*id, reports.kept)).collect()
@@ -133,13 +136,13 @@ impl PeerReports {
         ))
     }
 
-    /// True if this node's disk is nearly full.
-    pub(crate) fn is_short(&self) -> bool {
+    /// Returns whether this node's disk is nearly full.
+    pub(crate) fn is_disk_low(&self) -> bool {
         self.short.lock().is_some()
     }
 
     /// Sets whether the disk is nearly full; returns true if that changed.
-    pub(crate) fn set_short(&self, short: bool) -> bool {
+    pub(crate) fn set_disk_low(&self, short: bool) -> bool {
         let mut since = self.short.lock();
         let news = since.is_some() != short;
         if news {
@@ -149,8 +152,8 @@ impl PeerReports {
         news
     }
 
-    /// How many voters have nearly full disks. Similar disks fill up together, so reports from
-    /// before this node's own disk became full are ignored.
+    /// Counts the voters whose disks are nearly full. Similar disks fill up together, so a report
+    /// from before this node's own disk became nearly full counts as unsure.
     pub(crate) fn disk_space(
         &self,
         me: RaftId,
@@ -172,8 +175,9 @@ impl PeerReports {
 }
 
 impl Core {
-    /// The end of this node's log, and the committed part of it that is on disk.
-    pub(crate) fn extents(&self) -> (LogRange, LogRange) {
+    /// Returns the end of this node's log, and the end of the part that is both committed and on
+    /// disk.
+    pub(crate) fn log_positions(&self) -> (LogRange, LogRange) {
         let log = self.log().status();
         let term = log.vote.map_or(0, |vote| vote.leader_id().term);
         let index = |id: Option<&LogId>| id.map_or(0, LogId::index);
@@ -184,8 +188,8 @@ impl Core {
         (LogRange { term, index: last }, LogRange { term, index: kept })
     }
 
-    /// The highest position that a member is known to have had.
-    pub(crate) fn known_of(&self, id: RaftId) -> LogRange {
+    /// Returns the highest log position that member `id` is known to have had.
+    pub(crate) fn known_position_of(&self, id: RaftId) -> LogRange {
         let reports =
             self.peer_reports().reports.lock().get(&id).map(|one| one.kept).unwrap_or_default();
         let metrics = self.metrics();
@@ -195,13 +199,13 @@ impl Core {
         LogRange { index: reports.index.max(acknowledged), ..reports }
     }
 
-    /// Keeps the positions that a leader knows from its followers, for the time after its
-    /// leadership.
-    pub(crate) fn learn(&self) {
+    /// Copies the followers' log positions from the leader's replication metrics, so that they are
+    /// still known after this node stops leading.
+    pub(crate) fn record_follower_positions(&self) {
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
         for (id, _) in membership.nodes().filter(|(id, _)| **id != self.transport().raft_id()) {
-            let kept = self.known_of(*id);
+            let kept = self.known_position_of(*id);
             let mut reports = self.peer_reports().reports.lock();
             reports.get_or_insert_with(*id, || PeerReport { kept, short: None }).kept = kept;
         }
@@ -216,7 +220,7 @@ impl Core {
         // Right after a start, openraft has published no members yet.
         let is_known = membership.log_id().is_some();
         let Some(identity) = peer_reports.identity().filter(|_| is_known) else { return };
-        let seen = peer_reports.of(|id| membership.get_node(id).is_some());
+        let seen = peer_reports.positions_of(|id| membership.get_node(id).is_some());
         if let Some(last) = self.last_applied() {
             peer_reports.terms.lock().record_committed((last.term, last.index));
         }
@@ -243,39 +247,40 @@ impl Core {
         let confirmed_by = self.peer_reports().confirmed_by.lock().clone();
         let members = metrics.membership_config.membership().nodes();
         let reports = members.filter(|(id, _)| confirmed_by.contains(id));
-        let reports = reports.map(|(id, member)| self.stand_before(*id, member));
-        drop(tokio::time::timeout(ALL_WITHIN, join_few(reports)).await);
+        let reports = reports.map(|(id, member)| self.report_position_to(*id, member));
+        drop(tokio::time::timeout(REPORT_ALL_TIMEOUT, join_few(reports)).await);
     }
 
-    /// Handles the report of a member; returns its previously known position.
-    pub(crate) fn heard_of(&self, id: RaftId, kept: LogRange, short: bool) -> LogRange {
-        let known = self.known_of(id);
+    /// Records a member's log position and disk space. Returns its previously known position.
+    pub(crate) fn record_peer_report(&self, id: RaftId, kept: LogRange, short: bool) -> LogRange {
+        let known = self.known_position_of(id);
         let is_member = self.metrics().membership_config.membership().get_node(&id).is_some();
         if is_member {
             let reports =
-                PeerReport { kept: most(kept, known), short: Some((short, Instant::now())) };
+                PeerReport { kept: max_position(kept, known), short: Some((short, Instant::now())) };
             self.peer_reports().reports.lock().insert(id, reports);
             self.save_peer_log_positions_in_background();
         }
         known
     }
 
-    /// Before a restarted node gives its vote, the candidate must confirm the node's position.
+    /// Asks the members to confirm that this node's log was not rolled back. A restarted node does
+    /// this before it votes for or follows node `by`.
     ///
     /// # Errors
-    /// The candidate does not answer, or this node stops.
-    pub(crate) async fn is_position_confirmed(&self, by: RaftId) -> Result<(), String> {
+    /// Fails if this node has just started and no member answers, or if this node has stopped.
+    pub(crate) async fn confirm_own_position(&self, by: RaftId) -> Result<(), String> {
         if self.peer_reports().confirmed_by.lock().contains(&by) {
             return Ok(());
         }
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
         if membership.get_node(&by).is_none() {
-            // A new node cannot know anything.
+            // A node that is not a known member has no earlier position to compare with.
             return Ok(());
         }
-        // The most reliable source is a node that this one has reported to itself, usually the last
-        // leader.
+        // Ask all members, because the best source is a node that received this node's earlier
+        // reports, which is usually the last leader.
         let me = self.transport().raft_id();
         let others = membership.nodes().filter(|(id, _)| **id != me);
         let asked = others.map(|(id, member)| {
@@ -283,49 +288,52 @@ impl Core {
             let engine = self.clone();
             let id = *id;
             let member = member.clone();
-            spawn(async move { engine.stand_before(id, &member).await })
+            spawn(async move { engine.report_position_to(id, &member).await })
         });
-        drop(tokio::time::timeout(ALL_WITHIN, join_few(asked)).await);
-        if let Some(why) = self.ended() {
+        drop(tokio::time::timeout(REPORT_ALL_TIMEOUT, join_few(asked)).await);
+        if let Some(why) = self.failure_reason() {
             return Err(why.message.clone());
         }
-        // If only one direction of the connection works, another member may confirm it; and after
-        // some time, an election is more important.
+        // The connection to `by` may work in only one direction, so accept a confirmation from any
+        // member. After a timeout, electing a leader matters more than the check.
         let is_heard = !self.peer_reports().confirmed_by.lock().is_empty();
-        if is_heard || self.uptime() > LONG_ENOUGH {
+        if is_heard || self.uptime() > VOTE_UNCONFIRMED_AFTER {
             return Ok(());
         }
         Err("this node has just started, and cannot reach a node that knows the end of its log"
             .to_owned())
     }
 
-    /// The same for a leader, before its entries hide what this node lacks. A leader that cannot be
-    /// asked is still followed: it sends nothing to a node that lacks what it has acknowledged.
+    /// Asks for confirmation of this node's log position before it follows `leader`, whose entries
+    /// would hide a rollback.
+    ///
+    /// A leader that cannot be reached is still followed, because it sends nothing to a node that
+    /// lacks entries that it has acknowledged.
     ///
     /// # Errors
-    /// This node stops.
-    pub(crate) async fn may_follow(&self, leader: RaftId) -> Result<(), String> {
+    /// Fails if this node has stopped.
+    pub(crate) async fn confirm_before_following(&self, leader: RaftId) -> Result<(), String> {
         let peer_reports = self.peer_reports();
-        let in_vain = || peer_reports.in_vain.lock().is_some_and(|at| at.elapsed() < RETRY_PAUSE);
-        if peer_reports.last.load(Ordering::Relaxed) == leader || in_vain() {
+        let confirm_failed_at = || peer_reports.confirm_failed_at.lock().is_some_and(|at| at.elapsed() < RETRY_PAUSE);
+        if peer_reports.last.load(Ordering::Relaxed) == leader || confirm_failed_at() {
             return Ok(());
         }
-        let asked = self.is_position_confirmed(leader).await;
-        if let Some(why) = self.ended() {
+        let asked = self.confirm_own_position(leader).await;
+        if let Some(why) = self.failure_reason() {
             return Err(why.message.clone());
         }
         if asked.is_ok() {
             peer_reports.last.store(leader, Ordering::Relaxed);
         } else {
-            *peer_reports.in_vain.lock() = Some(Instant::now());
+            *peer_reports.confirm_failed_at.lock() = Some(Instant::now());
         }
         Ok(())
     }
 
-    /// Reports this node's position to all reachable members, and compares their states with its own.
-    /// `formats`: their announced formats.
-    pub(crate) async fn stand_before_all(&self, formats: &VecMap<String, Format>) {
-        self.learn();
+    /// Reports this node's position to all reachable members, and compares their states with its
+    /// own. `formats` holds the format that each member has announced.
+    pub(crate) async fn report_position_to_all(&self, formats: &VecMap<String, Format>) {
+        self.record_follower_positions();
         self.save_peer_log_positions_in_background();
         self.hash_state();
         let metrics = self.metrics();
@@ -337,8 +345,8 @@ impl Core {
         });
         let all = others.map(|(id, member)| async move {
             let calls = async {
-                let link = self.stand_before(*id, member).await?;
-                self.compare_with(*id, &link).await?;
+                let link = self.report_position_to(*id, member).await?;
+                self.compare_hashes_with(*id, &link).await?;
                 self.fetch_memory_limit(*id, &link).await
             };
             if let Err(why) = calls.await {
@@ -356,27 +364,28 @@ impl Core {
     fn majority_continued_without(&self, without: RaftId) -> bool {
         let serves =
             self.is_in_contact_with_majority() && self.leader().is_none_or(|(id, _)| id != without);
-        (serves || self.has_log_conflict_with(without)) && !self.is_alone()
+        (serves || self.has_log_conflict_with(without)) && !self.is_only_voter()
     }
 
-    /// Reports to one member; returns the connection to it.
-    async fn stand_before(&self, id: RaftId, member: &RaftNode) -> Result<PeerConnection, String> {
+    /// Reports this node's log position to one member, and halts this node if the reply shows that
+    /// its data was rolled back. Returns the connection to the member.
+    async fn report_position_to(&self, id: RaftId, member: &RaftNode) -> Result<PeerConnection, String> {
         let link = match self.transport().links().get(id) {
             Some(link) => link,
-            None => self.transport().dial(id, member, false, WITHIN).await?,
+            None => self.transport().dial(id, member, false, REQUEST_TIMEOUT).await?,
         };
         if link.format().has(Rule::RollbackDetection) {
-            let (has, kept) = self.extents();
-            let short = self.peer_reports().is_short();
+            let (has, kept) = self.log_positions();
+            let short = self.peer_reports().is_disk_low();
             let call = RaftCall::Standing { has, kept, short };
-            let reports = link.raft(self.transport().destination(id)?, call, WITHIN).await;
+            let reports = link.raft(self.transport().destination(id)?, call, REQUEST_TIMEOUT).await;
             let reports =
                 reports.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())?;
             let RaftReply::Known(before) = reports else {
                 return Err("unexpected reply".to_owned());
             };
             // Entries may have been added and acknowledged while the request was in flight.
-            let (has, _) = self.extents();
+            let (has, _) = self.log_positions();
             if is_behind(has, before) || !self.peer_reports().confirmed_by.lock().contains(&id) {
                 self.compare_last_committed_entry(id, &link).await?;
             }
@@ -399,22 +408,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_is_behind_by_its_end_or_by_its_vote() {
+    fn log_is_behind_if_its_index_or_term_is_lower() {
         let at = |term, index| LogRange { term, index };
         assert!(!is_behind(at(3, 10), at(3, 10)) && !is_behind(at(4, 11), at(3, 10)));
         assert!(is_behind(at(4, 9), at(3, 10)) && is_behind(at(2, 11), at(3, 10)));
-        assert_eq!(most(at(4, 9), at(3, 10)), at(4, 10));
+        assert_eq!(max_position(at(4, 9), at(3, 10)), at(4, 10));
     }
 
     #[test]
-    fn only_members_are_remembered_and_counted() {
+    fn only_members_count_for_stored_positions_and_disk_space() {
         let peer_reports = PeerReports::default();
         let kept = LogRange { term: 1, index: 5 };
-        peer_reports.begin(&VecMap::from_iter([(1, kept), (2, kept), (9, kept)]));
+        peer_reports.load_positions(&VecMap::from_iter([(1, kept), (2, kept), (9, kept)]));
         let member = |node: &str| RaftNode { node: node.to_owned(), address: String::new() };
         let voters = VecMap::from_iter([(1, member("a")), (2, member("b")), (3, member("c"))]);
         assert_eq!(
-            peer_reports.of(|id| voters.contains_key(id)),
+            peer_reports.positions_of(|id| voters.contains_key(id)),
             VecMap::from_iter([(1, kept), (2, kept)])
         );
         let ends_at = |index| {
@@ -430,7 +439,7 @@ mod tests {
             peer_reports.reports.lock().insert(id, PeerReport { kept, short });
         };
         tell(1, false);
-        assert!(peer_reports.set_short(true) && !peer_reports.set_short(true));
+        assert!(peer_reports.set_disk_low(true) && !peer_reports.set_disk_low(true));
         let disk_space = peer_reports.disk_space(3, &voters);
         assert_eq!((disk_space.short, disk_space.unsure), (1, 1), "what it said before is old");
         tell(1, false);

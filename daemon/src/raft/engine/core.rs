@@ -1,4 +1,5 @@
-//! All of the engine that does not depend on the type of its machine, so that it is compiled once.
+//! The part of the engine that does not depend on the state machine's type, and is therefore
+//! compiled only once.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -37,21 +38,21 @@ use crate::raft::types::{LogId, RaftNode, TypeConfig};
 /// The metrics that openraft publishes.
 pub type Metrics = openraft::RaftMetrics<TypeConfig>;
 
-/// The progress of a node.
+/// How far a node has committed and applied the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Progress {
     /// Committed index, as known here.
     pub committed: u64,
     /// Index of the last applied entry.
     pub applied: u64,
-    /// The term of that entry.
+    /// Term of the last applied entry.
     pub term: u64,
 }
 
 /// Maximum size of a state that is hashed on request, because this takes some milliseconds.
-const HASHED_MAX: u64 = 4 << 20;
+const HASH_ON_REQUEST_MAX_BYTES: u64 = 4 << 20;
 
-/// The engine of any machine. Cheap to clone.
+/// The Raft engine with the state machine's type erased. Cheap to clone.
 #[derive(Clone)]
 pub struct Core {
     pub(super) inner: Arc<Inner>,
@@ -90,10 +91,10 @@ pub(super) struct Inner {
 }
 
 impl Core {
-    /// Starts the engine of a machine without a state: that is read from the disk.
+    /// Loads the state from disk into the empty state machine, and starts the engine.
     ///
     /// # Errors
-    /// The log or the latest snapshot cannot be read; the text has the file.
+    /// Fails if the log or the latest snapshot cannot be read. The message names the file.
     pub(super) async fn open(
         shared: Arc<Shared>,
         mut log: LogStore,
@@ -145,27 +146,27 @@ impl Core {
         Ok(core)
     }
 
-    /// openraft's handle, for the parts of the engine.
+    /// Returns the underlying openraft handle.
     pub(crate) fn raft(&self) -> &Raft<TypeConfig, StateMachine> {
         &self.inner.raft
     }
 
-    /// The status of the log.
+    /// Returns the status of the log.
     pub fn log(&self) -> &LogWatch {
         &self.inner.log
     }
 
-    /// The connections to the peers.
+    /// Returns the connections to the peers.
     pub fn transport(&self) -> &Arc<Transport> {
         &self.inner.transport
     }
 
-    /// The timers.
+    /// Returns the configured heartbeat and election timers.
     pub fn timers(&self) -> &Timers {
         &self.inner.timers
     }
 
-    /// The current metrics of openraft.
+    /// Returns the current metrics of openraft.
     pub fn metrics(&self) -> Metrics {
         self.inner.raft.metrics().borrow_watched().clone()
     }
@@ -186,7 +187,8 @@ impl Core {
         self.inner.shared.applied.borrow().last.as_ref().map_or(0, LogId::index)
     }
 
-    /// The progress of this node; cheap, because a simulation asks after every step.
+    /// Returns the committed and applied positions. This must stay cheap, because simulations call
+    /// it after every step.
     pub fn reached(&self) -> Progress {
         let metrics = self.inner.raft.metrics();
         let committed = metrics.borrow_watched().local_committed.as_ref().map(LogId::index);
@@ -199,7 +201,8 @@ impl Core {
         }
     }
 
-    /// This node's own numbers, to validate those of peers.
+    /// Returns this node's term, last log index and cluster time, against which calls from peers
+    /// are validated.
     pub(crate) fn own_numbers(&self) -> OwnNumbers {
         let metrics = self.inner.raft.metrics();
         let seen = metrics.borrow_watched();
@@ -210,7 +213,7 @@ impl Core {
         }
     }
 
-    /// The leader as known here; may be this node.
+    /// Returns the leader known to this node, which may be the node itself.
     pub fn leader(&self) -> Option<(u64, RaftNode)> {
         let metrics = self.inner.raft.metrics();
         let seen = metrics.borrow_watched();
@@ -219,7 +222,7 @@ impl Core {
         Some((id, node))
     }
 
-    /// True if a leader was heard within twice the maximum election timeout.
+    /// Returns whether a leader was heard within twice the maximum election timeout.
     pub fn hears_leader(&self) -> bool {
         let patience = Duration::from_millis(2 * self.inner.timers.election_max_ms);
         let heard = self.inner.transport.leader_heard();
@@ -231,26 +234,26 @@ impl Core {
         self.hears_leader() || self.quorum_ack_age().is_some() && self.quorum_lost_for().is_none()
     }
 
-    /// Term and cluster time, if this node leads.
+    /// Returns the current term and cluster time if this node is the leader.
     pub fn leader_time(&self) -> Option<(u64, u64)> {
         self.inner.leader_time()
     }
 
-    /// If this node leads: time since the last acknowledgement of a quorum.
+    /// Returns the time since a quorum last acknowledged this node, if it is the leader.
     pub fn quorum_ack_age(&self) -> Option<Duration> {
         self.inner.raft.as_leader().ok()?;
         self.inner.quorum_ack_age()
     }
 
-    /// If this node leads: the age of the last acknowledgement of a quorum, if another leader may
-    /// have been elected since.
+    /// Returns the time since a quorum last acknowledged this leader, but only if that is so long
+    /// ago that another leader may have been elected.
     pub fn quorum_lost_for(&self) -> Option<Duration> {
         let age = self.quorum_ack_age()?;
         (age > Duration::from_millis(2 * self.inner.timers.election_max_ms)).then_some(age)
     }
 
-    /// Sends a piece of a backup through the log; the last one replaces the state of all nodes,
-    /// and returns how many locks, jobs or keys came back.
+    /// Replicates one piece of a backup through the log. The last piece replaces the state on all
+    /// nodes, and returns the number of restored locks, jobs or keys.
     ///
     /// # Errors
     /// [`ProposeError::Refused`] if the backup is damaged, or another restore has started.
@@ -260,15 +263,15 @@ impl Core {
     pub(crate) async fn restore(&self, piece: Piece) -> Result<u64, ProposeError> {
         match self.write(encode(Kind::Restore, &piece)?).await? {
             Response::Restore(done) => done.map_err(ProposeError::Refused),
-            Response::Command(_) | Response::Noted => Err(other_answer()),
+            Response::Command(_) | Response::Noted => Err(unexpected_response()),
         }
     }
 
-    /// Returns when the machine has applied all proposals that were answered before the call.
+    /// Waits until the state machine has applied all proposals that were answered before the call.
     ///
     /// # Errors
-    /// [`ProposeError::NotLeader`] here, [`ProposeError::NoQuorum`] without an acknowledgement within
-    /// `timeout`.
+    /// [`ProposeError::NotLeader`] if this node is not the leader; [`ProposeError::NoQuorum`] if no
+    /// quorum confirms its leadership within `timeout`.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -282,12 +285,13 @@ impl Core {
                     RaftError::APIError(E::QuorumNotEnough(e)) => {
                         ProposeError::NoQuorum(e.to_string())
                     }
-                    RaftError::Fatal(fatal) => ProposeError::Stopped(self.why(&fatal).message),
+                    RaftError::Fatal(fatal) => ProposeError::Stopped(self.stop_reason(&fatal).message),
                 },
             )?;
-            reading.await_ready(raft).await.map_err(|e| ProposeError::Stopped(self.why(&e).message))
+            reading.await_ready(raft).await.map_err(|e| ProposeError::Stopped(self.stop_reason(&e).message))
         });
-        // Boxed, so that this large future does not enlarge that of every request; few are reads.
+        // Box this large future, or it would enlarge the future of every request, although few
+        // requests are reads.
         ready.boxed().await.map_or_else(
             |_| {
                 let within = timeout.as_millis();
@@ -297,7 +301,8 @@ impl Core {
         )
     }
 
-    /// Index and cluster time of the last applied entry, and a backup of the state as it is now.
+    /// Returns the index and cluster time of the last applied entry, and a backup of the state as
+    /// it is now.
     pub(crate) fn backup(&self) -> (u64, u64, Encode) {
         let now_ms = self.leader_time().map_or(0, |(_, t)| t);
         let replica = self.inner.shared.machine.lock();
@@ -309,15 +314,17 @@ impl Core {
         )
     }
 
-    /// The last applied index and a hash of the state after it, which is equal on all nodes for the
-    /// same index. Encodes the whole state once per requested index; for a large state, returns 0
-    /// instead.
+    /// Returns the last applied index and a hash of the state, which is equal on all nodes at the
+    /// same index.
+    ///
+    /// This encodes the whole state once per index. The hash is 0 if the state is too large or is
+    /// being loaded.
     pub fn state_hash(&self) -> (u64, u64) {
         let mut known = self.inner.state_hash.lock();
         let machine = self.inner.shared.machine.lock();
         let index = self.reached().applied;
         if known.index != index {
-            if machine.is_loading || machine.weight() > HASHED_MAX {
+            if machine.is_loading || machine.weight() > HASH_ON_REQUEST_MAX_BYTES {
                 return (index, 0);
             }
             let state = machine.frozen();
@@ -327,8 +334,9 @@ impl Core {
         (index, known.hash)
     }
 
-    /// Why the engine has stopped, preferably from the failed log or machine.
-    pub(crate) fn why(&self, fatal: &impl ToString) -> Explanation {
+    /// Explains why the engine has stopped, preferring the error of the log or the state machine
+    /// over openraft's `fatal` error.
+    pub(crate) fn stop_reason(&self, fatal: &impl ToString) -> Explanation {
         let log = self.inner.log.failure().map(|failure| failure.explanation());
         let failed = log.or_else(|| self.inner.shared.failed.get().cloned());
         failed.unwrap_or_else(|| fatal.to_string().into())
@@ -342,7 +350,7 @@ impl Core {
     }
 }
 
-pub(super) fn other_answer() -> ProposeError {
+pub(super) fn unexpected_response() -> ProposeError {
     ProposeError::Refused("the log has another entry at this index".to_owned())
 }
 
@@ -351,8 +359,8 @@ impl Inner {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Time since a quorum last acknowledged this leader. A single voter is always its own quorum,
-    /// but openraft only counts acknowledgements of others.
+    /// Returns the time since a quorum last acknowledged this leader. A single voter is always its
+    /// own quorum, but openraft only counts acknowledgements of others.
     fn quorum_ack_age(&self) -> Option<Duration> {
         let metrics = self.raft.metrics();
         let seen = metrics.borrow_watched();
@@ -364,8 +372,8 @@ impl Inner {
         seen.last_quorum_acked.map(|at| at.elapsed())
     }
 
-    /// Term and time, if this node leads.
-    pub(super) fn lead(&self) -> Result<(u64, u64), ProposeError> {
+    /// Returns the current term and cluster time, or an error if this node is not the leader.
+    pub(super) fn require_leadership(&self) -> Result<(u64, u64), ProposeError> {
         self.leader_time().ok_or(ProposeError::NotAppended)
     }
 
@@ -389,7 +397,8 @@ impl Inner {
                 base
             }
         };
-        // It may lead again without another leader in between.
+        // Record the time, because this node may be elected again without hearing from another
+        // leader in between.
         seen.told(term, now);
         Some((term, now))
     }

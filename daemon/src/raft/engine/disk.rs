@@ -1,4 +1,4 @@
-//! The engine's view of the disk, and its reactions.
+//! Disk space checks, snapshot file operations and other blocking work of the engine.
 
 use std::io;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::raft::storage::snapshot::{Draft, SnapshotData, Written};
 use crate::raft::storage::snapshot_maintenance::Frozen;
 use crate::raft::types::SnapshotMeta;
 
-/// Interval of checks of the free space while there is new work.
+/// How long the result of a disk space check is reused for admitting new work.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Core {
@@ -28,12 +28,12 @@ impl Core {
         self.transport().peer_reports()
     }
 
-    /// Problems with which the node keeps running.
+    /// Returns the current problems that do not stop the node.
     pub(crate) fn active_problems(&self) -> &Problems {
         &self.inner.shared.snapshots.active_problems
     }
 
-    /// Size of the latest snapshot in bytes.
+    /// Returns the size of the latest snapshot in bytes.
     pub(crate) fn snapshot_bytes(&self) -> usize {
         usize::try_from(self.inner.shared.snapshots.store.size()).unwrap_or(usize::MAX)
     }
@@ -43,7 +43,7 @@ impl Core {
         usize::try_from(self.inner.shared.machine.lock().weight()).unwrap_or(usize::MAX)
     }
 
-    /// The size of the disk divided by `parts`; `usize::MAX` if it is unknown.
+    /// Returns the size of the disk divided by `parts`, or `usize::MAX` if the size is unknown.
     pub(crate) fn part_of_disk(&self, parts: u64) -> usize {
         let total =
             self.inner.shared.snapshots.store.recent_space().map(|space| space.total / parts);
@@ -69,7 +69,7 @@ impl Core {
         let disk_space = match last {
             Some((at, disk_space)) if at.elapsed() < RECHECK_INTERVAL => disk_space,
             // A fast disk can fill up between two periodic checks.
-            Some(_) | None => self.look_for_room(),
+            Some(_) | None => self.refresh_disk_and_memory_usage(),
         };
         // A new leader may not know its voters yet.
         if disk_space.voters == 0 || !disk_space.may_be_full() {
@@ -84,14 +84,14 @@ impl Core {
             .hint("free space on the disks of DATA_DIR; `dsctl doctor cluster health` names them"))
     }
 
-    /// Refuses a backup of this size unless this disk has space for the log entries that bring it, and
-    /// for a snapshot before the last of them, which contains the state and the backup.
+    /// Refuses a restore of `backup` bytes unless the disk has space for its log entries, and for a
+    /// snapshot that contains both the current state and the backup.
     ///
     /// # Errors
     /// Same as [`check_room`](Self::check_room); nothing was done.
-    pub(crate) fn check_room_for(&self, backup: u64) -> Result<(), CausedFault> {
+    pub(crate) fn check_disks_for_restore(&self, backup: u64) -> Result<(), CausedFault> {
         self.check_disks()?;
-        let needs = self.next_snapshot().saturating_add(backup.saturating_mul(2));
+        let needs = self.next_snapshot_size().saturating_add(backup.saturating_mul(2));
         match self.inner.shared.snapshots.store.recent_space() {
             Some(space) if space.is_short(needs) => {
                 let needs = needs.saturating_add(space.spare()) >> 20;
@@ -107,24 +107,25 @@ impl Core {
         }
     }
 
-    /// Maximum size of the next snapshot: it contains the state, and what the log has changed since.
-    fn next_snapshot(&self) -> u64 {
+    /// Returns an upper estimate of the next snapshot's size: the last encoded state plus the size
+    /// of the log.
+    fn next_snapshot_size(&self) -> u64 {
         let log = u64::try_from(self.log().status().bytes).unwrap_or(u64::MAX);
         self.inner.shared.snapshots.state_bytes().saturating_add(log)
     }
 
-    /// Checks whether this disk has space for the next snapshot, and whether those of a majority
-    /// have; counts the memory too.
-    pub(crate) fn look_for_room(&self) -> VoterDiskSpace {
+    /// Checks whether this disk has space for the next snapshot, and returns how many voters are
+    /// short of space. Also updates the memory usage.
+    pub(crate) fn refresh_disk_and_memory_usage(&self) -> VoterDiskSpace {
         let kept = &self.inner.shared.snapshots;
         let peer_reports = self.peer_reports();
         if !kept.is_backing_off() {
-            // It arrived in another way, or will be sent again.
+            // The snapshot that did not fit is either no longer needed, or will be sent again.
             kept.active_problems.clear(ProblemKind::Received);
         }
         let short =
-            kept.store.recent_space().is_some_and(|space| space.is_short(self.next_snapshot()));
-        if peer_reports.set_short(short) && short {
+            kept.store.recent_space().is_some_and(|space| space.is_short(self.next_snapshot_size()));
+        if peer_reports.set_disk_low(short) && short {
             tracing::warn!("the disk of DATA_DIR is nearly full: free some space");
         }
         let metrics = self.metrics();
@@ -138,13 +139,13 @@ impl Core {
         disk_space
     }
 
-    /// True if this node's disk is nearly full.
-    pub(crate) fn is_short(&self) -> bool {
-        self.peer_reports().is_short()
+    /// Returns whether this node's disk is nearly full.
+    pub(crate) fn is_disk_low(&self) -> bool {
+        self.peer_reports().is_disk_low()
     }
 
-    /// True if there was recently no space for a snapshot.
-    pub(crate) fn retry_at(&self) -> bool {
+    /// Returns whether snapshots are paused because a recent one did not fit on the disk.
+    pub(crate) fn is_snapshot_backing_off(&self) -> bool {
         self.inner.shared.snapshots.is_backing_off()
     }
 
@@ -188,7 +189,7 @@ impl Core {
     /// Runs blocking work on another thread; in a simulation, runs it in place.
     ///
     /// # Errors
-    /// The work has panicked.
+    /// Fails if `work` panics.
     pub(crate) async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -211,15 +212,15 @@ impl Core {
         self.inner.started.elapsed()
     }
 
-    /// Stops this node, with the reason.
+    /// Records `why` as the reason for stopping, and shuts Raft down in the background.
     pub(crate) fn end(&self, why: Explanation) {
         self.inner.shared.failed.get_or_init(|| why);
         let raft = self.inner.raft.clone();
         tokio::spawn(async move { raft.shutdown().await });
     }
 
-    /// The reason, if the node stopped by itself.
-    pub(crate) fn ended(&self) -> Option<&Explanation> {
+    /// Returns the reason if this node has stopped because of an error.
+    pub(crate) fn failure_reason(&self) -> Option<&Explanation> {
         self.inner.shared.failed.get()
     }
 }

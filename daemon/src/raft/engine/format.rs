@@ -3,24 +3,26 @@
 use dsync_core::compat::format::Format;
 use openraft::storage::RaftLogReader as _;
 
-use super::core::other_answer;
+use super::core::unexpected_response;
 use super::{Core, ProposeError};
 use crate::raft::state::replica::{Kind, Response, encode};
 use crate::raft::types::{Entry, EntryPayload};
 
 impl Core {
-    /// The active format: newer records must not be proposed yet. It never falls.
+    /// Returns the active format, which never decreases. Records of later formats must not be
+    /// proposed.
     pub fn format(&self) -> Format {
         self.inner.shared.format()
     }
 
-    /// True if the log contains the active format, which stops nodes that do not support it.
-    pub(crate) fn tells_format(&self) -> bool {
-        self.inner.shared.machine.lock().is_told()
+    /// Returns whether the active format is recorded in the log, which stops nodes that do not
+    /// support it.
+    pub(crate) fn is_format_logged(&self) -> bool {
+        self.inner.shared.machine.lock().is_format_logged()
     }
 
-    /// A format above the active one that an entry of the log activates once it is committed. Any
-    /// later leader may commit it, also one that does not support it.
+    /// Returns the higher format that an unapplied log entry will activate, if there is one. Any
+    /// later leader may commit that entry, even a leader that does not support the format.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -43,12 +45,12 @@ impl Core {
     pub(crate) async fn set_format(&self, format: Format) -> Result<(), ProposeError> {
         match self.write(encode(Kind::Format, &format)?).await? {
             Response::Noted => Ok(()),
-            Response::Command(_) | Response::Restore(_) => Err(other_answer()),
+            Response::Command(_) | Response::Restore(_) => Err(unexpected_response()),
         }
     }
 }
 
-/// The format that an entry activates.
+/// Returns the format that an entry activates.
 fn format_in(entry: &Entry) -> Option<Format> {
     let EntryPayload::Normal(proposal) = &entry.payload else { return None };
     let Ok((Kind::Format, rest)) = postcard::take_from_bytes(&proposal.data) else { return None };

@@ -14,7 +14,7 @@ use super::Core;
 use crate::raft::divergence::halt::Halt;
 
 /// Timeout of a request for hashes.
-const WITHIN: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Core {
     /// Hashes the state if that is due, without waiting for it. Called every few seconds.
@@ -25,19 +25,19 @@ impl Core {
         shared.hashes.compared.lock().keep_members(|id| membership.get_node(&id).is_some());
         let replica = shared.machine.lock();
         if !replica.is_loading {
-            shared.hashes.look(self.reached().applied, &replica.machine);
+            shared.hashes.queue_if_idle(self.reached().applied, &replica.machine);
         }
         drop(replica);
         shared.hashes.hash(shared.in_place);
     }
 
-    /// The latest hashes of this node.
+    /// Returns the latest hashes of this node.
     pub(crate) fn hashes(&self) -> Vec<StateHash> {
         self.inner.shared.hashes.compared.lock().own().collect()
     }
 
     /// Compares a member's state hashes with this node's, and returns this node's hashes.
-    pub(crate) fn compare(&self, id: RaftId, theirs: &[StateHash]) -> Vec<StateHash> {
+    pub(crate) fn compare_hashes(&self, id: RaftId, theirs: &[StateHash]) -> Vec<StateHash> {
         let mut compared = self.inner.shared.hashes.compared.lock();
         let news = compared.compare(id, theirs);
         let own = compared.own().collect();
@@ -49,11 +49,12 @@ impl Core {
         own
     }
 
-    /// Asks a member for its hashes, if its program has any, and compares them.
+    /// Exchanges state hashes with a member, if its version supports them. Halts this node if a
+    /// majority agrees on a different state.
     ///
     /// # Errors
-    /// It does not tell them.
-    pub(crate) async fn compare_with(
+    /// Fails if the member does not reply with its hashes.
+    pub(crate) async fn compare_hashes_with(
         &self,
         id: RaftId,
         link: &PeerConnection,
@@ -69,11 +70,11 @@ impl Core {
         } else {
             RaftCall::Hashes
         };
-        let told = link.raft(self.transport().destination(id)?, call, WITHIN).await;
+        let told = link.raft(self.transport().destination(id)?, call, REQUEST_TIMEOUT).await;
         let told = told.map_err(|error| error.to_string())?.map_err(|fault| fault.to_string())?;
         let RaftReply::Hashes(mut theirs) = told else { return Err("unexpected reply".to_owned()) };
         theirs.retain(|other| sent.iter().any(|own| own.index == other.index));
-        self.compare(id, &theirs);
+        self.compare_hashes(id, &theirs);
         let voters: Vec<RaftId> = self.metrics().membership_config.voter_ids().collect();
         let outvoted =
             self.inner.shared.hashes.compared.lock().index_differing_from_majority(&voters);
@@ -105,7 +106,8 @@ impl Core {
         membership.nodes().filter_map(|(id, _)| difference(*id)).collect()
     }
 
-    /// The last index at which a member was compared; 0 if there is none.
+    /// Returns the last log index at which the state was compared with a member's, or 0 if it never
+    /// was.
     pub(crate) fn compared_index(&self) -> u64 {
         self.inner.shared.hashes.compared.lock().compared()
     }

@@ -102,7 +102,8 @@ impl Core {
         self.inner.shared.machine.lock().has_unfinished_restore()
     }
 
-    /// Excludes the pieces of an earlier restore, because the next restore replaces them.
+    /// Returns the memory usage without the pieces of an earlier restore, because the next restore
+    /// replaces them.
     fn usage_of_state(&self) -> Usage {
         Usage { used: self.inner.shared.machine.lock().machine.memory(), ..self.memory() }
     }

@@ -22,7 +22,7 @@ static ENTRIES_PER_APPEND: TunableLimit = TunableLimit::new("raft: entries sent 
 static SNAPSHOT_EVERY: TunableLimit =
     TunableLimit::new("raft: entries between snapshots", 16, 20_000);
 
-/// Interval of disk checks in seconds.
+/// Interval in seconds at which the snapshot and log files are verified.
 static SCRUB_EVERY: TunableLimit =
     TunableLimit::new("raft: seconds between disk checks", 3, 6 * 3_600);
 
@@ -44,9 +44,10 @@ pub struct EngineOptions {
     pub log_bytes: usize,
     /// Memory limit for the state in bytes, or `None` for no limit.
     pub memory_bytes: Option<u64>,
-    /// Interval of disk checks.
+    /// Interval at which the snapshot and log files are verified.
     pub scrub_every: Duration,
-    /// Where a new cluster begins to count, if this node is its first leader.
+    /// The starting value for a new cluster's unique numbers, such as fencing tokens. Used only if
+    /// this node is the cluster's first leader.
     pub count_from: CountFrom,
     /// Whether results wait until the followers have applied them. The leader then announces each
     /// commit at once, and followers report how far they have applied.
@@ -72,23 +73,24 @@ impl Default for EngineOptions {
 }
 
 impl EngineOptions {
-    /// Returns how long a new commit index waits for an entry to be sent with.
+    /// Returns how long the leader delays announcing a new commit index, in case it can be sent
+    /// along with a new entry.
     pub(super) const fn commit_delay(&self) -> Duration {
         Duration::from_millis(if self.awaits_followers { 0 } else { 1 })
     }
 
-    /// The options of a real node.
+    /// Returns the options for a production node.
     pub fn of_node() -> Self {
         Self { kept_bytes: Some(KEPT_BYTES), ..Self::default() }
     }
 
-    /// Number of entries covered by the latest snapshot that are kept in any case.
+    /// Returns how many of the entries covered by the latest snapshot are kept by routine purges.
     pub(crate) fn kept(self) -> u64 {
         self.snapshot_every / 10
     }
 }
 
-/// The configuration of openraft for these timers and options.
+/// Builds the openraft configuration for these timers and options.
 pub(crate) fn raft_config(timers: &Timers, options: EngineOptions) -> io::Result<Arc<Config>> {
     let config = Config {
         cluster_name: "dsync".to_owned(),

@@ -24,7 +24,7 @@ impl Core {
             )));
         }
         self.wait_for_capacity().await?;
-        let (leader, t_ms) = self.inner.lead()?;
+        let (leader, t_ms) = self.inner.require_leadership()?;
         let data = self.inner.shared.with_origin(data, leader, self.inner.count_from)?;
         let nonce = self.inner.nonce.fetch_add(1, Ordering::Relaxed);
         let applied = self.inner.shared.pending.insert(nonce, leader);
@@ -37,7 +37,7 @@ impl Core {
             .with_leader(leader)
             .responder(responder)
             .await
-            .map_err(|fatal| ProposeError::Stopped(self.why(&fatal).message))?;
+            .map_err(|fatal| ProposeError::Stopped(self.stop_reason(&fatal).message))?;
         // A deposed leader whose disk hangs never learns the outcome.
         let abandoned = async {
             self.log().wait_for_term_end(leader).await;
@@ -55,7 +55,7 @@ impl Core {
     /// Waits until the log can take another entry. The followers may commit without this node's
     /// disk, so nothing else keeps the entries from piling up in memory.
     async fn wait_for_capacity(&self) -> Result<(), ProposeError> {
-        let (term, _) = self.inner.lead()?;
+        let (term, _) = self.inner.require_leadership()?;
         let _turn = self.inner.proposal_order.lock().await;
         tokio::select! {
             biased;

@@ -1,4 +1,4 @@
-//! Reasons and results of elections, as text.
+//! Records why elections started and how they ended, for logs and status reports.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use tokio::time::{Duration, Instant};
 
 use crate::telemetry::{ElectionReason, Metrics};
 
-/// Number of remembered elections, for the rate per minute.
-const REMEMBERED: usize = 256;
+/// Number of election start times that are kept for computing the rate per minute.
+const HISTORY_LEN: usize = 256;
 /// A round without a majority is logged again after this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -59,7 +59,7 @@ impl Round {
 }
 
 impl Elections {
-    /// No elections yet; `metrics` counts them.
+    /// Creates an empty history. Elections are counted in `metrics`.
     pub(crate) fn new(node: &str, metrics: Arc<Metrics>) -> Self {
         Self { inner: Mutex::default(), node: node.to_owned(), metrics }
     }
@@ -78,7 +78,7 @@ impl Elections {
     }
 
     /// Records that this node requests votes; `why` is computed once per round.
-    pub(crate) fn began(
+    pub(crate) fn record_vote_request(
         &self,
         term: u64,
         pre: bool,
@@ -87,13 +87,13 @@ impl Elections {
         let mut inner = self.inner.lock();
         if let Some(round) = inner.round.as_mut().filter(|r| r.term == term && r.pre == pre) {
             round.in_flight += 1;
-            self.still_asking(round);
+            self.warn_if_no_majority(round);
             return;
         }
         let (mut reason, why) = why();
         if let Some(round) = inner.round.take_if(|round| round.pre == pre) {
             reason = ElectionReason::NoWinner;
-            inner.last = Some(self.failed(&round));
+            inner.last = Some(self.log_failed_round(&round));
         }
         tracing::info!(node = self.node, term, pre_vote = pre, reason = %why, "election begins");
         let answers = VecMap::new();
@@ -101,15 +101,16 @@ impl Elections {
         inner.round = Some(Round { term, pre, why, answers, in_flight: 1, said });
         if !pre {
             self.metrics.election(reason);
-            if inner.begun.len() == REMEMBERED {
+            if inner.begun.len() == HISTORY_LEN {
                 inner.begun.pop_front();
             }
             inner.begun.push_back(Instant::now());
         }
     }
 
-    /// Handles repeated pre-votes in the same term, while there is no majority.
-    fn still_asking(&self, round: &mut Round) {
+    /// Logs a rate-limited warning while vote requests are repeated in the same term without a
+    /// majority.
+    fn warn_if_no_majority(&self, round: &mut Round) {
         if round.said.elapsed() > LOG_INTERVAL && !round.answers.is_empty() {
             round.said = Instant::now();
             let term = round.term;
@@ -118,14 +119,14 @@ impl Elections {
         }
     }
 
-    fn failed(&self, round: &Round) -> String {
+    fn log_failed_round(&self, round: &Round) -> String {
         let text = round.text();
         tracing::warn!(node = self.node, term = round.term, "election failed: {text}");
         format!("{text} (failed)")
     }
 
     /// Records the answer of a peer, or its failure.
-    pub(crate) fn answered(
+    pub(crate) fn record_vote_reply(
         &self,
         term: u64,
         pre: bool,
@@ -166,8 +167,8 @@ impl Elections {
         self.inner.lock().is_stopping
     }
 
-    /// Ends the round, because there is a leader.
-    pub(crate) fn ended(&self, leader: &str, term: u64) {
+    /// Ends the current round of voting, and logs that `leader` was elected.
+    pub(crate) fn record_leader(&self, leader: &str, term: u64) {
         let mut inner = self.inner.lock();
         let text = match inner.round.take() {
             Some(round) => format!("{}; {leader} leads term {term}", round.text()),
@@ -178,7 +179,7 @@ impl Elections {
         inner.last = Some(text);
     }
 
-    /// Number of elections that this node started in the last minute.
+    /// Returns the number of elections that this node started in the last minute.
     pub fn last_minute(&self) -> u32 {
         let inner = self.inner.lock();
         let recent = inner.begun.iter().filter(|at| at.elapsed() < Duration::from_secs(60)).count();

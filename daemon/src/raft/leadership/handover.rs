@@ -26,7 +26,7 @@ pub(crate) async fn transfer_leadership_on_slow_disk(engine: Core) {
             continue;
         }
         let matched = engine.metrics().replication.unwrap_or_default();
-        let (_, followers) = engine.answering();
+        let (_, followers) = engine.responsive_voters();
         if let Some((id, member)) = followers.into_iter().max_by_key(|(id, _)| matched.get(id)) {
             tracing::warn!(
                 to = member.node,

@@ -17,15 +17,15 @@ use crate::raft::engine::Core;
 use crate::raft::types::RaftNode;
 use crate::task::spawn;
 
-/// Maximum interval of the checks.
+/// Maximum time between two checks of the leadership.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The current leadership, as known to this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// Term.
+    /// The current term.
     pub term: u64,
-    /// The leader.
+    /// The current leader, if one is known.
     pub leader: Option<(RaftId, RaftNode)>,
     /// True if this node leads.
     pub mine: bool,
@@ -39,18 +39,18 @@ pub fn follow(engine: Core) -> watch::Receiver<Leadership> {
     let stalls = watch_stalls(engine.clone());
     let disk = transfer_leadership_on_slow_disk(engine.clone());
     let following = async move {
-        // The other metrics change several times with each entry.
+        // Watch only the server metrics, because the full metrics change several times per entry.
         let mut changes = engine.raft().server_metrics();
         let mut has_ended = false;
         loop {
-            let now = observe(&engine);
+            let now = current_leadership(&engine);
             let term = now.term;
             let is_over = has_ended || now.stopped.is_some();
             sender.send_if_modified(|known| {
                 if *known == now {
                     return false;
                 }
-                report(&engine, known, &now);
+                log_leadership_change(&engine, known, &now);
                 *known = now;
                 true
             });
@@ -58,7 +58,8 @@ pub fn follow(engine: Core) -> watch::Receiver<Leadership> {
                 tracing::debug!(term, "no longer watching the state of Raft");
                 return;
             }
-            // A leader counts once it was heard, and openraft does not report this.
+            // Poll as well, because a leader is only reported once this node has heard from it, and
+            // openraft sends no notification for that.
             let pause = tokio::time::sleep(RECHECK_INTERVAL);
             has_ended = tokio::select! {
                 changed = changes.changed() => changed.is_err(),
@@ -77,17 +78,17 @@ pub fn follow(engine: Core) -> watch::Receiver<Leadership> {
     receiver
 }
 
-fn observe(engine: &Core) -> Leadership {
+fn current_leadership(engine: &Core) -> Leadership {
     let metrics = engine.metrics();
     let membership = metrics.membership_config.membership();
     let names: VecMap<RaftId, String> =
         membership.nodes().map(|(id, node)| (*id, node.node.clone())).collect();
     engine.transport().set_names(names);
     if metrics.state == ServerState::Leader {
-        engine.transport().leads();
+        engine.transport().record_own_leadership();
     }
-    // After a restart, openraft reports the leader from the stored vote, but it only counts after
-    // it was heard.
+    // After a restart, openraft reports the leader from the stored vote. Ignore that leader until
+    // this node has heard from it.
     let heard = engine.transport().leader_heard().map(|(id, _)| id);
     let leader = metrics
         .current_leader
@@ -98,17 +99,17 @@ fn observe(engine: &Core) -> Leadership {
         mine: metrics.state == ServerState::Leader,
         leader,
         stopped: metrics.running_state.err().map(|fatal| {
-            let asked_for = fatal == Fatal::Stopped && engine.ended().is_none();
+            let asked_for = fatal == Fatal::Stopped && engine.failure_reason().is_none();
             if asked_for {
                 Explanation::new("it was asked to stop").of(Condition::Stopped)
             } else {
-                engine.why(&fatal)
+                engine.stop_reason(&fatal)
             }
         }),
     }
 }
 
-fn report(engine: &Core, was: &Leadership, now: &Leadership) {
+fn log_leadership_change(engine: &Core, was: &Leadership, now: &Leadership) {
     if let Some(why) = &now.stopped {
         if why.condition == Condition::Stopped {
             return;
@@ -118,10 +119,10 @@ fn report(engine: &Core, was: &Leadership, now: &Leadership) {
     }
     match &now.leader {
         Some((_, node)) if (now.term, &now.leader) != (was.term, &was.leader) => {
-            engine.transport().elections().ended(&node.node, now.term);
+            engine.transport().elections().record_leader(&node.node, now.term);
         }
         None if was.leader.is_some() => {
-            let (_, why) = engine.transport().why_elect();
+            let (_, why) = engine.transport().election_reason();
             let event = NodeEvent::LeaderLost;
             tracing::warn!(%event, term = now.term, reason = %why, "no leader");
         }

@@ -1,4 +1,4 @@
-//! Makes a leader resign whose heartbeats arrive, but whose entries do not.
+//! Makes a leader resign if its heartbeats reach the followers but its entries do not.
 //!
 //! With a wrong MTU only large packets are lost. Heartbeats are small and have their own connection,
 //! so no follower would ever start an election. But slow disks, large entries and snapshots delay
@@ -20,14 +20,14 @@ use crate::raft::reporting::problems::ProblemKind;
 use crate::raft::types::RaftNode;
 use crate::task::join_few;
 
-/// Interval of the checks.
+/// How often the leader checks whether commits have stalled.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Size of the message: more than a jumbo frame.
+/// Size of the test message in bytes, which exceeds a jumbo frame.
 const LARGE: usize = 10_000;
-/// Time for the message and its connection, or longer with a longer election timeout.
-const WITHIN: Duration = Duration::from_millis(1_500);
-/// Pause before a reported loss is checked again.
-const AGAIN: Duration = Duration::from_secs(3);
+/// Minimum timeout for connecting and sending the test message. Long election timeouts extend it.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// Delay before the link to a follower is tested again.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 type Member = (RaftId, RaftNode);
 
@@ -38,7 +38,7 @@ enum Sent {
     Answered,
     /// The connection was opened, and then nothing came back.
     Lost,
-    /// Not even the connection was opened: a TLS handshake may have large packets too.
+    /// Opening the connection timed out. A TLS handshake may need large packets too.
     Unopened,
 }
 
@@ -52,43 +52,45 @@ pub(crate) async fn watch_stalls(engine: Core) {
     let mut behind = Vec::new();
     loop {
         sleep(POLL_INTERVAL).await;
-        let now = engine.uncommitted();
+        let now = engine.first_uncommitted_entry();
         if now != waiting {
             (waiting, since) = (now, Instant::now());
         }
         if let Some(entry) = waiting.filter(|_| since.elapsed() >= patience) {
-            if let Some(found) = engine.examine(entry).await {
+            if let Some(found) = engine.diagnose_stall(entry).await {
                 (lost, checked) = (found, Instant::now());
-                engine.report_lost(&lost);
+                engine.report_packet_loss(&lost);
             }
             since = Instant::now();
-        } else if checked.elapsed() >= AGAIN {
+        } else if checked.elapsed() >= RECHECK_INTERVAL {
             let behind_before = std::mem::replace(&mut behind, engine.followers_behind());
             for (member, _) in behind.iter().filter(|follower| behind_before.contains(follower)) {
                 if !lost.contains(member) {
                     lost.push(member.clone());
                 }
             }
-            (lost, checked) = (only_lost(engine.send_large(lost).await), Instant::now());
-            engine.report_lost(&lost);
+            (lost, checked) = (members_with_lost_probes(engine.send_large_probes(lost).await), Instant::now());
+            engine.report_packet_loss(&lost);
         }
     }
 }
 
-fn only_lost(sent: Vec<(Member, Sent)>) -> Vec<Member> {
+fn members_with_lost_probes(sent: Vec<(Member, Sent)>) -> Vec<Member> {
     sent.into_iter().filter(|(_, sent)| *sent == Sent::Lost).map(|(member, _)| member).collect()
 }
 
 impl Core {
-    /// If this node leads: its term, and the first entry on its disk that is not committed.
-    fn uncommitted(&self) -> Option<(u64, u64)> {
+    /// Returns the term and the index of the first uncommitted entry, if this node is the leader
+    /// and has that entry on disk.
+    fn first_uncommitted_entry(&self) -> Option<(u64, u64)> {
         let term = self.raft().as_leader().ok()?.term();
         let next = self.reached().committed + 1;
         (self.log().status().flushed?.index() >= next).then_some((term, next))
     }
 
-    /// The number of voters, and the others among them that answer this leader's heartbeats.
-    pub(crate) fn answering(&self) -> (usize, Vec<Member>) {
+    /// Returns the number of voters, and the other voters that have recently answered this leader's
+    /// heartbeats.
+    pub(crate) fn responsive_voters(&self) -> (usize, Vec<Member>) {
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
         let fresh = Duration::from_millis(self.timers().election_max_ms);
@@ -109,37 +111,40 @@ impl Core {
             let index = matched.get(&member.0)?.map_or(0, |id| id.index());
             (index < committed).then_some((member, index))
         };
-        self.answering().1.into_iter().filter_map(with_index).collect()
+        self.responsive_voters().1.into_iter().filter_map(with_index).collect()
     }
 
-    /// Finds out whether the network keeps this entry from being committed, and resigns if that
-    /// helps. If it is the network, returns the followers at which large packets are lost.
-    async fn examine(&self, entry: (u64, u64)) -> Option<Vec<Member>> {
-        let mut sent = self.send_large(self.answering().1).await;
-        // A follower that has fallen silent meanwhile says nothing about the size of packets.
-        let (voters, answering) = self.answering();
+    /// Checks whether the network prevents `entry` from being committed, and resigns if another
+    /// leader would help. If the network is the cause, returns the followers to which large packets
+    /// are lost.
+    async fn diagnose_stall(&self, entry: (u64, u64)) -> Option<Vec<Member>> {
+        let mut sent = self.send_large_probes(self.responsive_voters().1).await;
+        // Ignore followers that have stopped answering heartbeats meanwhile, because their failure
+        // is unrelated to packet size.
+        let (voters, answering) = self.responsive_voters();
         sent.retain(|(member, _)| answering.contains(member));
         let cut = sent.iter().filter(|(_, sent)| *sent != Sent::Answered).count();
         let stall = Stall { voters, answering: answering.len(), cut };
-        if self.uncommitted() != Some(entry) || !stall.is_by_network() {
+        if self.first_uncommitted_entry() != Some(entry) || !stall.is_by_network() {
             return None;
         }
         if stall.needs_another_leader() {
             self.transport().resign(entry.0);
         }
-        Some(only_lost(sent))
+        Some(members_with_lost_probes(sent))
     }
 
-    /// Sends each of them a large message, on a new connection: no entries are ahead of it there.
-    async fn send_large(&self, members: Vec<Member>) -> Vec<(Member, Sent)> {
+    /// Sends a large test message to each member. Uses new connections, so that the message does
+    /// not queue behind log entries.
+    async fn send_large_probes(&self, members: Vec<Member>) -> Vec<(Member, Sent)> {
         let transport = self.transport();
-        let within = WITHIN.max(Duration::from_millis(self.timers().election_max_ms * 5 / 2));
+        let within = PROBE_TIMEOUT.max(Duration::from_millis(self.timers().election_max_ms * 5 / 2));
         join_few(members.into_iter().map(|(id, member)| async move {
             let mut sent = Sent::Unopened;
             let sending = async {
                 if let Ok(link) = transport.dial(id, &member, true, within * 2).await {
                     sent = Sent::Lost;
-                    transport.carries(&link, LARGE, within * 2).await;
+                    transport.probe_connection(&link, LARGE, within * 2).await;
                 }
             };
             let is_late = timeout(within, sending).await.is_err();
@@ -155,11 +160,11 @@ impl Core {
         let transport = self.transport();
         behind.retain(|(id, _)| {
             transport
-                .update_contact(*id, |it| it.stall.is_none() && it.quiet_since.elapsed() > AGAIN)
+                .update_contact(*id, |it| it.stall.is_none() && it.quiet_since.elapsed() > RECHECK_INTERVAL)
         });
-        for ((id, _), sent) in self.send_large(behind).await {
+        for ((id, _), sent) in self.send_large_probes(behind).await {
             transport.update_contact(id, |contact| {
-                if sent != Sent::Answered && contact.quiet_since.elapsed() > AGAIN {
+                if sent != Sent::Answered && contact.quiet_since.elapsed() > RECHECK_INTERVAL {
                     contact.stall = Some(format!("a message of {LARGE} bytes gets no answer"));
                 }
                 contact.quiet_since = Instant::now();
@@ -167,7 +172,7 @@ impl Core {
         }
     }
 
-    fn report_lost(&self, lost: &[Member]) {
+    fn report_packet_loss(&self, lost: &[Member]) {
         if lost.is_empty() {
             self.active_problems().clear(ProblemKind::Packets);
             return;

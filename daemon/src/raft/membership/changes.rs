@@ -29,17 +29,17 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Timeout for a leadership transfer, and for confirming that this node is the leader. A member
 /// that receives an entry within this time counts as caught up.
 const WITHIN: Duration = Duration::from_secs(2);
-/// The check of the doctor that a change fails.
+/// The doctor check under which problems with membership changes are reported.
 const CHECK: &str = "DS-RAFT-016";
 
-/// What an operator wants of the members.
+/// A membership request from an operator.
 #[derive(Debug, Clone, Copy)]
 pub enum Wanted<'a> {
-    /// Nothing but their state.
+    /// Only list the members.
     Nothing,
-    /// The nodes that gave these answers.
+    /// Add the nodes that sent these discovery replies.
     Added(&'a [PeerAnswer]),
-    /// Those with these names.
+    /// Remove the nodes with these names.
     Removed(&'a [String]),
 }
 
@@ -49,8 +49,9 @@ fn unavailable(error: ProposeError) -> CausedFault {
 }
 
 impl Members {
-    /// The members now. `recent`: the entry with which one has caught up.
-    pub(super) fn seats(&self, recent: u64) -> Seats {
+    /// Returns the current state of each member. A member counts as caught up if it has the entry
+    /// at index `recent`.
+    pub(super) fn member_states(&self, recent: u64) -> Seats {
         let metrics = self.engine.metrics();
         let membership = metrics.membership_config.membership();
         let leader = metrics.id;
@@ -64,14 +65,14 @@ impl Members {
             node: member.node.clone(),
             address: member.address.clone(),
             votes: membership.voter_ids().any(|voter| voter == *id),
-            is_live: *id == leader || self.answers(*id) || was_heard(id).is_some(),
+            is_live: *id == leader || self.is_responsive(*id) || was_heard(id).is_some(),
             matched: metrics
                 .replication
                 .as_ref()
                 .and_then(|all| all.get(id)?.as_ref())
                 .map(LogId::index),
         };
-        // A change counts once it is committed.
+        // Treat a membership change as unfinished until it has been applied here.
         let is_settled = self.engine.applied().borrow().membership.log_id()
             == metrics.membership_config.log_id();
         let is_joint = membership.get_joint_config().len() > 1 || !is_settled;
@@ -89,7 +90,7 @@ impl Members {
 
     /// Returns the current members, counting a member as caught up if it has all committed entries.
     fn current_member_states(&self) -> Seats {
-        self.seats(self.engine.reached().committed)
+        self.member_states(self.engine.reached().committed)
     }
 
     /// Commits a no-op entry, and returns the first log index that was unused before this call.
@@ -105,13 +106,15 @@ impl Members {
         Ok(fresh)
     }
 
-    /// Writes a request to the log, if the group can follow it, and lists the members.
+    /// Validates a membership request, writes it to the log, and returns the list of members.
     ///
     /// # Errors
-    /// `Incompatible`: an upgrade is not finished. `Unavailable`: this node does not lead. Those of [`Admission`].
+    /// `Incompatible` if an upgrade is not finished, `Unavailable` if this node is not the leader,
+    /// or any error from [`Admission`].
     ///
     /// # Cancel safety
-    /// The request may be in the log, and is then carried out.
+    /// If the future is dropped, the request may already be in the log, and is then still carried
+    /// out.
     pub async fn change(
         self: &Arc<Self>,
         wanted: Wanted<'_>,
@@ -131,13 +134,13 @@ impl Members {
                 CausedFault::new(Code::Incompatible, text).hint("see `dsctl cluster upgrade`")
             );
         } else {
-            let _turn = self.asking.lock().await;
+            let _turn = self.request_lock.lock().await;
             self.write(wanted, me).await?;
-            let seats = self.seats(0);
+            let seats = self.member_states(0);
             let roster = self.engine.roster();
             advice = Admission { me, seats: &seats, roster: &roster, format }.advice(peers);
         }
-        self.go_on();
+        self.drive_pending_change();
         Ok(MemberList {
             advice,
             ..self.current_member_states().list(&self.engine.roster(), self.last_index())
@@ -150,7 +153,7 @@ impl Members {
         let until = Instant::now() + WITHIN;
         let intent = loop {
             self.engine.catch_up(WITHIN).await.map_err(unavailable)?;
-            let seats = self.seats(recent);
+            let seats = self.member_states(recent);
             let roster = self.engine.roster();
             let group =
                 Admission { me, seats: &seats, roster: &roster, format: self.engine.format() };
@@ -160,7 +163,7 @@ impl Members {
                     for (answer, hello) in
                         answers.iter().filter_map(|it| Some((it, it.hello.as_ref().ok()?)))
                     {
-                        self.tell_if_removed(
+                        self.notify_if_removed(
                             hello.raft_id,
                             hello.node.to_string(),
                             answer.address.clone(),
@@ -176,10 +179,10 @@ impl Members {
             tokio::time::sleep(PAUSE).await;
         };
         let Some(intent) = intent else { return Ok(()) };
-        self.engine.intend(&intent).await.map_err(|error| CausedFault::unknown(error.to_string()))
+        self.engine.propose_intent(&intent).await.map_err(|error| CausedFault::unknown(error.to_string()))
     }
 
-    /// The change that is under way, as the leader knows it.
+    /// Returns the membership change in progress, if this node is the leader.
     pub fn pending(&self) -> Option<Pending> {
         let roster = self.engine.roster();
         if !roster.is_edited() || self.engine.leader_time().is_none() {
@@ -188,7 +191,8 @@ impl Members {
         self.current_member_states().pending(&roster)
     }
 
-    /// A change that is under way, stuck, or half done without a leader.
+    /// Returns a problem if a membership change is in progress, is stuck, or is half done without a
+    /// leader.
     pub fn problem(&self) -> Option<Problem> {
         if let Some(Pending { what, step }) = self.pending() {
             if let Step::Stuck(fix) = step {
@@ -230,12 +234,13 @@ impl Members {
         })
     }
 
-    /// Takes steps in a task of its own, until nothing is left to do or this node no longer leads.
-    pub(super) fn go_on(self: &Arc<Self>) {
+    /// Starts a background task that advances the pending membership change until it is complete or
+    /// this node stops leading.
+    pub(super) fn drive_pending_change(self: &Arc<Self>) {
         if self.pending().is_none() {
             return;
         }
-        let Ok(turn) = Arc::clone(&self.driving).try_lock_owned() else { return };
+        let Ok(turn) = Arc::clone(&self.driver_lock).try_lock_owned() else { return };
         let members = Arc::clone(self);
         spawn(async move {
             let mut recent = members.last_index();
@@ -259,7 +264,7 @@ impl Members {
         // A new leader may not have applied the latest request yet.
         self.engine.catch_up(WITHIN).await.map_err(|error| error.to_string())?;
         let at = self.membership_log_id();
-        let seats = self.seats(recent);
+        let seats = self.member_states(recent);
         let Some(Pending { what, step }) = seats.pending(&self.engine.roster()) else {
             return Ok(());
         };
@@ -276,15 +281,16 @@ impl Members {
                 let nodes = all
                     .into_iter()
                     .map(|it| (it.id, RaftNode { node: it.node, address: it.address }));
-                return self.change_from(at, ChangeMembers::AddNodes(nodes.collect())).await;
+                return self.change_membership_if_at(at, ChangeMembers::AddNodes(nodes.collect())).await;
             }
-            Step::Dismiss(ids) => self.change_from(at, ChangeMembers::RemoveNodes(ids)).await?,
+            Step::Dismiss(ids) => self.change_membership_if_at(at, ChangeMembers::RemoveNodes(ids)).await?,
             Step::Voters(ids) => self.change_voters(at, ids).await?,
         }
         tracing::warn!(event = %NodeEvent::MembersChanged, "finished {what}");
-        // They get no more entries, so they would take seconds to find out.
+        // Notify removed nodes directly. They receive no more entries, so they would otherwise take
+        // seconds to find out.
         for Seat { id, node, address, .. } in seats.all {
-            self.tell_if_removed(id, node, address);
+            self.notify_if_removed(id, node, address);
         }
         Ok(())
     }
@@ -298,13 +304,13 @@ impl Members {
     ) -> Result<(), String> {
         let fresh = self.commit_noop().await.map_err(|error| error.to_string())?;
         let until = Instant::now() + WITHIN;
-        while let Some(blocker) = self.seats(fresh).voter_change_blocker(&voters) {
+        while let Some(blocker) = self.member_states(fresh).voter_change_blocker(&voters) {
             if Instant::now() > until {
                 return Err(blocker.why);
             }
             tokio::time::sleep(PAUSE / 20).await;
         }
-        self.change_from(at, ChangeMembers::ReplaceAllVoters(voters)).await
+        self.change_membership_if_at(at, ChangeMembers::ReplaceAllVoters(voters)).await
     }
 
     /// Tests whether entries can reach the members that are responsive but lagging.
@@ -318,7 +324,7 @@ impl Members {
         self.engine.probe_lagging_members(others.map(member).collect()).await;
     }
 
-    fn tell_if_removed(&self, id: RaftId, node: String, address: String) {
+    fn notify_if_removed(&self, id: RaftId, node: String, address: String) {
         if self.engine.is_removed(id) {
             let engine = self.engine.clone();
             spawn(async move {
@@ -327,8 +333,8 @@ impl Members {
         }
     }
 
-    /// Changes the membership, if it is still the one of that entry.
-    pub(super) async fn change_from(
+    /// Applies `change`, provided that the latest membership entry is still `at`.
+    pub(super) async fn change_membership_if_at(
         &self,
         at: Option<LogId>,
         change: ChangeMembers<RaftId, RaftNode>,
@@ -338,8 +344,9 @@ impl Members {
         changed.map(drop).map_err(|error| error.to_string())
     }
 
-    /// Members that the leader has reached at another address than that of the log. Not at a local one: others could not.
-    pub(super) fn moved(&self, peers: &[PeerAnswer]) -> BTreeMap<RaftId, RaftNode> {
+    /// Returns the members that answered at a different address than the one in the log. Ignores a
+    /// move from a routable address to a loopback one, which other nodes could not reach.
+    pub(super) fn members_with_new_address(&self, peers: &[PeerAnswer]) -> BTreeMap<RaftId, RaftNode> {
         let membership = self.engine.metrics().membership_config;
         let moved = |peer: &PeerAnswer| {
             let hello = peer.hello.as_ref().ok().filter(|hello| hello.address == peer.address)?;

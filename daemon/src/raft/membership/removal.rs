@@ -1,7 +1,8 @@
-//! Tells a node that it was removed, or that its data is from before a change of the members.
+//! Tells a node that it was removed, or that its data predates a membership change.
 //!
-//! Neither finds out by Raft: a removed node gets no more entries, and an old copy asks the voters of its time. So nodes
-//! of one cluster tell each other what they know of each other, whether they are members in the other's log or not.
+//! Raft reveals neither case: a removed node receives no more entries, and a node with old data
+//! only contacts the voters in its old membership. So the nodes of a cluster exchange what they
+//! know about each other, whether or not they are members in each other's logs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,34 +22,36 @@ use crate::raft::state::replica::{Kind, encode};
 use crate::raft::types::{Membership, RaftNode};
 use crate::task::{join_few, spawn};
 
-/// Timeout of one request.
-const WITHIN: Duration = Duration::from_secs(1);
+/// Timeout for one request to another node.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Core {
-    /// The requests of operators, as far as they are applied here.
+    /// Returns the roster, which holds the operators' membership requests that have been applied
+    /// here.
     pub(crate) fn roster(&self) -> Arc<Roster> {
         Arc::clone(&self.applied().borrow().roster)
     }
 
-    /// Writes a request to the log.
-    pub(crate) async fn intend(&self, intent: &Intent) -> Result<(), ProposeError> {
+    /// Writes a membership request to the log.
+    pub(crate) async fn propose_intent(&self, intent: &Intent) -> Result<(), ProposeError> {
         self.write(encode(Kind::Intent, intent)?).await.map(drop)
     }
 
-    /// Cancelled when this node learns that it was removed.
+    /// Returns a token that is cancelled when this node learns that it was removed.
     pub(crate) fn removal(&self) -> &CancellationToken {
         &self.peer_reports().removal
     }
 
-    /// Whether the removal of that node is committed.
+    /// Returns whether the removal of node `id` is committed.
     pub(crate) fn is_removed(&self, id: RaftId) -> bool {
         let applied = self.applied();
         let applied = applied.borrow();
         applied.roster.has_removed_id(id) && applied.membership.membership().get_node(&id).is_none()
     }
 
-    /// Whether this node is the only voter, beyond doubt. Then whoever else claims to lead has another history.
-    pub(crate) fn is_alone(&self) -> bool {
+    /// Returns whether this node is certainly the only voter. Any other node that claims to lead
+    /// must then have a different history.
+    pub(crate) fn is_only_voter(&self) -> bool {
         let me = self.transport().raft_id();
         let is_alone = |members: &Membership| members.voter_ids().eq([me]);
         let latest = self.metrics().membership_config;
@@ -58,7 +61,8 @@ impl Core {
             && (is_first || is_alone(self.applied().borrow().membership.membership()))
     }
 
-    /// Talks to the nodes of this cluster among these, if there may be anything to tell or to learn.
+    /// Compares rosters with the peers that belong to this cluster. Skipped if the membership has
+    /// never changed and this node is in contact with a leader.
     pub(crate) async fn compare_all_rosters(&self, peers: &[PeerAnswer]) {
         let is_in_touch = self.hears_leader() || self.leader_time().is_some();
         let cluster = self.transport().cluster();
@@ -76,7 +80,8 @@ impl Core {
         .await;
     }
 
-    /// Talks to one node. If that fails, the next round of greetings does it again.
+    /// Compares rosters with one node, and returns what that node knows about this one. A failed
+    /// exchange is repeated in the next discovery round.
     pub(crate) async fn compare_rosters(
         &self,
         id: RaftId,
@@ -85,20 +90,21 @@ impl Core {
         let transport = self.transport();
         let link = match transport.links().get(id) {
             Some(link) => Ok(link),
-            None => transport.dial(id, member, false, WITHIN).await,
+            None => transport.dial(id, member, false, REQUEST_TIMEOUT).await,
         };
         if let (Ok(link), Ok(to)) = (link, transport.destination(id))
             && link.format().has(Rule::MembershipChanges)
             && let Ok(Ok(RaftReply::Roster(told))) =
-                link.raft(to, RaftCall::Roster(self.knows(id)), WITHIN).await
+                link.raft(to, RaftCall::Roster(self.knowledge_of(id)), REQUEST_TIMEOUT).await
         {
-            self.is_told(id, told);
+            self.handle_roster_report(id, told);
             return Some(told);
         }
         None
     }
 
-    /// Whether that node may lack a change of members. Then it leads by the votes of an earlier time, and stops when it hears that.
+    /// Returns whether node `id` may have missed a membership change. Such a node may have been
+    /// elected by former voters, and stops once it learns of the change.
     pub(crate) async fn may_be_outdated(&self, id: RaftId, member: &RaftNode) -> bool {
         let roster = self.roster();
         roster.is_edited()
@@ -107,43 +113,45 @@ impl Core {
                 .is_none_or(|told| told.changes < roster.changes())
     }
 
-    /// A node without a log knows no member to ask for its position. But it may be a copy of one from before it joined.
+    /// Asks the leader whether this node once had entries, if its log is empty. Such a node knows
+    /// no members to ask, but its data may be a copy from before it joined.
     ///
     /// # Errors
-    /// It is, and stops.
-    pub(crate) async fn check_if_empty(&self, leader: RaftId) -> Result<(), String> {
-        if self.applied().borrow().last.is_some() || self.extents().0.index > 0 {
+    /// Fails if this node has stopped, for example because its data is such a copy.
+    pub(crate) async fn check_empty_log_for_rollback(&self, leader: RaftId) -> Result<(), String> {
+        if self.applied().borrow().last.is_some() || self.log_positions().0.index > 0 {
             return Ok(());
         }
-        if let Some(member) = self.transport().namesake(leader) {
+        if let Some(member) = self.transport().node_named_by_id(leader) {
             drop(
-                tokio::time::timeout(WITHIN / 5, Box::pin(self.compare_rosters(leader, &member)))
+                tokio::time::timeout(REQUEST_TIMEOUT / 5, Box::pin(self.compare_rosters(leader, &member)))
                     .await,
             );
         }
-        self.ended().map_or(Ok(()), |why| Err(why.message.clone()))
+        self.failure_reason().map_or(Ok(()), |why| Err(why.message.clone()))
     }
 
-    /// What this node knows of another one.
-    pub(crate) fn knows(&self, id: RaftId) -> Acquaintance {
+    /// Returns what this node knows about node `id`, for a roster comparison.
+    pub(crate) fn knowledge_of(&self, id: RaftId) -> Acquaintance {
         Acquaintance {
             changes: self.roster().changes(),
-            kept: self.known_of(id),
+            kept: self.known_position_of(id),
             is_removed: self.is_removed(id),
         }
     }
 
-    /// Acts on what another node knows of this one.
-    pub(crate) fn is_told(&self, by: RaftId, told: Acquaintance) {
-        // An old copy may not have that node in its log.
-        let known = self.transport().namesake(by);
+    /// Handles what node `by` knows about this node, and stops this node if it was removed or its
+    /// data is outdated.
+    pub(crate) fn handle_roster_report(&self, by: RaftId, told: Acquaintance) {
+        // A node with old data may not have the sender in its log, so try the node directory first.
+        let known = self.transport().node_named_by_id(by);
         let by = known.map_or_else(|| self.transport().name_of(by), |it| it.node);
         let lacks_changes = told.changes > self.roster().changes();
         // Halt for rolled-back data here only if this node has missed membership changes, has an
         // empty log, or is the only voter. Other rollbacks are detected when the node reports its
         // position to a member, which also checks whether the cluster has continued with this node.
-        let has = self.extents().0;
-        let is_apart = lacks_changes || has.index == 0 || self.is_alone();
+        let has = self.log_positions().0;
+        let is_apart = lacks_changes || has.index == 0 || self.is_only_voter();
         if told.is_removed {
             self.removal().cancel();
         } else if is_behind(has, told.kept) && is_apart {
@@ -152,9 +160,10 @@ impl Core {
             )));
         } else if lacks_changes && self.leader_time().is_some() {
             let engine = self.clone();
-            // Unless it was deposed, a leader has all that was committed. So its majority is that of an earlier time.
+            // A current leader has all committed entries. If this one still has a quorum but lacks
+            // changes, that quorum belongs to an earlier membership.
             spawn(async move {
-                if engine.catch_up(WITHIN).await.is_ok() && told.changes > engine.roster().changes()
+                if engine.catch_up(REQUEST_TIMEOUT).await.is_ok() && told.changes > engine.roster().changes()
                 {
                     let what = Explanation::new(format!(
                         "{by} knows changes of members that this leader lacks, so one of the two was started from an \

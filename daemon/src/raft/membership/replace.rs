@@ -73,8 +73,8 @@ impl PendingVoter {
 
     /// Cancels the replacement if the new node's address now answers with a different raft id.
     fn cancel_if_wiped_again(&self, peers: &[PeerAnswer]) {
-        let taken_in = self.0.lock();
-        let Some((address, id, given_up)) = &*taken_in else { return };
+        let pending_voter = self.0.lock();
+        let Some((address, id, given_up)) = &*pending_voter else { return };
         let mut answered = peers.iter().filter_map(|peer| peer.hello.as_ref().ok());
         if answered.any(|hello| hello.address == *address && hello.raft_id != *id) {
             given_up.cancel();
@@ -84,15 +84,15 @@ impl PendingVoter {
 
 impl Members {
     /// On the leader, finishes the changes of a previous leader and replaces voters that lost their
-    /// data. Runs one fix at a time, in a background task so that greetings continue.
+    /// data. Runs one fix at a time, in a background task so that discovery continues.
     pub(super) fn repair(self: &Arc<Self>, me: &Hello, peers: &[PeerAnswer]) {
         let leads = self.engine.leader_time().is_some() && self.engine.quorum_lost_for().is_none();
         if !leads {
             return;
         }
-        self.taken_in.cancel_if_wiped_again(peers);
+        self.pending_voter.cancel_if_wiped_again(peers);
         let Ok(turn) = Arc::clone(&self.changing).try_lock_owned() else { return };
-        let Some(what) = self.next_membership_fix(me, peers) else { return self.tell_format(turn) };
+        let Some(what) = self.next_membership_fix(me, peers) else { return self.write_format_to_log(turn) };
         let members = Arc::clone(self);
         spawn(async move {
             match members.apply_membership_fix(&what).await {
@@ -137,11 +137,11 @@ impl Members {
             wiped.into_iter().filter(|(old, hello)| !self.is_alive(*old) && may_follow(hello));
         // Try the candidates round-robin. Otherwise one that cannot catch up would block the
         // others.
-        let last = self.taken_in.0.lock().as_ref().map(|(_, id, _)| *id);
+        let last = self.pending_voter.0.lock().as_ref().map(|(_, id, _)| *id);
         let dead = dead.min_by_key(|(_, hello)| (Some(hello.raft_id) <= last, hello.raft_id));
         let replace = dead.map(|(old, hello)| MembershipFix::Replace(old, Box::new(hello.clone())));
         replace.or_else(|| {
-            Some(self.moved(peers)).filter(|all| !all.is_empty()).map(MembershipFix::Move)
+            Some(self.members_with_new_address(peers)).filter(|all| !all.is_empty()).map(MembershipFix::Move)
         })
     }
 
@@ -192,21 +192,21 @@ impl Members {
         let at = self.membership_log_id();
         match what {
             MembershipFix::Finish(voters) => {
-                self.change_from(at, ChangeMembers::ReplaceAllVoters(voters.clone())).await?;
+                self.change_membership_if_at(at, ChangeMembers::ReplaceAllVoters(voters.clone())).await?;
                 Ok(format!("finished the membership change to {}", ids(voters)))
             }
             MembershipFix::Remove(ghosts) => {
-                self.change_from(at, ChangeMembers::RemoveNodes(ghosts.clone())).await?;
+                self.change_membership_if_at(at, ChangeMembers::RemoveNodes(ghosts.clone())).await?;
                 Ok(format!("removed the old raft ids of replaced members: {}", ids(ghosts)))
             }
             MembershipFix::Rival(id, rival) => {
-                self.engine.intend(&Intent::Rival(*id)).await.map_err(|error| error.to_string())?;
+                self.engine.propose_intent(&Intent::Rival(*id)).await.map_err(|error| error.to_string())?;
                 Ok(format!(
                     "{rival} uses the same NODE_ID as a running voter, so it can only join through `dsctl raft replace`"
                 ))
             }
             MembershipFix::Move(members) => {
-                self.change_from(at, ChangeMembers::SetNodes(members.clone())).await?;
+                self.change_membership_if_at(at, ChangeMembers::SetNodes(members.clone())).await?;
                 let all: Vec<String> = members.values().map(ToString::to_string).collect();
                 Ok(format!("members have moved: {}", all.join(", ")))
             }
@@ -264,7 +264,7 @@ impl Members {
         let from = format!("{old:016x}");
         let to = format!("{:016x}", hello.raft_id);
         tracing::warn!(node = %hello.node, from, to, "a member lost its data: it joins again");
-        let given_up = self.taken_in.begin(hello);
+        let given_up = self.pending_voter.begin(hello);
         let caught_up = given_up.run_until_cancelled(self.catch_up(hello)).await;
         caught_up.ok_or("the replacement node lost its data again")??;
         let at = self.membership_log_id();
@@ -279,7 +279,7 @@ impl Members {
         self.change_voters(at, voters).await?;
         let ghosts = formation::stale_learners(&self.members(), hello.node.as_str(), hello.raft_id);
         if !ghosts.is_empty() {
-            self.change_from(self.membership_log_id(), ChangeMembers::RemoveNodes(ghosts)).await?;
+            self.change_membership_if_at(self.membership_log_id(), ChangeMembers::RemoveNodes(ghosts)).await?;
         }
         Ok(format!("{} votes again under a new raft id {to}", hello.node))
     }
@@ -296,7 +296,7 @@ impl Members {
         // openraft would consider a learner up to date even if it lacks some thousand entries.
         let wanted = self.last_index();
         loop {
-            let mut seats = self.seats(wanted);
+            let mut seats = self.member_states(wanted);
             seats.all.retain(|seat| seat.votes || seat.id == hello.raft_id);
             let is_live = seats.all.iter().any(|seat| seat.id == hello.raft_id && seat.is_live);
             match seats.learner_lag_blocker() {

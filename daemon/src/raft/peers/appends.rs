@@ -1,4 +1,4 @@
-//! Which appends a follower is sent, and how much of them it believes.
+//! Filters the appends that a leader sends, and limits the commit index that a follower accepts.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,10 +11,12 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::raft::types::{LogId, TypeConfig};
 
-/// Skips appends that only carry the commit index if entries follow within `delay`: those carry
-/// it too, and a follower that is busy with the first answers the second later. A skipped append needs
-/// no reply, because openraft treats a reply as acknowledging all appends up to that entry.
-pub(crate) fn worth_sending<S>(
+/// Skips an append that only carries the commit index if another append follows within `delay`.
+///
+/// The later append carries the commit index too, and would be delayed while the follower handles
+/// the first. A skipped append needs no reply, because openraft treats a reply as acknowledging all
+/// appends up to that entry.
+pub(crate) fn skip_redundant_appends<S>(
     appends: S,
     delay: Duration,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>>
@@ -39,7 +41,8 @@ where
     })
 }
 
-/// Keeps a follower from noting a commit index beyond its log, until it has caught up with a leader once.
+/// Prevents a follower from recording a commit index beyond the end of its log, until it has caught
+/// up with the current leader once.
 #[derive(Debug, Default)]
 pub(crate) struct CommitGuard {
     caught_up_in: AtomicU64,
@@ -88,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_index_beyond_the_log_counts_only_after_catching_up_in_that_term() {
+    fn commit_index_beyond_the_log_is_accepted_only_after_catching_up() {
         let guard = CommitGuard::default();
         let noted = |term, prev: Option<u64>, committed| {
             let prev_log_id = prev.map(|index| LogId::new_term_index(1, index));
@@ -109,10 +112,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_committed_is_told_with_the_next_entry_or_soon() {
+    async fn commit_index_is_sent_with_the_next_entry_or_after_a_delay() {
         let (sender, mut receiver) = mpsc::channel(4);
         let appends = stream::poll_fn(move |context| receiver.poll_recv(context));
-        let mut sent = std::pin::pin!(worth_sending(appends, DELAY));
+        let mut sent = std::pin::pin!(skip_redundant_appends(appends, DELAY));
         for next in [append(Some(2), 1), append(None, 2), append(Some(3), 2), append(None, 3)] {
             sender.try_send(next).unwrap();
         }

@@ -44,7 +44,7 @@ impl Contact {
         }
     }
 
-    /// True if the last call failed.
+    /// Returns whether the last call failed.
     pub fn failed_last(&self) -> bool {
         match (self.last_success, &self.last_failure) {
             (Some(good), Some((bad, _))) => *bad >= good,

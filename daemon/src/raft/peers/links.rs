@@ -1,5 +1,5 @@
-//! The connection that a member keeps to each other one. Raft uses it while new connections fail,
-//! as behind a full connection table or a new firewall rule.
+//! Persistent connections to the other members. Raft falls back to them while new connections fail,
+//! for example because of a full connection table or a new firewall rule.
 
 use std::time::Duration;
 
@@ -11,29 +11,32 @@ use parking_lot::Mutex;
 
 use super::transport::Transport;
 
-/// The kept connections.
+/// The persistent connection to each member.
 #[derive(Debug, Default)]
 pub(crate) struct Links(Mutex<VecMap<RaftId, PeerConnection>>);
 
 impl Links {
-    /// The one to that member, if it is open.
+    /// Returns the connection to member `id`, if it is open.
     pub(crate) fn get(&self, id: RaftId) -> Option<PeerConnection> {
         self.0.lock().get(&id).filter(|link| !link.is_closed()).cloned()
     }
 
-    /// Keeps a connection on which that member has answered.
+    /// Stores a connection on which member `id` has answered.
     pub(crate) fn keep(&self, id: RaftId, link: PeerConnection) {
         self.0.lock().insert(id, link);
     }
 }
 
 impl Transport {
-    /// Whether a message with so many bytes is answered on this connection. It is addressed to this
-    /// node, so a peer of any version refuses it at once, without its log or its disk.
+    /// Returns whether a test message with a payload of `bytes` bytes gets a reply on this
+    /// connection.
+    ///
+    /// The message is addressed to this node itself, so a peer of any version rejects it
+    /// immediately, without touching its log or disk.
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(crate) async fn carries(
+    pub(crate) async fn probe_connection(
         &self,
         link: &PeerConnection,
         bytes: usize,

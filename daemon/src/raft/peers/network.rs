@@ -29,7 +29,7 @@ use tokio::time::{Instant, sleep};
 
 use self::append_pipeline::{AppendPipeline, first_entry_index, run_unless_purge_requested};
 use self::timeouts::{PIECE_TIMEOUT, append_timeout, payload_bytes, snapshot_install_timeout};
-use super::appends::worth_sending;
+use super::appends::skip_redundant_appends;
 use super::contact::Contact;
 use super::transport::Transport;
 use super::validate;
@@ -49,8 +49,8 @@ mod votes;
 static SNAPSHOT_PIECE: TunableLimit =
     TunableLimit::new("raft: piece of a snapshot", 1_024, 512 * 1024);
 
-/// Pause after a refused snapshot.
-const SNAPSHOT_AGAIN: Duration = Duration::from_secs(2);
+/// Delay before retrying a failed snapshot transfer.
+const SNAPSHOT_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// How long the persistent connection substitutes for one that could not be opened, before another
 /// attempt.
 const BORROWED_FOR: Duration = Duration::from_secs(5);
@@ -121,7 +121,7 @@ pub(crate) struct PeerNetwork {
     node: RaftNode,
     class: Class,
     connection: Option<PeerConnection>,
-    /// Since when it is the kept connection, which other calls share.
+    /// When this client fell back to the shared persistent connection, if it has.
     borrowed_at: Option<Instant>,
     /// An append on the connection failed: the next one opens a new connection.
     broken: Arc<AtomicBool>,
@@ -176,7 +176,7 @@ impl PeerNetwork {
             .raft(to, call, within)
             .await
             .map_err(|error| error.to_string())?
-            .map_err(|fault| self.transport.refused(self.target, client.address(), &fault))?;
+            .map_err(|fault| self.transport.handle_refusal(self.target, client.address(), &fault))?;
         self.transport.update_contact(self.target, |contact| contact.record_success(asked_at));
         self.transport.applied_by_peers().record(self.target, &reply);
         Ok(reply)
@@ -193,8 +193,9 @@ impl PeerNetwork {
         self.borrowed_at = dialed.is_err().then(Instant::now);
         let connection = match (dialed, transport.links().get(self.target)) {
             (Ok(connection), _) => connection,
-            // An append would wait long on a dead one; a heartbeat has no time to ask first.
-            (Err(_), Some(link)) if !bulk || transport.carries(&link, 0, within / 4).await => link,
+            // Test the connection first, because an append would take long to time out on a dead
+            // one. Heartbeats skip the test, which would delay them.
+            (Err(_), Some(link)) if !bulk || transport.probe_connection(&link, 0, within / 4).await => link,
             (Err(why), _) => return Err(why),
         };
         self.connection = Some(connection.clone());
@@ -235,7 +236,7 @@ impl PeerNetwork {
             let RaftReply::Received(theirs) = reply else {
                 return Err(unreachable(format!("unexpected reply: {reply:?}")));
             };
-            let theirs = answered(&theirs, vote.leader_id().term)?;
+            let theirs = parse_reply_vote(&theirs, vote.leader_id().term)?;
             if done || theirs > vote {
                 return Ok(SnapshotResponse::new(theirs));
             }
@@ -244,7 +245,7 @@ impl PeerNetwork {
     }
 }
 
-/// The call for an append, unless its leader has resigned.
+/// Converts an append to a Raft call. Fails if the leader has resigned.
 fn append_call(
     rpc: &AppendEntriesRequest<TypeConfig>,
     transport: &Transport,
@@ -261,14 +262,14 @@ fn append_call(
     })
 }
 
-/// The vote in an answer to a node with term `own`.
-fn answered(vote: &peer::Vote, own: u64) -> Result<Vote, Unreachable<TypeConfig>> {
-    validate::check_answered(vote, own).map_err(|error| unreachable(error.to_string()))?;
+/// Validates the vote in a reply against this node's term `own`, and converts it for openraft.
+fn parse_reply_vote(vote: &peer::Vote, own: u64) -> Result<Vote, Unreachable<TypeConfig>> {
+    validate::check_reply_vote(vote, own).map_err(|error| unreachable(error.to_string()))?;
     vote_from_peer(vote).map_err(|error| unreachable(error.to_string()))
 }
 
 /// Converts a follower's reply to openraft's append result.
-fn appended(
+fn to_append_result(
     rpc: &AppendEntriesRequest<TypeConfig>,
     reply: &RaftReply,
 ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
@@ -284,7 +285,7 @@ fn appended(
             Ok(Err(AppendError::Conflict { log_id, hint: None }))
         }
         RaftReply::HigherVote(vote) => {
-            Ok(Err(AppendError::HigherVote(answered(vote, rpc.vote.leader_id().term)?)))
+            Ok(Err(AppendError::HigherVote(parse_reply_vote(vote, rpc.vote.leader_id().term)?)))
         }
         RaftReply::AppendedUpTo(_)
         | RaftReply::Voted { .. }
@@ -303,7 +304,7 @@ fn appended(
 /// Such a conflict means that the follower received two appends out of order, or was started from
 /// an older copy of its data. openraft would assume that the follower has lost its log, and stop
 /// the leader. Replies must be passed in the order in which their appends were sent.
-fn in_order(
+fn track_acknowledged_entries(
     contact: &mut Contact,
     term: u64,
     result: AppendResult<TypeConfig>,
@@ -336,16 +337,17 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
             Class::Heartbeat => Duration::from_millis(self.transport.timers().election_min_ms),
             Class::Append | Class::Snapshot => append_timeout(payload_bytes(&call)),
         };
-        let result = appended(&rpc, &self.call(call, within).await?)?;
+        let result = to_append_result(&rpc, &self.call(call, within).await?)?;
         self.transport.update_contact(self.target, |contact| {
-            in_order(contact, rpc.vote.leader_id().term, result)
+            track_acknowledged_entries(contact, rpc.vote.leader_id().term, result)
         })
     }
 
-    /// Keeps several appends in flight: the next entry does not wait for the answer to the previous
-    /// one. They use one connection, which preserves their order, and both ends must do the same.
-    /// If tokio ends the turn of a task, it wakes the futures of that task in reverse order; hence
-    /// [`unconstrained`], here and where appends are answered.
+    /// Pipelines appends, so that an entry need not wait for the reply to the previous one.
+    ///
+    /// The appends share one connection, which preserves their order, and both ends must preserve
+    /// it too. When a task exhausts its tokio budget, its futures are woken in reverse order. So
+    /// [`unconstrained`] is used both here and where appends are answered.
     ///
     /// This waits for the first append before it connects: openraft's back-off delays appends, but
     /// not this call, so an unreachable peer would otherwise cause connection attempts without a
@@ -374,10 +376,10 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
             let peer = self.target;
             let term = first.vote.leader_id().term;
             let appends = stream::iter([first]).chain(input);
-            let appends = worth_sending(appends, self.commit_delay)
+            let appends = skip_redundant_appends(appends, self.commit_delay)
                 .map(move |rpc| unconstrained(line.clone().append(rpc)));
             let replies = appends.buffered(PIPELINE).map(move |reply| {
-                transport.update_contact(peer, |contact| in_order(contact, term, reply?))
+                transport.update_contact(peer, |contact| track_acknowledged_entries(contact, term, reply?))
             });
             Ok(replies.boxed())
         })
@@ -416,7 +418,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
                 let sent = self.send_snapshot(vote, snapshot).await;
                 if sent.is_err() {
                     // openraft reads the whole snapshot from disk for each attempt.
-                    sleep(SNAPSHOT_AGAIN).await;
+                    sleep(SNAPSHOT_RETRY_DELAY).await;
                 } else {
                     self.transport.update_contact(self.target, |contact| contact.acked = contact.acked.max(covered));
                 }

@@ -62,7 +62,7 @@ pub struct RaftService {
     incoming: tokio::sync::Mutex<Option<Incoming>>,
     installing: Arc<tokio::sync::Mutex<()>>,
     /// The last authenticated sender, because most calls come from the leader.
-    vouched: Mutex<Option<(u64, String)>>,
+    last_authenticated: Mutex<Option<(u64, String)>>,
     commits: CommitGuard,
     reports: AppliedReports,
     /// The highest term in which an append has arrived.
@@ -90,8 +90,8 @@ fn unusable(error: impl std::fmt::Display) -> CausedFault {
 impl RaftService {
     /// Creates the handler for this engine.
     pub fn new(engine: Core, identity: Arc<Mutex<Identity>>) -> Self {
-        let (incoming, installing, vouched, commits, reports, append_term) = Default::default();
-        Self { engine, identity, incoming, installing, vouched, commits, reports, append_term }
+        let (incoming, installing, last_authenticated, commits, reports, append_term) = Default::default();
+        Self { engine, identity, incoming, installing, last_authenticated, commits, reports, append_term }
     }
 
     /// Handles a call; `by` is the node in the sender's certificate.
@@ -106,8 +106,8 @@ impl RaftService {
         to: Destination,
         call: RaftCall,
     ) -> Result<RaftReply, CausedFault> {
-        self.admit(to)?;
-        self.vouch(by, to.from, &call)?;
+        self.check_destination(to)?;
+        self.authenticate_sender(by, to.from, &call)?;
         validate::check(&call, || self.engine.own_numbers()).map_err(unusable)?;
         self.check_sender(to.from, &call).await?;
         self.check_capacity(&call)?;
@@ -123,12 +123,12 @@ impl RaftService {
                 self.append(to.from, (vote.term, t_ms), request).await
             }
             RaftCall::Vote { vote, last, pre, transfer } => {
-                self.engine.learn();
+                self.engine.record_follower_positions();
                 self.engine
                     .peer_reports()
                     .check_peer_log_not_rolled_back(to.from, last)
                     .map_err(unusable)?;
-                self.engine.is_position_confirmed(to.from).await.map_err(internal)?;
+                self.engine.confirm_own_position(to.from).await.map_err(internal)?;
                 let mut request = VoteRequest::<TypeConfig>::new(
                     vote_from_peer(&vote).map_err(unusable)?,
                     last.map(log_id_from_peer),
@@ -151,7 +151,7 @@ impl RaftService {
                 done,
             } => {
                 let piece = Piece { vote, id, last, membership_at, membership, offset, data, done };
-                self.receive(to.from, piece).await
+                self.receive_snapshot_piece(to.from, piece).await
             }
             RaftCall::Transfer { from, to, last } => {
                 let request = TransferLeaderRequest::new(
@@ -162,17 +162,17 @@ impl RaftService {
                 self.transfer(request).await
             }
             RaftCall::Standing { has: _, kept, short } => {
-                Ok(RaftReply::Known(self.engine.heard_of(to.from, kept, short)))
+                Ok(RaftReply::Known(self.engine.record_peer_report(to.from, kept, short)))
             }
             RaftCall::Hashes => Ok(RaftReply::Hashes(self.engine.hashes())),
-            RaftCall::Compare(its) => Ok(RaftReply::Hashes(self.engine.compare(to.from, &its))),
+            RaftCall::Compare(its) => Ok(RaftReply::Hashes(self.engine.compare_hashes(to.from, &its))),
             RaftCall::Memory => Ok(RaftReply::Memory(self.engine.memory().own)),
             RaftCall::Committed(last) => {
                 Ok(self.engine.handle_committed_entry_comparison(to.from, last))
             }
             RaftCall::Roster(told) => {
-                self.engine.is_told(to.from, told);
-                Ok(RaftReply::Roster(self.engine.knows(to.from)))
+                self.engine.handle_roster_report(to.from, told);
+                Ok(RaftReply::Roster(self.engine.knowledge_of(to.from)))
             }
         }
     }
@@ -218,7 +218,7 @@ impl RaftService {
         }
     }
 
-    /// Refuses a node that this one must not follow.
+    /// Refuses a call from a node that this node must not follow or vote for.
     async fn check_sender(&self, from: u64, call: &RaftCall) -> Result<(), CausedFault> {
         if self.engine.transport().is_unfollowed(from) {
             return Err(internal(
@@ -226,25 +226,25 @@ impl RaftService {
             ));
         }
         let leads = matches!(call, RaftCall::Append { .. } | RaftCall::Snapshot { .. });
-        if (leads || matches!(call, RaftCall::Vote { .. })) && self.engine.is_alone() {
+        if (leads || matches!(call, RaftCall::Vote { .. })) && self.engine.is_only_voter() {
             return Err(internal("refused: this node is the only voter of its Raft group"));
         }
         if matches!(call, RaftCall::Append { prev: Some(prev), .. } if prev.index > 0) {
-            self.engine.check_if_empty(from).await.map_err(internal)?;
+            self.engine.check_empty_log_for_rollback(from).await.map_err(internal)?;
         }
         if leads {
-            self.engine.may_follow(from).await.map_err(internal)?;
+            self.engine.confirm_before_following(from).await.map_err(internal)?;
         }
         self.engine.check_for_log_conflict(from, call).await.map_err(unusable)
     }
 
     /// Refuses calls for another destination; on first contact, adopts the id of the cluster.
-    fn admit(&self, to: Destination) -> Result<(), CausedFault> {
+    fn check_destination(&self, to: Destination) -> Result<(), CausedFault> {
         let transport = self.engine.transport();
         let me = transport.raft_id();
         if to.to != me {
             if is_same_name(to.to, me) {
-                transport.note_missed();
+                transport.record_call_for_other_instance();
             }
             return Err(CausedFault::new(
                 Code::WrongCluster,
@@ -268,9 +268,9 @@ impl RaftService {
         }
     }
 
-    /// Refuses calls in the name of another node: a call contains the vote of its sender, whose
-    /// name must match its certificate.
-    fn vouch(&self, by: Option<&str>, from: u64, call: &RaftCall) -> Result<(), CausedFault> {
+    /// Refuses a call that impersonates another node. The vote in a call must be the sender's own,
+    /// and the sender's name must match its certificate.
+    fn authenticate_sender(&self, by: Option<&str>, from: u64, call: &RaftCall) -> Result<(), CausedFault> {
         let vote = match call {
             RaftCall::Append { vote, .. }
             | RaftCall::Vote { vote, .. }
@@ -289,7 +289,7 @@ impl RaftService {
         }
         let Some(by) = by else { return Ok(()) };
         let is_known = |known: &(u64, String)| known.0 == from && known.1 == by;
-        if self.vouched.lock().as_ref().is_some_and(is_known) {
+        if self.last_authenticated.lock().as_ref().is_some_and(is_known) {
             return Ok(());
         }
         let metrics = self.engine.metrics();
@@ -298,7 +298,7 @@ impl RaftService {
                 denied(format!("the certificate of {by} is not valid for {}", member.node))
             }
             Some(_) => {
-                *self.vouched.lock() = Some((from, by.to_owned()));
+                *self.last_authenticated.lock() = Some((from, by.to_owned()));
                 Ok(())
             }
             // This node does not know the member yet.
@@ -328,7 +328,7 @@ impl RaftService {
         mut request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<RaftReply, CausedFault> {
         let committed = index_of(request.leader_commit.as_ref());
-        self.commits.limit(&mut request, || self.engine.extents().0.index);
+        self.commits.limit(&mut request, || self.engine.log_positions().0.index);
         let believed = index_of(request.leader_commit.as_ref());
         let is_empty = request.entries.is_empty();
         let raft = self.engine.raft();
@@ -362,8 +362,9 @@ impl RaftService {
         })
     }
 
-    /// Adds a piece; the last one installs the snapshot.
-    async fn receive(&self, from: u64, piece: Piece) -> Result<RaftReply, CausedFault> {
+    /// Stores one piece of a snapshot from the leader, and installs the snapshot after the last
+    /// piece.
+    async fn receive_snapshot_piece(&self, from: u64, piece: Piece) -> Result<RaftReply, CausedFault> {
         let vote = vote_from_peer(&piece.vote).map_err(unusable)?;
         let last = piece.last.map(log_id_from_peer);
         let membership = membership_from_peer(&piece.membership).map_err(unusable)?;
@@ -374,7 +375,7 @@ impl RaftService {
         let before = if piece.offset == 0 {
             // The first bytes show whether this version can read the snapshot.
             check_format(piece.data.clone()).map_err(unusable)?;
-            if self.engine.retry_at() {
+            if self.engine.is_snapshot_backing_off() {
                 return Err(CausedFault::unavailable(
                     "this node's disk has no space for a snapshot",
                 ));
@@ -403,8 +404,8 @@ impl RaftService {
         }
         drop(incoming);
         self.engine.transport().heard_leader(from, piece.vote.term, 0, index_of(last.as_ref()));
-        // On a slow disk, the leader may give up before this is finished. It continues
-        // nevertheless, one at a time.
+        // Install in a separate task, because on a slow disk the leader may time out first and the
+        // installation should still finish. Only one installation runs at a time.
         let engine = self.engine.clone();
         let turn = Arc::clone(&self.installing);
         let work = async move {

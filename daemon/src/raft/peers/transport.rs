@@ -44,15 +44,16 @@ pub struct Transport {
     names: RwLock<VecMap<RaftId, String>>,
     contacts: Mutex<VecMap<RaftId, Contact>>,
     leader_heard: Mutex<Option<(RaftId, Instant)>>,
-    /// Log index that the leader had committed when it was heard for the first time, or again.
-    owed: AtomicU64,
+    /// The leader's commit index when this node first heard from a leader, after startup or after a
+    /// period without one.
+    catch_up_index: AtomicU64,
     led: Mutex<Option<Instant>>,
     elections: Elections,
     transfers: AtomicU64,
     /// Addresses in the directory at which another node answered, perhaps an old instance.
     wrong_addresses: Mutex<VecMap<RaftId, String>>,
-    /// A leader that this node cannot connect to, and the follower that can. Without an id: this
-    /// node hears no leader, but that member has one.
+    /// A leader that this node cannot connect to, and the address of a follower that can relay to
+    /// it. The id is `None` if this node hears no leader but that follower does.
     relay_route: watch::Sender<Option<(Option<RaftId>, String)>>,
     /// The term in which this node has resigned as the leader, and until when.
     resigned: Mutex<Option<(u64, Instant)>>,
@@ -61,7 +62,7 @@ pub struct Transport {
     peer_reports: PeerReports,
     /// A leader that no node can connect to, and until when it is not followed.
     unfollowed: Mutex<Option<(RaftId, Instant)>>,
-    /// When a cluster last called a member of this node's name that had other data.
+    /// When this node last received a call for a member with its name but a different raft id.
     missed: Mutex<Option<Instant>>,
 }
 
@@ -94,7 +95,7 @@ impl Transport {
             names: RwLock::new(VecMap::new()),
             contacts: Mutex::new(VecMap::new()),
             leader_heard: Mutex::new(None),
-            owed: AtomicU64::new(0),
+            catch_up_index: AtomicU64::new(0),
             led: Mutex::new(None),
             elections,
             transfers: AtomicU64::new(1),
@@ -109,7 +110,7 @@ impl Transport {
         })
     }
 
-    /// This node's raft id.
+    /// Returns this node's raft id.
     pub fn raft_id(&self) -> RaftId {
         self.raft_id
     }
@@ -118,17 +119,17 @@ impl Transport {
         &self.applied_by_peers
     }
 
-    /// The timers in force.
+    /// Returns the configured heartbeat and election timers.
     pub fn timers(&self) -> &Timers {
         &self.timers
     }
 
-    /// The elections that this node took part in.
+    /// Returns the elections that this node took part in.
     pub fn elections(&self) -> &Elections {
         &self.elections
     }
 
-    /// The cluster of this node, if it has joined one.
+    /// Returns the cluster of this node, if it has joined one.
     pub fn cluster(&self) -> Option<ClusterId> {
         *self.cluster.borrow()
     }
@@ -154,35 +155,37 @@ impl Transport {
         *self.on_time.write() = Some(told);
     }
 
-    /// The leader's cluster time; 0 if this node does not lead.
+    /// Returns the leader's cluster time, or 0 if this node does not lead.
     pub(crate) fn clock(&self) -> u64 {
         self.clock.read().as_ref().map_or(0, |clock| clock())
     }
 
-    /// Handles an append of the leader of a term, with its cluster time and what it has committed.
+    /// Records that a message from the leader of `term` has arrived, with the leader's cluster time
+    /// and commit index.
     pub fn heard_leader(&self, leader: RaftId, term: u64, t_ms: u64, committed: u64) {
         let before = self.leader_heard.lock().replace((leader, Instant::now()));
         let silence = Duration::from_millis(2 * self.timers.election_max_ms);
         if before.is_none_or(|(_, at)| at.elapsed() > silence) {
-            self.owed.store(committed, Ordering::Relaxed);
+            self.catch_up_index.store(committed, Ordering::Relaxed);
         }
         if let Some(told) = self.on_time.read().as_ref() {
             told(term, t_ms);
         }
     }
 
-    /// The log index from which on this node has what it missed while it heard no leader.
-    pub fn owed(&self) -> u64 {
-        self.owed.load(Ordering::Relaxed)
+    /// Returns the log index that this node must apply to catch up on the entries that it missed
+    /// while it had no leader.
+    pub fn catch_up_index(&self) -> u64 {
+        self.catch_up_index.load(Ordering::Relaxed)
     }
 
-    /// The last heard leader, and when.
+    /// Returns the leader that this node last heard from, and when.
     pub fn leader_heard(&self) -> Option<(RaftId, Instant)> {
         *self.leader_heard.lock()
     }
 
-    /// Sends requests to that leader, or without an id to any, through the node at that address
-    /// from now on; `None`: directly.
+    /// Sets the address of the node that relays requests to the given leader, or to any leader if
+    /// the id is `None`. With `way` set to `None`, requests are sent directly.
     pub fn set_relay(&self, way: Option<(Option<RaftId>, String)>) {
         if *self.relay_route.borrow() == way {
             return;
@@ -200,19 +203,19 @@ impl Transport {
         self.relay_route.send_replace(way);
     }
 
-    /// Returns when requests to that leader go through another node.
+    /// Waits until requests to `leader` are relayed through another node.
     ///
     /// # Cancel safety
     /// Cancel safe.
     pub async fn await_relay(&self, leader: RaftId) {
         let mut relay_route = self.relay_route.subscribe();
         while self.relay_route_address(leader).is_none() {
-            // `self` contains the sender.
+            // This cannot fail, because `self` owns the sender.
             drop(relay_route.changed().await);
         }
     }
 
-    /// The address to use for that leader, if it is not its own.
+    /// Returns the address of the node that relays requests to `leader`, if there is one.
     pub fn relay_route_address(&self, leader: RaftId) -> Option<String> {
         let relay_route = self.relay_route.borrow();
         relay_route
@@ -221,12 +224,12 @@ impl Transport {
             .map(|(_, by)| by.clone())
     }
 
-    /// The address of a member that has a leader, while this node hears none.
+    /// Returns the address of a member that can relay to a leader while this node hears no leader.
     pub fn relay(&self) -> Option<String> {
         self.relay_route.borrow().as_ref().filter(|(of, _)| of.is_none()).map(|(_, by)| by.clone())
     }
 
-    /// Stops following a leader that no node can connect to, until there was time for an election.
+    /// Stops following a leader that no node can connect to, for long enough to elect another one.
     pub fn unfollow(&self, leader: RaftId) {
         let until = Instant::now() + Duration::from_millis(4 * self.timers.election_max_ms);
         if self.unfollowed.lock().replace((leader, until)).is_none_or(|(of, _)| of != leader) {
@@ -239,14 +242,15 @@ impl Transport {
         }
     }
 
-    /// True if that node is such a leader.
+    /// Returns whether this node currently refuses to follow `leader` because no node can connect
+    /// to it.
     pub(crate) fn is_unfollowed(&self, leader: RaftId) -> bool {
         let unfollowed = *self.unfollowed.lock();
         unfollowed.is_some_and(|(of, until)| of == leader && Instant::now() < until)
     }
 
-    /// Sends no appends and heartbeats of this term until there was time for an election. A transfer
-    /// cannot do this: it needs a follower that has all entries.
+    /// Stops sending appends and heartbeats in `term` for long enough to elect another leader. A
+    /// leadership transfer would not work, because it needs a follower that has all entries.
     pub(crate) fn resign(&self, term: u64) {
         let until = Instant::now() + Duration::from_millis(8 * self.timers.election_max_ms);
         *self.resigned.lock() = Some((term, until));
@@ -257,25 +261,26 @@ impl Transport {
         );
     }
 
-    /// True while the leader of this term must be silent.
+    /// Returns whether this node has resigned in `term` and must not send appends yet.
     pub(crate) fn has_resigned(&self, term: u64) -> bool {
         self.resigned.lock().is_some_and(|(of, until)| of == term && Instant::now() < until)
     }
 
-    /// The node of the directory that has the name of this raft id.
-    pub(crate) fn namesake(&self, id: RaftId) -> Option<RaftNode> {
+    /// Looks up the node in the directory whose name matches the name hash in raft id `id`.
+    pub(crate) fn node_named_by_id(&self, id: RaftId) -> Option<RaftNode> {
         let mut all = self.nodes.list().into_iter();
         let found = all.find(|one| is_same_name(identity::raft_id(one.node.as_str(), 0), id))?;
         Some(RaftNode { node: found.node.to_string(), address: found.address })
     }
 
-    /// Records a call for this node's name and other data.
-    pub(crate) fn note_missed(&self) {
+    /// Records a call addressed to a member with this node's name but a different raft id.
+    pub(crate) fn record_call_for_other_instance(&self) {
         *self.missed.lock() = Some(Instant::now());
     }
 
-    /// Whether there was such a call within this time.
-    pub(crate) fn is_missed(&self, within: Duration) -> bool {
+    /// Returns whether a call for this node's name but a different raft id arrived within the last
+    /// `within`.
+    pub(crate) fn was_other_instance_called(&self, within: Duration) -> bool {
         self.missed.lock().is_some_and(|at| at.elapsed() < within)
     }
 
@@ -284,7 +289,7 @@ impl Transport {
         &self.nodes
     }
 
-    /// The connections that are kept to the other members.
+    /// Returns the connections that are kept to the other members.
     pub(crate) fn links(&self) -> &Links {
         &self.links
     }
@@ -295,12 +300,12 @@ impl Transport {
     }
 
     /// Records that this node leads now.
-    pub(crate) fn leads(&self) {
+    pub(crate) fn record_own_leadership(&self) {
         *self.led.lock() = Some(Instant::now());
     }
 
-    /// The reason for a new election.
-    pub(crate) fn why_elect(&self) -> (ElectionReason, String) {
+    /// Returns why an election is needed, as a metric label and as text.
+    pub(crate) fn election_reason(&self) -> (ElectionReason, String) {
         let led = *self.led.lock();
         let heard = self.leader_heard();
         if let Some(led) = led.filter(|led| heard.is_none_or(|(_, at)| at < *led)) {
@@ -337,12 +342,12 @@ impl Transport {
         *self.names.write() = names;
     }
 
-    /// NODE_ID of a member, or its raft id if the name is unknown.
+    /// Returns the NODE_ID of a member, or its raft id if the name is unknown.
     pub fn name_of(&self, id: RaftId) -> String {
         self.names.read().get(&id).cloned().unwrap_or_else(|| format!("{id:016x}"))
     }
 
-    /// The recent answers of the peer.
+    /// Returns the results of recent calls to `peer`.
     pub fn contact(&self, peer: RaftId) -> Option<Contact> {
         self.contacts.lock().get(&peer).cloned()
     }
@@ -360,7 +365,7 @@ impl Transport {
     /// log, because the directory may be outdated.
     ///
     /// # Errors
-    /// Why there is no connection.
+    /// Returns the reason why the connection failed.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -384,15 +389,16 @@ impl Transport {
         }
         let open = PeerConnection::open(&self.net, &member.address, &hail, within).await;
         if open.is_err() {
-            // So neither address is right, or the member answers by now at the other one.
+            // Stop skipping the directory's address, because the member may answer there by now.
             self.wrong_addresses.lock().remove(&id);
         }
         // Callers add the node and its address to the message.
         open.map_err(|error| error.detail)
     }
 
-    /// Handles a refused call: perhaps the node at that address is not this member.
-    pub(crate) fn refused(&self, id: RaftId, address: &str, fault: &CausedFault) -> String {
+    /// Returns the message of a refused call. If a different node answered at `address`, remembers
+    /// to skip that address.
+    pub(crate) fn handle_refusal(&self, id: RaftId, address: &str, fault: &CausedFault) -> String {
         if fault.code == Code::WrongCluster {
             self.wrong_addresses.lock().insert(id, address.to_owned());
         }

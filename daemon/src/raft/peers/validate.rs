@@ -1,11 +1,10 @@
 //! Validation of terms, indexes and times from other nodes.
 //!
-//! openraft adds 1 to terms and indexes without checks, and stores a vote before anything else is
-//! known about its sender. A number near the maximum would crash every node that receives it, and
-//! again after each restart. So numbers must be plausible: up to half of the range, any number is
-//! accepted, because it can only make the next ones larger; above that, only numbers close to this
-//! node's own. So a single call can never use up the range, and a cluster that reaches the half
-//! continues to work.
+//! openraft increments terms and indexes without overflow checks, and stores a vote before anything
+//! else is known about its sender. A number near the maximum would crash every node that receives
+//! it, and again after each restart. So any number in the lower half of the range is accepted, but
+//! a number in the upper half only if it is close to this node's own. A single call can then never
+//! exhaust the range, and a cluster that reaches the midpoint keeps working.
 
 use dsync::peer::{Entry, LogId, LogRange, Payload, RaftCall, Vote};
 
@@ -13,16 +12,16 @@ use dsync::peer::{Entry, LogId, LogRange, Payload, RaftCall, Vote};
 const NUMBER: u64 = u64::MAX / 2;
 /// Cluster times up to this are always accepted: nine thousand years.
 const TIME_MS: u64 = 1 << 48;
-/// Above that, a number may exceed this node's own by this much. Using up the range in such steps
-/// would take two billion calls, each of which waits for a disk.
+/// Beyond those limits, a number may exceed this node's own by at most this much. Exhausting the
+/// range in such steps would take two billion calls, each of which waits for a disk.
 const REACH: u64 = 1 << 32;
 
-/// The numbers of this node.
+/// This node's term, log index and time, against which a peer's numbers are validated.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct OwnNumbers {
-    /// The term of its vote.
+    /// The term of this node's vote.
     pub(crate) term: u64,
-    /// The last entry of its log.
+    /// Index of the last entry in this node's log.
     pub(crate) index: u64,
     /// The largest known cluster time.
     pub(crate) t_ms: u64,
@@ -37,7 +36,7 @@ pub(crate) enum BadNumber {
     /// Entries are not consecutive.
     #[error("found entry {index}, expected entry {expected}")]
     Gap { index: u64, expected: u64 },
-    /// Something has a later term than the leader that sends it.
+    /// An entry or a snapshot has a later term than the leader that sent it.
     #[error("{what} has term {term}, but its leader has term {leader}")]
     LaterTerm { what: &'static str, term: u64, leader: u64 },
 }
@@ -62,7 +61,7 @@ pub(crate) fn check(call: &RaftCall, own: impl Fn() -> OwnNumbers) -> Result<(),
             judge.vote(vote)?;
             judge.place("the last entry", *last)?;
             judge.place("the membership", *membership_at)?;
-            not_later("a snapshot", *last, vote)
+            check_term_not_after_leader("a snapshot", *last, vote)
         }
         RaftCall::Transfer { from, last, .. } => {
             judge.vote(from)?;
@@ -80,12 +79,12 @@ pub(crate) fn check(call: &RaftCall, own: impl Fn() -> OwnNumbers) -> Result<(),
     }
 }
 
-/// Checks the vote in an answer to a node with term `own`.
-pub(crate) fn check_answered(vote: &Vote, own: u64) -> Result<(), BadNumber> {
-    near("term", vote.term, NUMBER, || own)
+/// Validates the vote in a reply against this node's term `own`.
+pub(crate) fn check_reply_vote(vote: &Vote, own: u64) -> Result<(), BadNumber> {
+    check_plausible("term", vote.term, NUMBER, || own)
 }
 
-fn near(
+fn check_plausible(
     what: &'static str,
     number: u64,
     limit: u64,
@@ -99,7 +98,7 @@ fn near(
     if number <= reach { Ok(()) } else { Err(BadNumber::Far { what, number, own }) }
 }
 
-fn not_later(what: &'static str, id: Option<LogId>, vote: &Vote) -> Result<(), BadNumber> {
+fn check_term_not_after_leader(what: &'static str, id: Option<LogId>, vote: &Vote) -> Result<(), BadNumber> {
     match id {
         Some(id) if id.term > vote.term => {
             Err(BadNumber::LaterTerm { what, term: id.term, leader: vote.term })
@@ -114,17 +113,17 @@ struct Validator<F> {
 
 impl<F: Fn() -> OwnNumbers> Validator<F> {
     fn vote(&self, vote: &Vote) -> Result<(), BadNumber> {
-        near("term", vote.term, NUMBER, || (self.own)().term)
+        check_plausible("term", vote.term, NUMBER, || (self.own)().term)
     }
 
     fn place(&self, what: &'static str, id: Option<LogId>) -> Result<(), BadNumber> {
         let Some(id) = id else { return Ok(()) };
-        near(what, id.term, NUMBER, || (self.own)().term)?;
-        near(what, id.index, NUMBER, || (self.own)().index)
+        check_plausible(what, id.term, NUMBER, || (self.own)().term)?;
+        check_plausible(what, id.index, NUMBER, || (self.own)().index)
     }
 
     fn time(&self, t_ms: u64) -> Result<(), BadNumber> {
-        near("cluster time", t_ms, TIME_MS, || (self.own)().t_ms)
+        check_plausible("cluster time", t_ms, TIME_MS, || (self.own)().t_ms)
     }
 
     /// Checks that entries follow `prev` without a gap, which openraft assumes.
@@ -140,7 +139,7 @@ impl<F: Fn() -> OwnNumbers> Validator<F> {
                 return Err(BadNumber::Gap { index: entry.id.index, expected });
             }
             self.place("an entry", Some(entry.id))?;
-            not_later("an entry", Some(entry.id), vote)?;
+            check_term_not_after_leader("an entry", Some(entry.id), vote)?;
             if let Payload::Normal { t_ms, .. } = &entry.payload {
                 self.time(*t_ms)?;
             }
@@ -163,7 +162,7 @@ mod tests {
         LogId { term, index }
     }
 
-    fn young() -> OwnNumbers {
+    fn new_node_numbers() -> OwnNumbers {
         OwnNumbers { term: 3, index: 10, t_ms: 5_000 }
     }
 
@@ -174,52 +173,52 @@ mod tests {
         RaftCall::Append { vote: vote(3), prev, commit: None, entries, t_ms }
     }
 
-    fn elect(term: u64, last: Option<LogId>) -> RaftCall {
+    fn vote_call(term: u64, last: Option<LogId>) -> RaftCall {
         RaftCall::Vote { vote: vote(term), last, pre: false, transfer: true }
     }
 
     #[test]
-    fn half_of_the_range_is_free_and_the_rest_is_not() {
+    fn lower_half_of_the_range_is_accepted_and_upper_half_is_refused() {
         for term in [0, 4, u64::MAX / 4, HALF] {
-            assert_eq!(check(&elect(term, Some(at(1, HALF))), young), Ok(()), "{term}");
+            assert_eq!(check(&vote_call(term, Some(at(1, HALF))), new_node_numbers), Ok(()), "{term}");
         }
         for term in [HALF + 1, u64::MAX - 1, u64::MAX] {
-            assert!(check(&elect(term, None), young).is_err(), "{term}");
-            assert!(check(&elect(3, Some(at(term, 1))), young).is_err(), "{term}");
-            assert!(check(&elect(3, Some(at(1, term))), young).is_err(), "{term}");
+            assert!(check(&vote_call(term, None), new_node_numbers).is_err(), "{term}");
+            assert!(check(&vote_call(3, Some(at(term, 1))), new_node_numbers).is_err(), "{term}");
+            assert!(check(&vote_call(3, Some(at(1, term))), new_node_numbers).is_err(), "{term}");
             let from = RaftCall::Transfer { from: vote(term), to: 1, last: None };
-            assert!(check(&from, young).is_err(), "{term}");
+            assert!(check(&from, new_node_numbers).is_err(), "{term}");
         }
     }
 
-    /// Else a single call with the largest number that is free would be the last one.
+    /// Otherwise one call with the largest unchecked number would stop the cluster permanently.
     #[test]
-    fn a_cluster_at_the_half_goes_on_and_never_comes_to_the_end() {
+    fn cluster_at_the_midpoint_can_advance_but_never_reach_the_maximum() {
         let there = || OwnNumbers { term: HALF, index: HALF, t_ms: TIME_MS };
-        assert_eq!(check(&elect(HALF + 1, Some(at(HALF + 1, HALF + 1))), there), Ok(()));
+        assert_eq!(check(&vote_call(HALF + 1, Some(at(HALF + 1, HALF + 1))), there), Ok(()));
         assert_eq!(check(&append(None, &[], TIME_MS + 100), there), Ok(()));
-        assert!(check(&elect(HALF + REACH + 1, None), there).is_err());
+        assert!(check(&vote_call(HALF + REACH + 1, None), there).is_err());
         let end = || OwnNumbers { term: u64::MAX, index: u64::MAX, t_ms: u64::MAX };
-        assert!(check(&elect(u64::MAX, None), end).is_err());
-        assert_eq!(check_answered(&vote(HALF + 1), HALF), Ok(()));
-        assert!(check_answered(&vote(u64::MAX), 3).is_err());
+        assert!(check(&vote_call(u64::MAX, None), end).is_err());
+        assert_eq!(check_reply_vote(&vote(HALF + 1), HALF), Ok(()));
+        assert!(check_reply_vote(&vote(u64::MAX), 3).is_err());
     }
 
     #[test]
-    fn entries_follow_what_is_before_them() {
-        assert_eq!(check(&append(None, &[(1, 0), (3, 1)], 0), young), Ok(()));
-        assert_eq!(check(&append(Some(at(1, 4)), &[(1, 5), (1, 6)], 0), young), Ok(()));
+    fn entries_with_gaps_or_later_terms_are_refused() {
+        assert_eq!(check(&append(None, &[(1, 0), (3, 1)], 0), new_node_numbers), Ok(()));
+        assert_eq!(check(&append(Some(at(1, 4)), &[(1, 5), (1, 6)], 0), new_node_numbers), Ok(()));
         for entries in [&[(1, 1)][..], &[(1, 0), (1, 2)], &[(1, u64::MAX)], &[(4, 0)]] {
-            assert!(check(&append(None, entries, 0), young).is_err(), "{entries:?}");
+            assert!(check(&append(None, entries, 0), new_node_numbers).is_err(), "{entries:?}");
         }
         let last = Some(at(1, u64::MAX));
-        assert!(check(&append(last, &[(1, u64::MAX)], 0), young).is_err());
+        assert!(check(&append(last, &[(1, u64::MAX)], 0), new_node_numbers).is_err());
     }
 
     #[test]
-    fn times_and_snapshots_are_looked_at() {
-        assert_eq!(check(&append(None, &[], TIME_MS), young), Ok(()));
-        assert!(check(&append(None, &[], u64::MAX), young).is_err());
+    fn implausible_times_and_snapshot_positions_are_refused() {
+        assert_eq!(check(&append(None, &[], TIME_MS), new_node_numbers), Ok(()));
+        assert!(check(&append(None, &[], u64::MAX), new_node_numbers).is_err());
         let snapshot = |term, index| RaftCall::Snapshot {
             vote: vote(3),
             id: 1,
@@ -230,8 +229,8 @@ mod tests {
             data: bytes::Bytes::new(),
             done: true,
         };
-        assert_eq!(check(&snapshot(3, 100), young), Ok(()));
-        assert!(check(&snapshot(4, 100), young).is_err(), "of a later term than its leader");
-        assert!(check(&snapshot(3, u64::MAX), young).is_err());
+        assert_eq!(check(&snapshot(3, 100), new_node_numbers), Ok(()));
+        assert!(check(&snapshot(4, 100), new_node_numbers).is_err(), "of a later term than its leader");
+        assert!(check(&snapshot(3, u64::MAX), new_node_numbers).is_err());
     }
 }

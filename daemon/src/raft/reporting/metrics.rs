@@ -9,10 +9,10 @@ use crate::raft::engine::Core;
 use crate::raft::types::{LogId, RaftNode};
 use crate::telemetry::RaftState;
 
-/// The state of the engine in numbers.
+/// The engine statistics that are exported as metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EngineStats {
-    /// Term.
+    /// The current term.
     pub term: u64,
     /// Committed index as known here; 0 if there is none.
     pub committed: u64,
@@ -20,7 +20,7 @@ pub struct EngineStats {
     pub applied: u64,
     /// The last index at which the state was compared with a member's; 0 if there is none.
     pub compared: u64,
-    /// Number of members that had another state.
+    /// Number of members whose state or log differs from this node's.
     pub differing: usize,
     /// Number of voters.
     pub voters: usize,
@@ -54,7 +54,8 @@ impl EngineStats {
 const LIVE: Duration = Duration::from_secs(3);
 
 impl Core {
-    /// The members, and whether each has answered recently. Known only to the leader.
+    /// Returns the members, and whether each has answered recently. Only the leader knows the
+    /// latter.
     pub fn members(&self) -> Vec<(RaftNode, bool)> {
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
@@ -66,14 +67,15 @@ impl Core {
         membership.nodes().map(|(id, node)| (node.clone(), live(*id))).collect()
     }
 
-    /// The index covered by the latest snapshot, and the applied index; 0 if there is none.
-    pub(crate) fn covered(&self) -> (u64, u64) {
+    /// Returns the index covered by the latest snapshot, and the applied index, or 0 if there is
+    /// none.
+    pub(crate) fn snapshot_and_applied_index(&self) -> (u64, u64) {
         let raft = self.metrics();
         let index = |id: Option<&LogId>| id.map_or(0, LogId::index);
         (index(raft.snapshot.as_ref()), index(raft.last_applied.as_ref()))
     }
 
-    /// The current state; `initialized` if the log contains a membership.
+    /// Returns the current statistics. `initialized` is whether the log contains a membership.
     pub fn figures(&self, initialized: bool) -> EngineStats {
         let raft = self.metrics();
         let index = |id: Option<&LogId>| id.map_or(0, LogId::index);

@@ -1,4 +1,4 @@
-//! Problems with which a node keeps running: reported in its status, and so by the doctor.
+//! Problems that do not stop a node. They appear in its status, where the doctor reads them.
 
 use dsync_core::collections::vec_map::VecMap;
 use dsync_core::problem::{Explanation, Problem};
@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 pub(crate) const FREE_SPACE: &str =
     "free space on the disk of its DATA_DIR, but delete nothing in that folder";
 
-/// The affected part.
+/// The kind of a problem. At most one problem of each kind is active.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ProblemKind {
     /// There is no space for a snapshot.
@@ -23,12 +23,12 @@ pub(crate) enum ProblemKind {
     Packets,
 }
 
-/// One message per kind, until the problem is solved.
+/// The active problems, with one message per kind.
 #[derive(Debug, Default)]
 pub(crate) struct Problems(Mutex<VecMap<ProblemKind, Explanation>>);
 
 impl Problems {
-    /// Sets a problem; logs it once per kind.
+    /// Records a problem, and logs it unless one of the same kind is already active.
     pub(crate) fn set(&self, about: ProblemKind, what: Explanation) {
         let mut all = self.0.lock();
         if !all.contains_key(&about) {
@@ -37,7 +37,7 @@ impl Problems {
         all.insert(about, what);
     }
 
-    /// The problem is solved.
+    /// Marks the problem of this kind as resolved.
     pub(crate) fn clear(&self, about: ProblemKind) {
         if let Some(what) = self.0.lock().remove(&about) {
             tracing::info!(was = what.message, "problem resolved");
@@ -48,7 +48,7 @@ impl Problems {
         self.0.lock().contains_key(&about)
     }
 
-    /// All current problems.
+    /// Returns all current problems.
     pub(crate) fn list(&self) -> Vec<Problem> {
         let typed = |(kind, what): (&ProblemKind, &Explanation)| match kind {
             ProblemKind::Room | ProblemKind::Received => {

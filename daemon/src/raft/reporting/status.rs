@@ -17,7 +17,7 @@ use crate::raft::engine::{Core, Metrics, ProposeError};
 use crate::raft::types::LogId;
 
 /// A flush that takes longer than this counts as hanging, not as slow.
-const HANGS: Duration = Duration::from_secs(2);
+const DISK_HANG_THRESHOLD: Duration = Duration::from_secs(2);
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
@@ -46,7 +46,7 @@ fn current_metrics(engine: &Core) -> Metrics {
     metrics
 }
 
-/// Creates the status from the engine and from `me`.
+/// Builds this node's Raft status report.
 pub fn status(engine: &Core, me: &Hello, waiting_for: &str) -> RaftStatus {
     let (applied, state_hash) = engine.state_hash();
     let m = current_metrics(engine);
@@ -96,7 +96,7 @@ pub fn status(engine: &Core, me: &Hello, waiting_for: &str) -> RaftStatus {
     }
 }
 
-/// The name of the state in tables, JSON and metrics.
+/// Returns the name of the state in tables, JSON and metrics.
 fn state_name(m: &Metrics, initialized: bool) -> &'static str {
     if m.running_state.is_err() {
         return "stopped";
@@ -130,26 +130,26 @@ fn replication(engine: &Core, m: &Metrics) -> Vec<Replication> {
         .collect()
 }
 
-/// Current problems.
+/// Returns this node's current Raft problems.
 pub fn problems(engine: &Core, waiting_for: &str) -> Vec<Problem> {
     let m = &current_metrics(engine);
     let mut found = Vec::new();
     if let Err(fatal) = &m.running_state {
         found.push(Problem::failure(
             "DS-NET-017",
-            engine.why(fatal).with_consequence("raft has stopped"),
+            engine.stop_reason(fatal).with_consequence("raft has stopped"),
         ));
     }
     if !waiting_for.is_empty() {
         found.push(Problem::waiting(waiting_for));
     }
-    if let Some(since) = engine.log().status().syncing.filter(|since| *since > HANGS) {
+    if let Some(since) = engine.log().status().syncing.filter(|since| *since > DISK_HANG_THRESHOLD) {
         let cause = format!("its disk hangs: a write has not finished after {} ms", millis(since));
         let fix =
             "check the disk of its DATA_DIR (dmesg, its mount); if it does not recover, stop it";
         found.push(Problem::failure("DS-RAFT-011", cause).fix(fix));
     }
-    if engine.is_short() {
+    if engine.is_disk_low() {
         let cause = Explanation::new("its disk is nearly full")
             .advise("free space on the disk of DATA_DIR");
         found.push(Problem::failure("DS-RAFT-009", cause).fix(FREE_SPACE));

@@ -1,5 +1,5 @@
-//! Bytes in the pieces in which they arrived. To collect a gigabyte in a single vector would copy it
-//! again and again while others wait, and need the memory for it twice.
+//! A byte buffer that keeps data in the pieces in which it arrived. Collecting a gigabyte in one
+//! vector would copy it repeatedly while other tasks wait, and would need twice the memory.
 
 use std::collections::VecDeque;
 
@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use super::decode::Source;
 
-/// Pieces that follow each other. A copy shares them.
+/// A sequence of byte pieces. Clones share the underlying bytes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Chunks {
     list: VecDeque<Bytes>,
@@ -22,18 +22,18 @@ impl Chunks {
         self.list.push_back(piece);
     }
 
-    /// Number of bytes.
+    /// Returns the total length in bytes.
     pub(crate) const fn len(&self) -> usize {
         self.bytes
     }
 
-    /// The pieces.
+    /// Iterates over the pieces in order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Bytes> {
         self.list.iter()
     }
 
-    /// Removes the next bytes: at most `most`, and not more than the first piece has left. Empty
-    /// only at the end.
+    /// Removes and returns up to `most` bytes from the first non-empty piece. The result is empty
+    /// only if no bytes are left.
     pub(crate) fn take(&mut self, most: usize) -> Bytes {
         while let Some(first) = self.list.front_mut() {
             let taken = first.split_to(most.min(first.len()));
@@ -48,7 +48,7 @@ impl Chunks {
         Bytes::new()
     }
 
-    /// Removes the last `N` bytes, if there are so many.
+    /// Removes and returns the last `N` bytes, or returns `None` if there are fewer than `N`.
     pub(crate) fn take_end<const N: usize>(&mut self) -> Option<[u8; N]> {
         let mut left = self.bytes.checked_sub(N)?;
         let mut kept = Self::default();
@@ -61,7 +61,7 @@ impl Chunks {
         end.try_into().ok()
     }
 
-    /// The xxh3 of all bytes.
+    /// Returns the xxh3 hash of all bytes.
     pub(crate) fn checksum(&self) -> u64 {
         let mut hash = Xxh3Default::new();
         self.list.iter().for_each(|piece| hash.update(piece));
@@ -78,7 +78,8 @@ impl Chunks {
         self.clone().take_end()
     }
 
-    /// All bytes in one vector. Chunks that are not shared are freed as they are copied.
+    /// Concatenates all pieces into one vector. Chunks that are not shared are freed as they are
+    /// copied.
     pub(crate) fn joined(self) -> Vec<u8> {
         let mut whole = Vec::with_capacity(self.bytes);
         self.list.into_iter().for_each(|piece| whole.extend_from_slice(&piece));
@@ -90,7 +91,7 @@ impl Chunks {
 mod tests {
     use super::*;
 
-    fn pieces(of: &[&'static str]) -> Chunks {
+    fn chunks_from(of: &[&'static str]) -> Chunks {
         let mut chunks = Chunks::default();
         for piece in of {
             chunks.push(Bytes::from_static(piece.as_bytes()));
@@ -99,10 +100,10 @@ mod tests {
     }
 
     #[test]
-    fn pieces_are_taken_from_both_ends_wherever_they_were_cut() {
+    fn bytes_can_be_taken_from_both_ends_across_piece_boundaries() {
         for cut in [&["abcdefgh"][..], &["ab", "", "cdefg", "h"], &["a", "bcd", "ef", "gh", ""]] {
-            let mut all = pieces(cut);
-            assert_eq!((all.len(), all.checksum()), (8, pieces(&["abcdefgh"]).checksum()));
+            let mut all = chunks_from(cut);
+            assert_eq!((all.len(), all.checksum()), (8, chunks_from(&["abcdefgh"]).checksum()));
             assert_eq!(all.take_end::<3>().as_ref(), Some(b"fgh"), "{cut:?}");
             assert_eq!(all.take_end::<6>(), None, "{cut:?}");
             let mut taken = Vec::new();

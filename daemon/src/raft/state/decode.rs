@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_read_wherever_it_was_cut_and_never_if_its_end_is_missing() {
+    fn values_decode_across_pieces_and_truncated_values_fail() {
         let bytes = Bytes::from(postcard::to_stdvec(&(value(), 9_u8)).unwrap());
         for size in 1..=bytes.len() {
             let mut source = in_pieces(bytes.clone(), size);
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_of_the_disk_is_still_known_as_such() {
+    fn decoding_preserves_the_io_error_kind() {
         let mut source = Source::new(|| Err(io::ErrorKind::TimedOut.into()));
         assert_eq!(source.decode::<Value>("it").unwrap_err().kind(), io::ErrorKind::TimedOut);
     }

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pieces_are_small_and_are_the_bytes_of_the_whole() {
+    fn streamed_encoding_matches_postcard_and_writes_small_pieces() {
         for records in [0, 1, 50_000] {
             let whole = postcard::to_stdvec(&state(records)).unwrap();
             let later = encode_later(state(records));
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_is_still_known_as_such() {
+    fn a_full_disk_keeps_its_error_kind_through_the_encoder() {
         for records in [1, 50_000] {
             let mut full = FnWriter(|_: &[u8]| Err(io::ErrorKind::StorageFull.into()));
             let error = encode_later(state(records))(&mut full).unwrap_err();

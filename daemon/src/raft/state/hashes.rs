@@ -13,10 +13,11 @@ use tokio::time::Instant;
 use super::encode::{self, Encode};
 use super::machine::{AnyMachine, lower_priority};
 
-/// What is to be hashed.
+/// The state that is queued for hashing, and when to queue the next one.
 #[derive(Default)]
 struct Work {
-    /// The state that waits for its turn; a node that catches up skips all but the last.
+    /// The next state to hash, with its log index. A newer state replaces it, so a node that is
+    /// catching up hashes only the latest.
     next: Option<(u64, Encode)>,
     /// Index of the last frozen state.
     frozen: u64,
@@ -36,7 +37,8 @@ pub(crate) struct Hashes {
 }
 
 impl Hashes {
-    /// Called after each entry, with the cluster time before it.
+    /// Queues the state for hashing if the entry just applied starts a new hash period. `before_ms`
+    /// is the cluster time before that entry.
     pub(crate) fn applied(&self, index: u64, before_ms: u64, machine: &dyn AnyMachine) {
         if begins_period(before_ms, machine.now_ms(), || machine.weight()) {
             let mut work = self.work.lock();
@@ -48,8 +50,9 @@ impl Hashes {
         }
     }
 
-    /// Called every few seconds: freezes a state that has not changed since the last call.
-    pub(crate) fn look(&self, index: u64, machine: &dyn AnyMachine) {
+    /// Queues the state for hashing if it has not changed since the last call. Called every few
+    /// seconds.
+    pub(crate) fn queue_if_idle(&self, index: u64, machine: &dyn AnyMachine) {
         let mut work = self.work.lock();
         let is_idle = work.seen.replace(index) == Some(index);
         if !is_idle || work.frozen == index || work.next.is_some() {
@@ -72,8 +75,8 @@ impl Hashes {
         }
     }
 
-    /// Begins to hash the state that waits, unless another one is not finished. `in_place`: does it
-    /// at once, so that a simulation is reproducible.
+    /// Starts hashing the queued state, unless a hash is already running. With `in_place`, hashes
+    /// on the calling thread, so that simulations are reproducible.
     pub(crate) fn hash(&self, in_place: bool) {
         let Ok(turn) = Arc::clone(&self.turn).try_lock_owned() else { return };
         let Some((index, state)) = self.work.lock().next.take() else { return };

@@ -45,7 +45,7 @@ pub struct AppliedState {
     pub membership: StoredMembership,
     /// The active format.
     pub format: Format,
-    /// What operators have asked of the members.
+    /// The membership changes that operators have requested.
     pub roster: Arc<Roster>,
 }
 
@@ -112,12 +112,13 @@ pub(crate) struct Shared<M: ?Sized = dyn AnyMachine> {
     /// the old state first, and a snapshot must neither see that gap nor keep the old state in
     /// memory.
     snapshot_lock: Mutex<()>,
-    /// The last field, so that the type of the machine can be forgotten.
+    /// The replicated state. This must be the last field, so that `Shared<M>` can be coerced to
+    /// `Shared<dyn AnyMachine>`.
     pub(crate) machine: Mutex<Replica<M>>,
 }
 
 impl<M: Machine> Shared<M> {
-    /// A machine without a state: [`load`](Shared::load) follows.
+    /// Wraps an empty machine. Call [`load`](Shared::load) next to restore its state.
     pub(crate) fn new(
         machine: M,
         snapshots: SnapshotStore,
@@ -186,7 +187,8 @@ impl Shared {
         let id = entry.log_id;
         let _snapshot_guard =
             replica::is_last_restore_entry(&entry).then(|| self.snapshot_lock.lock());
-        // Locked until the position is written too, so that a snapshot always sees both.
+        // Hold the lock until the applied position is updated, so that a snapshot always sees a
+        // matching state and position.
         let mut machine = self.machine.lock();
         machine.enter(formed_at(&self.cluster))?;
         let (mut membership, mut answer, mut former) = (None, None, None);
@@ -206,7 +208,7 @@ impl Shared {
                         // Release the lock while decoding, so that the old state stays readable
                         // until it is replaced.
                         let read = MutexGuard::unlocked(&mut machine, || backup.read());
-                        let (response, state) = machine.restored(at, read);
+                        let (response, state) = machine.finish_restore(at, read);
                         former = state;
                         response
                     }
@@ -232,29 +234,29 @@ impl Shared {
                 state.membership = membership;
             }
         });
-        // Watchers of the position must see the applied state.
+        // Respond only after publishing the position, so that the proposer sees it as applied.
         if let Some((waiting, response)) = answer {
             // The proposer may have gone; the entry is applied nevertheless.
             drop(waiting.send(response));
         }
         drop(machine);
-        former.into_iter().for_each(drop_aside);
+        former.into_iter().for_each(drop_in_background);
         Ok(())
     }
 }
 
-/// Drops a state on a thread of its own, because this takes long if it is large. If there is no thread
-/// left, it is dropped here.
-fn drop_aside(state: AnyState) {
+/// Drops a state on a separate thread, because dropping a large state is slow. If no thread can be
+/// started, drops it on the calling thread.
+fn drop_in_background(state: AnyState) {
     drop(std::thread::Builder::new().spawn(move || drop(state)));
 }
 
-/// The format at which the cluster was formed; a node knows it before the first entry.
+/// Returns the format at which the cluster was formed; a node knows it before the first entry.
 fn formed_at(cluster: &watch::Receiver<Option<ClusterId>>) -> Format {
     cluster.borrow().map_or(Format::FIRST, ClusterId::format)
 }
 
-/// What openraft needs.
+/// Snapshot operations on behalf of openraft.
 impl Shared {
     /// Stores the state as the latest snapshot, if there is space. Calls `frozen` once the state is
     /// frozen and the machine's lock is released.
@@ -297,8 +299,8 @@ impl Shared {
         self.snapshots.publish(written)
     }
 
-    /// The latest snapshot, if there is one. A damaged one is replaced, because the state is in
-    /// memory.
+    /// Returns the latest snapshot, if there is one. A damaged snapshot is rebuilt from the state
+    /// in memory.
     pub(crate) fn current_snapshot(&self) -> io::Result<Option<SnapshotOf>> {
         let on_disk = |file: Stored| SnapshotOf {
             meta: file.meta.clone(),
@@ -324,19 +326,21 @@ impl Shared {
         Ok(Some(SnapshotOf { meta: frozen.meta, snapshot }))
     }
 
-    /// Records why the machine stops, because openraft only reports this in its own words.
-    fn stops(&self, why: &io::Error) {
+    /// Records why the state machine failed, because openraft reports only its own version of the
+    /// error.
+    fn record_failure(&self, why: &io::Error) {
         self.failed.get_or_init(|| crate::raft::explain(why));
     }
 }
 
-/// Niceness of the thread that builds a snapshot: it gets a third of a core that a busy thread
-/// uses.
-const BEHIND: i32 = 5;
+/// Niceness of the threads that encode or hash the state. Such a thread gets about a third as much
+/// CPU time as a busy thread on the same core.
+const BACKGROUND_NICENESS: i32 = 5;
 
-/// Lowers this thread's priority below that of requests: it needs seconds of CPU for a large state.
+/// Lowers this thread's priority below that of request handling, because encoding a large state
+/// takes seconds of CPU time.
 pub(crate) fn lower_priority() {
-    crate::platform::lower_thread_priority(BEHIND);
+    crate::platform::lower_thread_priority(BACKGROUND_NICENESS);
 }
 
 /// openraft's handle of the state machine.
@@ -358,7 +362,7 @@ impl StateMachine {
     }
 
     fn note<T>(&self, done: io::Result<T>) -> io::Result<T> {
-        done.inspect_err(|error| self.0.stops(error))
+        done.inspect_err(|error| self.0.record_failure(error))
     }
 }
 
@@ -377,7 +381,7 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
         let started = builder.spawn(move || drop(done.send(machine.take_snapshot(lower_priority))));
         match started {
             Ok(_) => built.await.map_err(io::Error::other)?,
-            // This process may have no more threads, but it has those that wait for such work.
+            // The process may have reached its thread limit, so fall back to the blocking pool.
             Err(_) => self.run_blocking(|machine| machine.take_snapshot(|| {})).await,
         }
     }

@@ -1,10 +1,9 @@
 //! The replicated state: the machine of a role, the active format, and a backup that is being
 //! restored.
 //!
-//! Snapshots of the first format contain the pieces of the backup and the state of the machine.
-//! Since the second one, a preface with the format comes first. Since the third, they
-//! have the [`Origin`] and the [`Roster`] before the state, and since the fourth the roster's
-//! [`Appendix`].
+//! A snapshot of format 1 contains the pieces of an unfinished restore and the machine's state.
+//! Format 2 adds a preface that names the format. Format 3 adds the [`Origin`] and the [`Roster`]
+//! before the state, and format 4 adds the roster's [`Appendix`].
 
 use std::any::Any;
 use std::io;
@@ -34,14 +33,15 @@ pub use self::restore::Piece;
 use self::restore::{Backup, PieceRef, RANDOM_BITS, Restoring, is_piece};
 pub(crate) use self::restore::{is_last_restore_entry, restore_id};
 
-/// What a log entry has, followed by it. Append only: the variant's number is stored on disk.
+/// The tag at the start of a log entry, which identifies the data after it. Only append new
+/// variants, because the variant's number is stored on disk.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Kind {
     /// A command for the machine.
     Command,
     /// A [`Piece`] of a backup; the last one replaces the state.
     Restore,
-    /// The [`Format`] that it activates. Nodes of the first format stop at this entry.
+    /// Activates a [`Format`]. Nodes that only support format 1 stop at this entry.
     Format,
     /// An [`Origin`], and after it the data of another entry. Since [`Rule::Origin`].
     Origin,
@@ -49,7 +49,7 @@ pub(crate) enum Kind {
     Intent,
 }
 
-/// The data of a log entry.
+/// Encodes the data of a log entry: `kind`, followed by `content`.
 ///
 /// # Errors
 /// [`ProposeError::Refused`].
@@ -58,8 +58,8 @@ pub(crate) fn encode(kind: Kind, content: &impl Serialize) -> Result<Vec<u8>, Pr
         .map_err(|error| ProposeError::Refused(format!("cannot encode the command: {error}")))
 }
 
-/// Puts an origin before the data of a log entry. Not before a piece of a backup: nothing may change
-/// while that is read.
+/// Prepends an origin to the data of a log entry. A piece of a backup is returned unchanged,
+/// because the state must not change while a backup is decoded.
 ///
 /// # Errors
 /// [`ProposeError::Refused`].
@@ -75,25 +75,25 @@ pub(crate) fn starts_with_origin_record(entry: &[u8]) -> bool {
     matches!(postcard::take_from_bytes(entry), Ok((Kind::Origin, _)))
 }
 
-/// What an entry needs to be applied.
+/// The work that remains to finish applying an entry.
 pub(crate) enum Step {
-    /// Nothing more.
+    /// The entry is fully applied.
     Done(Response),
-    /// The state is replaced by that of a backup, after this was read.
+    /// The caller must decode this backup and then replace the state with it.
     Restore(Backup),
 }
 
-/// The pieces are dropped after this time without a new one, because they add up to a gigabyte to
-/// every snapshot.
-const PIECE_REST_MS: u64 = 60_000;
+/// An unfinished restore is dropped after this long without a new piece, because its pieces can add
+/// a gigabyte to every snapshot.
+const RESTORE_IDLE_TIMEOUT_MS: u64 = 60_000;
 
 /// The result of applying an entry.
 pub(crate) enum Response {
-    /// What the machine answers.
+    /// The state machine's response to a command.
     Command(Box<dyn Any + Send>),
-    /// After the last piece, how many locks, jobs or keys came back; else 0.
+    /// The number of restored locks, jobs or keys after the last piece, and 0 after earlier pieces.
     Restore(Result<u64, String>),
-    /// A format or an intent was noted.
+    /// A format change or a membership request was applied.
     Noted,
 }
 
@@ -103,9 +103,9 @@ pub(crate) struct Replica<M: ?Sized = dyn AnyMachine> {
     /// Cluster time of the last piece. Stored since format 2.
     piece_ms: u64,
     format: Format,
-    /// True if an entry or a snapshot contains the format, so that nodes of an earlier one stop
-    /// there.
-    is_told: bool,
+    /// Whether an entry or a snapshot has recorded the format, which stops nodes that only support
+    /// earlier formats.
+    is_format_logged: bool,
     origin: Option<Origin>,
     /// Whether part of the state was dropped to free memory for the state that is being loaded.
     /// While this is set, the state does not correspond to any log index.
@@ -115,7 +115,7 @@ pub(crate) struct Replica<M: ?Sized = dyn AnyMachine> {
 }
 
 impl<M: Machine> Replica<M> {
-    /// The state before the first entry.
+    /// Creates a replica to which no entry has been applied.
     pub(crate) fn new(mut machine: M) -> Self {
         Machine::set_format(&mut machine, Format::FIRST);
         let restoring = Arc::default();
@@ -123,7 +123,7 @@ impl<M: Machine> Replica<M> {
             restoring,
             piece_ms: 0,
             format: Format::FIRST,
-            is_told: false,
+            is_format_logged: false,
             origin: None,
             is_loading: false,
             roster: Arc::default(),
@@ -133,15 +133,15 @@ impl<M: Machine> Replica<M> {
 }
 
 impl Replica {
-    /// The active format.
+    /// Returns the active format.
     pub(crate) fn format(&self) -> Format {
         self.format
     }
 
-    /// True if the log itself contains the active format, or it is the first one; and the origin, if
-    /// that format has one.
-    pub(crate) fn is_told(&self) -> bool {
-        (self.is_told || !self.format.has(Rule::FormatInLog))
+    /// Returns whether the log records both the active format and the origin, to the extent that
+    /// the format requires them.
+    pub(crate) fn is_format_logged(&self) -> bool {
+        (self.is_format_logged || !self.format.has(Rule::FormatInLog))
             && (self.origin.is_some() || !self.format.has(Rule::Origin))
     }
 
@@ -154,7 +154,7 @@ impl Replica {
     /// Activates a format, unless a higher one is active.
     ///
     /// # Errors
-    /// This program does not support it.
+    /// Fails if this version does not support the format.
     pub(crate) fn enter(&mut self, format: Format) -> io::Result<()> {
         if format > self.format {
             self.format = format.check().map_err(invalid)?;
@@ -163,7 +163,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Applies a membership.
+    /// Updates the roster for a new membership.
     pub(crate) fn note(&mut self, members: &Membership) {
         if self.format.has(Rule::MembershipChanges) {
             let names = members.nodes().map(|(id, member)| (*id, member.node.as_str()));
@@ -174,24 +174,25 @@ impl Replica {
     /// Applies a log entry.
     ///
     /// # Errors
-    /// This program cannot read it. Skipping it would give this node a different state.
+    /// Fails if this version cannot decode the entry. Skipping it would give this node a different
+    /// state.
     pub(crate) fn apply(&mut self, at: LogPosition, entry: &Bytes) -> io::Result<Response> {
         Ok(match self.step(at, entry)? {
             Step::Done(response) => response,
-            Step::Restore(backup) => self.restored(at, backup.read()).0,
+            Step::Restore(backup) => self.finish_restore(at, backup.read()).0,
         })
     }
 
-    /// Applies a log entry, except for the last piece of a backup: this takes long, and the caller
-    /// lets others use the machine meanwhile.
+    /// Applies a log entry. For the last piece of a backup, leaves the slow decoding to the caller,
+    /// which can unlock the machine in the meantime.
     ///
     /// # Errors
     /// See [`apply`](Self::apply).
     pub(crate) fn step(&mut self, at: LogPosition, entry: &Bytes) -> io::Result<Step> {
         let unreadable = |error| invalid(unreadable(at.index, &error));
-        // The sender has gone.
+        // Drop an unfinished restore whose client has stopped sending pieces.
         let is_over = self.format.has(Rule::RestoreTimeout)
-            && at.t_ms > self.piece_ms.saturating_add(PIECE_REST_MS);
+            && at.t_ms > self.piece_ms.saturating_add(RESTORE_IDLE_TIMEOUT_MS);
         if is_over {
             self.restoring = Arc::default();
         }
@@ -230,18 +231,19 @@ impl Replica {
                         (self.restoring, self.is_loading) = (Arc::default(), true);
                         return Ok(Step::Restore(backup));
                     }
-                    Ok(None) => self.answer(at, Ok(0)),
-                    Err(why) => self.answer(at, Err(why)),
+                    Ok(None) => self.respond_to_piece(at, Ok(0)),
+                    Err(why) => self.respond_to_piece(at, Err(why)),
                 }
             }
             Kind::Format => {
                 let format = postcard::from_bytes(rest).map_err(unreadable)?;
                 if format > self.format {
-                    // The time of the last piece is not known on all nodes.
+                    // Drop any unfinished restore, because not all nodes know the time of its last
+                    // piece.
                     self.restoring = Arc::default();
                 }
                 self.enter(format)?;
-                self.is_told = true;
+                self.is_format_logged = true;
                 Response::Noted
             }
             Kind::Intent => {
@@ -252,15 +254,16 @@ impl Replica {
         }))
     }
 
-    /// The answer to a piece of a backup.
-    fn answer(&mut self, at: LogPosition, done: Result<u64, String>) -> Response {
+    /// Records the time of a backup piece, and returns the response to it.
+    fn respond_to_piece(&mut self, at: LogPosition, done: Result<u64, String>) -> Response {
         if self.format.has(Rule::RestoreTimeout) {
             self.piece_ms = self.piece_ms.max(at.t_ms);
         }
         Response::Restore(done)
     }
 
-    /// Keeps a piece. The last one changes nothing: it returns the whole backup.
+    /// Stores a piece of a backup. For the last piece, changes nothing and returns the whole
+    /// backup.
     fn take(&mut self, at: LogPosition, piece: Piece) -> Result<Option<Backup>, String> {
         let begun = if piece.offset == 0 {
             Arc::new(Restoring { id: piece.id, ..Restoring::default() })
@@ -289,9 +292,9 @@ impl Replica {
         Ok(None)
     }
 
-    /// Replaces the state by that of a backup, if it could be read. Returns the former one, which
-    /// may take long to drop.
-    pub(crate) fn restored(
+    /// Replaces the state with a backup, if decoding succeeded. Returns the response and the old
+    /// state, which may be slow to drop.
+    pub(crate) fn finish_restore(
         &mut self,
         at: LogPosition,
         read: Result<(AnyState, u64), String>,
@@ -306,7 +309,7 @@ impl Replica {
             Ok((former, count)) => (Ok(count), Some(former)),
             Err(why) => (Err(why), None),
         };
-        (self.answer(at, done), former)
+        (self.respond_to_piece(at, done), former)
     }
 
     /// Freezes the whole state, to be encoded while the machine continues.
@@ -359,10 +362,10 @@ impl Replica {
         former
     }
 
-    /// Replaces everything by a snapshot that covers the log up to `last`.
+    /// Replaces the replica's contents with a snapshot that covers the log up to `last`.
     ///
     /// # Errors
-    /// It cannot be read: nothing has changed.
+    /// Fails without changing anything if the snapshot cannot be read.
     pub(crate) fn restore(&mut self, last: Option<&LogId>, from: Source) -> io::Result<()> {
         let read = read(from, self.machine.reader())?;
         self.replace_by(last, read).map(drop)
@@ -376,7 +379,7 @@ impl Replica {
         by: Snapshot,
     ) -> io::Result<AnyState> {
         self.enter(by.format)?;
-        (self.is_told, self.is_loading) = (by.format.has(Rule::FormatInLog), false);
+        (self.is_format_logged, self.is_loading) = (by.format.has(Rule::FormatInLog), false);
         let former = self.machine.replace_by(last.map_or(0, LogId::index), by.state)?;
         self.machine.set_format(self.format);
         (self.restoring, self.piece_ms) = (Arc::new(by.restoring), by.piece_ms);
@@ -388,7 +391,7 @@ impl Replica {
     }
 }
 
-/// A snapshot that was read.
+/// A decoded snapshot.
 pub(crate) struct Snapshot {
     format: Format,
     restoring: Restoring,
@@ -398,10 +401,10 @@ pub(crate) struct Snapshot {
     state: AnyState,
 }
 
-/// Reads a snapshot with the reader of its machine.
+/// Decodes a snapshot, using `state` to decode the machine's part.
 ///
 /// # Errors
-/// It is not a snapshot of that machine, or has an unsupported format.
+/// Fails if the data is not a snapshot of this machine, or has an unsupported format.
 pub(crate) fn read(mut from: Source, state: Read<AnyState>) -> io::Result<Snapshot> {
     let (format, (restore_id, restore_bytes)) = read_preface(&mut from)?;
     format.check().map_err(invalid)?;

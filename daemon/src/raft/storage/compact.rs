@@ -20,12 +20,12 @@ use crate::raft::engine::Core;
 use crate::raft::engine::options::EngineOptions;
 use crate::raft::reporting::problems::ProblemKind;
 
-/// Interval of the checks.
-const EVERY: Duration = Duration::from_millis(250);
-/// Maximum size of the log, as a fraction of the disk, in addition to the snapshots.
+/// How often the log size and the free disk space are checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The log may use the disk's size divided by this number, in addition to the snapshots.
 const PART_OF_DISK: u64 = 10;
 /// Interval of snapshots on an almost full disk: the state may have become smaller.
-const EVERY_IF_SHORT: Duration = Duration::from_secs(10);
+const LOW_DISK_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum ratio of snapshot size to the size of the new entries, for snapshots that are triggered
 /// by the entry count.
 const SNAPSHOT_PER_LOG: u64 = 4;
@@ -55,9 +55,10 @@ fn decide(bytes: usize, limit: usize, purged: u64, snapshot: u64, applied: u64) 
     (applied > snapshot).then_some(Step::Snapshot)
 }
 
-/// Decides up to where the covered entries of a log of this size are removed. The log may be as large
-/// as the snapshot, within limits: then it still has what follows the snapshot when a follower has
-/// received that.
+/// Returns the index up to which entries covered by the snapshot should be purged, if any.
+///
+/// Within limits, the log may grow as large as the snapshot, so that a follower that has received
+/// the snapshot can still find the entries after it.
 fn spare(
     bytes: usize,
     snapshot_bytes: usize,
@@ -100,14 +101,14 @@ pub async fn keep_short(engine: Core, options: EngineOptions, stop: Cancellation
         let mut stall = CommitStall::default();
         let mut shortened = started;
         loop {
-            tokio::time::sleep(EVERY).await;
-            engine.look_for_room();
+            tokio::time::sleep(POLL_INTERVAL).await;
+            engine.refresh_disk_and_memory_usage();
             let log = engine.log().status();
-            let (snapshot, applied) = engine.covered();
+            let (snapshot, applied) = engine.snapshot_and_applied_index();
             let purged = log.purged.map_or(0, |id| id.index());
             let part_of_disk = engine.part_of_disk(PART_OF_DISK);
             let limit = options.log_bytes.min(part_of_disk);
-            let short = engine.is_short();
+            let short = engine.is_disk_low();
             let snapshot_bytes = engine.snapshot_bytes();
             let spare =
                 spare(log.bytes, snapshot_bytes, options, purged, snapshot).map(Step::Purge);
@@ -122,17 +123,17 @@ pub async fn keep_short(engine: Core, options: EngineOptions, stop: Cancellation
                     snapshot,
                     applied,
                 );
-            let usual = spare.or_else(|| (due && !engine.retry_at()).then_some(Step::Snapshot));
+            let usual = spare.or_else(|| (due && !engine.is_snapshot_backing_off()).then_some(Step::Snapshot));
             let last = log.last.map_or(0, |id| id.index());
             let skips_replay = stall.is_stalled(started.elapsed(), applied, last)
                 && engine.leader_time().is_some()
                 && log.flushed == log.last
                 && log.bytes > REPLAY_BYTES.max(engine.state_bytes().saturating_mul(2))
-                && !engine.retry_at();
+                && !engine.is_snapshot_backing_off();
             let limit = if skips_replay { 0 } else { limit.max(snapshot_bytes) };
             // Block new entries only while compaction can succeed. If it cannot, new entries are
             // needed to shrink the state.
-            let can_compact = applied > purged && !engine.retry_at();
+            let can_compact = applied > purged && !engine.is_snapshot_backing_off();
             let share = part_of_disk.max(snapshot_bytes);
             engine.log().set_awaits_compaction(can_compact && log.bytes / 2 > share);
             // Snapshot all applied entries first, so that the follower needs only one snapshot.
@@ -141,7 +142,7 @@ pub async fn keep_short(engine: Core, options: EngineOptions, stop: Cancellation
                 .or(decide(log.bytes, limit, purged, snapshot, applied))
                 .or(usual)
                 .or_else(|| {
-                    let due = short && shortened.elapsed() >= EVERY_IF_SHORT;
+                    let due = short && shortened.elapsed() >= LOW_DISK_SNAPSHOT_INTERVAL;
                     (short && snapshot > purged)
                         .then_some(Step::Purge(snapshot))
                         .or_else(|| (due && applied > snapshot).then_some(Step::Snapshot))
@@ -156,7 +157,7 @@ pub async fn keep_short(engine: Core, options: EngineOptions, stop: Cancellation
                 Step::Snapshot => trigger.snapshot().await,
                 Step::Purge(upto) => trigger.purge_log(upto).await,
             };
-            // The engine has stopped, and reports the reason itself.
+            // This fails only if the engine has stopped, which reports the reason itself.
             if done.is_err() {
                 return;
             }
@@ -175,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_log_is_as_long_as_the_snapshot_if_that_is_neither_tiny_nor_huge() {
+    fn retained_log_size_follows_the_snapshot_size_within_limits() {
         let options = EngineOptions {
             snapshot_every: 100,
             kept_bytes: Some(10),
@@ -191,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_state_is_not_written_again_for_a_few_small_entries() {
+    fn few_small_entries_do_not_trigger_a_snapshot_of_a_large_state() {
         let options = EngineOptions { snapshot_every: 100, ..EngineOptions::of_node() };
         let of = |(bytes, snapshot_bytes), applied| {
             is_snapshot_due(bytes, snapshot_bytes, || usize::MAX, options, 0, 100, applied)
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_log_is_covered_and_then_removed() {
+    fn oversized_log_is_snapshotted_and_then_purged() {
         assert_eq!(decide(10, 10, 0, 0, 100), None, "short enough");
         assert_eq!(decide(11, 10, 0, 0, 100), Some(Step::Snapshot));
         assert_eq!(decide(11, 10, 0, 100, 100), Some(Step::Purge(100)));

@@ -37,12 +37,12 @@ pub trait Fs: fmt::Debug + Send + Sync + 'static {
     /// Creates an empty file for reading and writing.
     ///
     /// # Errors
-    /// `AlreadyExists`, or those of the system.
+    /// `AlreadyExists`, or any other I/O error.
     fn create(&self, path: &Path) -> io::Result<Box<dyn FsFile>>;
     /// Opens an existing file for reading and writing.
     ///
     /// # Errors
-    /// `NotFound`, or those of the system.
+    /// `NotFound`, or any other I/O error.
     fn open(&self, path: &Path) -> io::Result<Box<dyn FsFile>>;
     /// Renames a file, and replaces an existing one.
     ///
@@ -52,9 +52,9 @@ pub trait Fs: fmt::Debug + Send + Sync + 'static {
     /// Removes a file.
     ///
     /// # Errors
-    /// `NotFound`, or those of the system.
+    /// `NotFound`, or any other I/O error.
     fn remove(&self, path: &Path) -> io::Result<()>;
-    /// Names of the files in a folder, sorted.
+    /// Returns the names of the files in a folder, sorted.
     ///
     /// # Errors
     /// Any I/O error.
@@ -69,12 +69,12 @@ pub trait Fs: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// `WouldBlock` if another process or guard has locked it.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn FsLock>>;
-    /// The disk space of a folder, if it is known.
+    /// Returns the disk space of a folder, if it is known.
     fn space(&self, _dir: &Path) -> Option<Space> {
         None
     }
-    /// Like [`space`](Self::space), but never waits, so it may be called on a runtime's thread. The
-    /// result is from the time of the previous call.
+    /// Like [`space`](Self::space), but never blocks, so it may be called on a runtime thread. The
+    /// result may have been measured during the previous call.
     fn recent_space(&self, dir: &Path) -> Option<Space> {
         self.space(dir)
     }
@@ -86,11 +86,11 @@ pub trait Fs: fmt::Debug + Send + Sync + 'static {
     /// Makes the next read of a file come from the disk instead of the cache, if the system
     /// supports this.
     fn forget(&self, _path: &Path) {}
-    /// Whether this is part of a simulation, which must not wait for other threads.
+    /// Returns whether this is part of a simulation, which must not wait for other threads.
     fn is_simulated(&self) -> bool {
         false
     }
-    /// Extra time that a sync takes on a simulated disk.
+    /// Returns the extra time that a sync takes on a simulated disk.
     fn hangs(&self) -> Duration {
         Duration::ZERO
     }
@@ -98,7 +98,7 @@ pub trait Fs: fmt::Debug + Send + Sync + 'static {
 
 /// An open file.
 pub trait FsFile: fmt::Debug + Send + Sync {
-    /// Its length.
+    /// Returns the length of the file in bytes.
     ///
     /// # Errors
     /// Any I/O error.
@@ -154,15 +154,16 @@ pub fn replace(fs: &dyn Fs, dir: &Path, name: &str, bytes: &[u8]) -> io::Result<
     let file = fs.create(&temporary)?;
     let written = file.write_at(bytes, 0).and_then(|()| file.sync_data());
     if let Err(error) = written.and_then(|()| fs.rename(&temporary, &dir.join(name))) {
-        // On a full disk, free the space. If this fails, the next call does it.
+        // Remove the temporary file, in case the disk is full. If this fails, the next call removes
+        // it.
         drop(fs.remove(&temporary));
         return Err(error);
     }
     fs.sync_dir(dir)
 }
 
-/// Makes the names of a folder and its parents durable, because all of them may be new. Stops at
-/// folders of other users.
+/// Syncs the parent directories of `dir`, because any of them may be new. Ignores errors for
+/// distant ancestors and for directories that this user cannot open.
 ///
 /// # Errors
 /// Any I/O error for the direct parent.
@@ -191,7 +192,7 @@ pub fn write_new(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 /// Restricts an existing folder to its owner, because it contains payloads and values. It may have
 /// been created by hand or by an earlier version. Folders of other users are unchanged.
-fn keep_to_owner(dir: &Path) {
+fn restrict_to_owner(dir: &Path) {
     let mode = std::fs::metadata(dir).map_or(0, |data| data.permissions().mode() & 0o7777);
     let narrow = mode & 0o7700;
     if mode == narrow {
@@ -203,8 +204,8 @@ fn keep_to_owner(dir: &Path) {
     }
 }
 
-/// What to do with a node whose data is damaged. This is also correct if two nodes report it at the
-/// same time.
+/// Advice for a node whose data is damaged. It is safe to follow even if two nodes report damage at
+/// the same time.
 pub(crate) const REJOIN: &str = "If the other nodes have a leader (`dsctl raft leader`), move \
      this node's data directory away and start the node again: it rejoins with a new raft id and \
      copies their data. If they have no leader, leave the directory in place: docs/operate/recovery.md, \
@@ -217,7 +218,7 @@ pub struct RealFs;
 impl Fs for RealFs {
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-        keep_to_owner(dir);
+        restrict_to_owner(dir);
         Ok(())
     }
 
@@ -304,7 +305,7 @@ fn space(folder: &Path) -> Option<Space> {
     let stat = file_system_stats(folder)?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
     let space = Space { free: bytes(stat.f_bavail), total: bytes(stat.f_blocks) };
-    // Some file systems do not report it.
+    // Some file systems do not report their size.
     (space.total > 0).then_some(space)
 }
 

@@ -29,11 +29,11 @@ mod stored;
 
 const FILE: &str = "identity";
 /// Names that can be in a data directory. Any other name means that it belongs to something else.
-const OURS: [&str; 7] =
+const KNOWN_NAMES: [&str; 7] =
     ["identity", "identity.tmp", "lock", "log", "snapshots", "starts", "lost+found"];
-/// Prefixes of names with varying endings: a generated name, the journal of a cache node, the
-/// last used Redis and its servers, the clusters of other roles, and the access tokens.
-const BEGIN: [&str; 6] =
+/// File names that may appear with any extension: the generated node name, a cache node's journal,
+/// the last used Redis and its servers, the clusters of other roles, and the access tokens.
+const KNOWN_STEMS: [&str; 6] =
     ["node_id", "cache-dirty", "store", "redis-servers", "clusters", "stored-tokens"];
 
 /// Why a data directory cannot be used.
@@ -42,45 +42,45 @@ const BEGIN: [&str; 6] =
 pub enum IdentityError {
     /// A system call failed.
     Io {
-        /// The operation.
+        /// The operation that failed.
         doing: &'static str,
         /// The file.
         path: PathBuf,
         /// The system error.
         source: io::Error,
     },
-    /// Another process uses it.
+    /// Another process is using the directory.
     InUse(PathBuf),
-    /// It contains files of other programs.
+    /// The directory contains files of other programs.
     Foreign {
         /// The directory.
         path: PathBuf,
-        /// Some of the files.
+        /// The names of up to three of those files.
         names: String,
     },
-    /// It contains a log but no identity.
+    /// The directory contains a log but no identity.
     Lost(PathBuf),
-    /// It has an identity in a cluster but no log.
+    /// The directory belongs to a cluster member, but has no log.
     LogLost {
         /// The data directory.
         dir: PathBuf,
         /// The cluster.
         cluster: ClusterId,
     },
-    /// It belongs to another node.
+    /// The directory belongs to another node.
     OtherNode {
         /// The directory.
         path: PathBuf,
-        /// The NODE_ID in it.
+        /// The NODE_ID stored in the directory.
         found: String,
         /// The NODE_ID of this process.
         wanted: String,
     },
-    /// It belongs to a node of another role.
+    /// The directory belongs to a node of another role.
     OtherRole {
         /// The directory.
         path: PathBuf,
-        /// The role in it.
+        /// The role stored in the directory.
         found: Role,
         /// The role of this process.
         wanted: Role,
@@ -91,7 +91,7 @@ pub enum IdentityError {
         path: PathBuf,
         /// Its cluster.
         found: ClusterId,
-        /// The other cluster.
+        /// The cluster that the node was asked to join.
         wanted: ClusterId,
     },
     /// An earlier run found that the data in this directory must not be used again.
@@ -100,13 +100,13 @@ pub enum IdentityError {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// The problem.
+        /// What is wrong with the file.
         why: String,
     },
 }
 
 impl IdentityError {
-    /// The kind of error, as defined by the system.
+    /// Returns the corresponding I/O error kind.
     pub fn kind(&self) -> io::ErrorKind {
         match self {
             Self::Io { source, .. } => source.kind(),
@@ -138,7 +138,7 @@ pub struct Identity {
     lock: Box<dyn FsLock>,
 }
 
-/// Whether two raft ids are of one NODE_ID.
+/// Returns whether two raft ids were derived from the same NODE_ID.
 pub(crate) const fn is_same_name(one: RaftId, other: RaftId) -> bool {
     one >> 32 == other >> 32
 }
@@ -162,7 +162,8 @@ impl Identity {
         now_ms: u64,
     ) -> Result<Self, IdentityError> {
         fs.create_dir_all(dir).map_err(io_error("create", dir))?;
-        // Before locking, because nothing may be written to another program's directory.
+        // Check before creating the lock file, because nothing may be written to another program's
+        // directory.
         let names = fs.list(dir).map_err(io_error("list", dir))?;
         if find(fs.as_ref(), dir, &names, node, role)?.is_none() {
             check_foreign(dir, &names)?;
@@ -175,11 +176,12 @@ impl Identity {
                 io_error("lock", &lock_path)(error)
             }
         })?;
-        // On a full disk, these files may use the space that this start needs.
+        // Remove temporary files first, because on a full disk startup may need their space.
         log::remove_drafts(fs.as_ref(), &dir.join("log")).map_err(io_error("clear", dir))?;
         snapshot::remove_drafts(fs.as_ref(), &dir.join("snapshots"))
             .map_err(io_error("clear", dir))?;
-        // Another process may have started in between: only the names under the lock count.
+        // List the directory again, because another process may have changed it before the lock was
+        // taken.
         let names = fs.list(dir).map_err(io_error("list", dir))?;
         let stored = if let Some(stored) = find(fs.as_ref(), dir, &names, node, role)? {
             // A node that has never joined has never voted, so it can take another name.
@@ -217,12 +219,12 @@ impl Identity {
         Ok(())
     }
 
-    /// The node's raft id, which belongs to this log.
+    /// Returns the node's raft id, which belongs to this log.
     pub fn raft_id(&self) -> RaftId {
         self.stored.raft_id
     }
 
-    /// Its cluster, if it has joined one.
+    /// Returns the node's cluster, if it has joined one.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.stored.cluster
     }
@@ -232,13 +234,13 @@ impl Identity {
         &self.dir
     }
 
-    /// Number of starts with this directory, including this one.
+    /// Returns the number of starts with this directory, including this one.
     pub fn starts(&self) -> u64 {
         self.stored.starts
     }
 
-    /// The number of this start: larger than that of all earlier starts, also with a lost
-    /// directory, unless the clock was set back since.
+    /// Returns a number that increases with each start. It also increases after the directory was
+    /// lost, unless the clock was set back.
     pub fn incarnation(&self) -> u64 {
         self.stored.incarnation
     }
@@ -326,11 +328,11 @@ impl LogEndFile for Mutex<Identity> {
 pub struct Owner {
     /// NODE_ID.
     pub node: String,
-    /// Its role.
+    /// The node's role.
     pub role: Role,
     /// Its cluster.
     pub cluster: Option<ClusterId>,
-    /// The end of its log, if it is known.
+    /// The end of the node's log, if it is known.
     pub log: Option<LogEnd>,
     /// Whether its cluster had other members when the node last ran.
     pub has_other_members: bool,
@@ -340,7 +342,7 @@ impl Owner {
     /// Reads the identity without changing anything.
     ///
     /// # Errors
-    /// It is not a data directory, or its `identity` is damaged.
+    /// Fails if `dir` is not a data directory, or its `identity` file is damaged.
     pub fn of(fs: &dyn Fs, dir: &Path) -> Result<Self, IdentityError> {
         let path = dir.join(FILE);
         let bytes = read_all(fs, &path).map_err(io_error("read", &path))?;
@@ -356,7 +358,7 @@ fn io_error(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Ident
     move |source| IdentityError::Io { doing, path, source }
 }
 
-/// The identity in a directory with these names, if it belongs to this node.
+/// Reads the identity file if `names` lists it, and checks that this node may use it.
 fn find(
     fs: &dyn Fs,
     dir: &Path,
@@ -401,8 +403,8 @@ fn check_new(dir: &Path, names: &[String]) -> Result<(), IdentityError> {
 
 /// Refuses a directory with files of other programs.
 fn check_foreign(dir: &Path, names: &[String]) -> Result<(), IdentityError> {
-    let begins = |name: &str| name.split('.').next().is_some_and(|first| BEGIN.contains(&first));
-    let ours = |name: &str| OURS.contains(&name) || name.starts_with('.') || begins(name);
+    let begins = |name: &str| name.split('.').next().is_some_and(|first| KNOWN_STEMS.contains(&first));
+    let ours = |name: &str| KNOWN_NAMES.contains(&name) || name.starts_with('.') || begins(name);
     let foreign: Vec<&str> = names.iter().map(String::as_str).filter(|name| !ours(name)).collect();
     if let Some(names) = foreign.get(..foreign.len().min(3)).filter(|some| !some.is_empty()) {
         let names = names.join(", ");

@@ -14,8 +14,8 @@ use crate::raft::engine::Core;
 use crate::raft::reporting::problems::ProblemKind;
 
 /// Interval of checks after a damaged log file was found.
-const SOON: Duration = Duration::from_secs(10);
-/// Timeout for the snapshot that replaces it.
+const RECHECK_AFTER_DAMAGE: Duration = Duration::from_secs(10);
+/// Timeout for taking the snapshot that replaces damaged log entries.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Checks the snapshot and the log in that folder periodically until `stop`. A damaged snapshot is
@@ -62,7 +62,7 @@ pub async fn scrub(
                         error.explanation().with_consequence("its disk returned corrupted data");
                     engine.active_problems().set(ProblemKind::Log, what);
                     replace_log(&engine).await;
-                    SOON
+                    RECHECK_AFTER_DAMAGE
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot read the log from disk");
@@ -74,7 +74,7 @@ pub async fn scrub(
                 }
             };
             if is_lacking {
-                pause = SOON;
+                pause = RECHECK_AFTER_DAMAGE;
             }
         }
     };
@@ -100,16 +100,17 @@ fn is_damage(error: &LogError) -> bool {
 /// Replaces all applied entries by a snapshot, so that their files can be removed.
 async fn replace_log(engine: &Core) {
     let trigger = engine.raft().trigger();
-    let (_, wanted) = engine.covered();
+    let (_, wanted) = engine.snapshot_and_applied_index();
     let until = Instant::now() + REPAIR_TIMEOUT;
-    while engine.covered().0 < wanted && Instant::now() < until {
-        // Refused while another snapshot is being taken.
+    while engine.snapshot_and_applied_index().0 < wanted && Instant::now() < until {
+        // Trigger repeatedly, because openraft ignores the request while it is building another
+        // snapshot.
         if trigger.snapshot().await.is_err() {
             return;
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    let (covered, _) = engine.covered();
-    // The engine has stopped, and reports the reason itself.
+    let (covered, _) = engine.snapshot_and_applied_index();
+    // This fails only if the engine has stopped, which reports the reason itself.
     trigger.purge_log(covered).await.unwrap_or_default();
 }

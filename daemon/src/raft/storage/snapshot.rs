@@ -51,7 +51,7 @@ const PIECE: usize = 1 << 20;
 pub enum SnapshotError {
     /// A system call failed.
     Io {
-        /// The operation.
+        /// The operation that failed.
         doing: &'static str,
         /// The file.
         path: PathBuf,
@@ -62,14 +62,14 @@ pub enum SnapshotError {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// The problem.
+        /// What is wrong with the file.
         why: String,
     },
     /// A later version wrote the file.
     Format {
         /// The file.
         path: PathBuf,
-        /// Its format.
+        /// The format found in the file.
         format: u8,
     },
     /// The log starts after the end of the snapshots.
@@ -83,15 +83,15 @@ pub enum SnapshotError {
     },
     /// A piece does not follow the previous one.
     OutOfOrder {
-        /// Its position.
+        /// The offset of the rejected piece.
         offset: u64,
-        /// The expected position.
+        /// The offset at which the next piece was expected.
         expected: u64,
     },
 }
 
 impl SnapshotError {
-    /// The kind of error, as defined by the system.
+    /// Returns the corresponding I/O error kind.
     pub fn kind(&self) -> io::ErrorKind {
         match self {
             Self::Io { source, .. } => source.kind(),
@@ -111,7 +111,7 @@ impl From<SnapshotError> for io::Error {
 /// The state of a machine at a position of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
-    /// What it covers.
+    /// The last log entry and the membership that the snapshot covers.
     pub meta: SnapshotMeta,
     /// The state, encoded by the machine.
     pub data: Vec<u8>,
@@ -143,7 +143,7 @@ impl Header {
         })
     }
 
-    /// The file name, which sorts by the covered position.
+    /// Returns the file name, which sorts by the covered position.
     fn name(&self) -> String {
         let (next, term) =
             self.last.map_or((0, 0), |last| (last.index.saturating_add(1), last.term));
@@ -182,12 +182,13 @@ impl SnapshotStore {
         Ok(Self { fs, dir: dir.to_path_buf(), drafts, publishing, size })
     }
 
-    /// The space of its disk, if it is known.
+    /// Returns the free and total space of the snapshot directory's disk, if known.
     pub fn space(&self) -> Option<Space> {
         self.fs.space(&self.dir)
     }
 
-    /// Like [`space`](Self::space), but never waits, and is from the time of the previous call.
+    /// Like [`space`](Self::space), but never blocks. The result may have been measured during the
+    /// previous call.
     pub fn recent_space(&self) -> Option<Space> {
         self.fs.recent_space(&self.dir)
     }
@@ -199,7 +200,7 @@ impl SnapshotStore {
         }
     }
 
-    /// File names of the snapshots, the latest last.
+    /// Returns the file names of the snapshots, the latest last.
     fn names(&self) -> Result<Vec<String>, SnapshotError> {
         names(self.fs.as_ref(), &self.dir)
     }
@@ -220,7 +221,7 @@ impl SnapshotStore {
         open_newest(self.fs.as_ref(), &self.dir)
     }
 
-    /// Size of the latest snapshot in bytes; 0: there is none.
+    /// Returns the size of the latest snapshot in bytes, or 0 if there is none.
     pub fn size(&self) -> u64 {
         self.size.load(Ordering::Relaxed)
     }
@@ -307,7 +308,7 @@ impl SnapshotStore {
             let path = self.dir.join(older);
             self.fs.remove(&path).map_err(io_error("remove", &path))?;
         }
-        // It was renamed, so there is no file to remove.
+        // The temporary file was renamed, so dropping this removes nothing.
         drop(written);
         Ok(())
     }
@@ -325,7 +326,7 @@ pub(crate) fn open_newest(fs: &dyn Fs, dir: &Path) -> Result<Option<Stored>, Sna
     names(fs, dir)?.pop().map(|name| Stored::open(fs, dir.join(&name), &name)).transpose()
 }
 
-/// File names of the snapshots in a folder, the latest last.
+/// Returns the file names of the snapshots in a folder, the latest last.
 fn names(fs: &dyn Fs, dir: &Path) -> Result<Vec<String>, SnapshotError> {
     let mut names = fs.list(dir).map_err(io_error("list", dir))?;
     names.retain(|name| name.starts_with("snap-"));
@@ -335,7 +336,7 @@ fn names(fs: &dyn Fs, dir: &Path) -> Result<Vec<String>, SnapshotError> {
 /// Removes unfinished files.
 ///
 /// # Errors
-/// Any I/O error; a missing folder is empty.
+/// Any I/O error, except that a missing folder is treated as empty.
 pub fn remove_drafts(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
     let names = match fs.list(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

@@ -14,8 +14,8 @@ use crate::raft::reporting::problems::{ProblemKind, Problems};
 use crate::raft::state::encode::{self, Encode};
 use crate::raft::types::SnapshotMeta;
 
-/// Pause after there was no space for a snapshot.
-const REST: Duration = Duration::from_secs(10);
+/// Delay before retrying a snapshot that did not fit on the disk.
+const NO_SPACE_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// If the disk has space for four times a snapshot's estimated size plus this margin, the exact
 /// size is not computed.
 const AMPLE_SPACE_MARGIN: u64 = 1 << 30;
@@ -49,12 +49,12 @@ impl SnapshotMaintenance {
         Self { store, active_problems: Problems::default(), state, retry_at: Mutex::default() }
     }
 
-    /// Approximate size of the state in bytes.
+    /// Returns the approximate size of the state in bytes.
     pub(crate) fn state_bytes(&self) -> u64 {
         self.state.load(Ordering::Relaxed)
     }
 
-    /// True if there was recently no space for a snapshot.
+    /// Returns whether there was recently no space for a snapshot.
     pub(crate) fn is_backing_off(&self) -> bool {
         self.retry_at.lock().is_some_and(|until| Instant::now() < until)
     }
@@ -80,7 +80,7 @@ impl SnapshotMaintenance {
     /// attempt.
     fn report_no_space(&self, about: ProblemKind, bytes: u64) {
         self.state.store(bytes, Ordering::Relaxed);
-        *self.retry_at.lock() = Some(Instant::now() + REST);
+        *self.retry_at.lock() = Some(Instant::now() + NO_SPACE_RETRY_DELAY);
         let bytes = bytes >> 20;
         let free = self.store.space().map_or(0, |space| space.free >> 20);
         let whose = if about == ProblemKind::Received {

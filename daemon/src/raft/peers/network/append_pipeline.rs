@@ -10,7 +10,7 @@ use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::time::Instant;
 
 use super::timeouts::{CONNECT_TIMEOUT, append_timeout, payload_bytes};
-use super::{PeerNetwork, append_call, appended, unreachable};
+use super::{PeerNetwork, append_call, to_append_result, unreachable};
 use crate::raft::peers::transport::Transport;
 use crate::raft::storage::log::LogWatch;
 use crate::raft::types::{RaftNode, TypeConfig};
@@ -96,7 +96,7 @@ impl AppendPipeline {
         let transport = &self.transport;
         let peer = self.to.to;
         let reply = sent.map_err(|error| error.to_string()).and_then(|reply| {
-            reply.map_err(|fault| transport.refused(peer, self.connection.address(), &fault))
+            reply.map_err(|fault| transport.handle_refusal(peer, self.connection.address(), &fault))
         });
         let reply = reply.map_err(|why| {
             self.broken.store(true, Ordering::Relaxed);
@@ -112,6 +112,6 @@ impl AppendPipeline {
                 contact.record_progress();
             }
         });
-        appended(&rpc, &reply)
+        to_append_result(&rpc, &reply)
     }
 }

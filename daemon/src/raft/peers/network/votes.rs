@@ -9,7 +9,7 @@ use openraft::errors::RPCError;
 use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::time::sleep;
 
-use super::{PeerNetwork, answered, unexpected, unreachable};
+use super::{PeerNetwork, parse_reply_vote, unexpected, unreachable};
 use crate::raft::types::{TypeConfig, log_id_from_peer, log_id_to_peer, vote_to_peer};
 
 impl PeerNetwork {
@@ -47,7 +47,7 @@ impl PeerNetwork {
                 .map_or(WRITE_TIMEOUT, |(election, _)| election.vote_timeout())
                 .max(connect_timeout),
         };
-        self.transport.elections().began(term, pre, || self.transport.why_elect());
+        self.transport.elections().record_vote_request(term, pre, || self.transport.election_reason());
         // Also try the persistent connection after a short delay. If packets of new connections are
         // dropped, the election cannot wait for the connect timeout.
         let transport = Arc::clone(&self.transport);
@@ -65,7 +65,7 @@ impl PeerNetwork {
             Some(reply) = by_link => Ok(reply),
         };
         let told = answer.as_ref().map_err(ToString::to_string);
-        self.transport.elections().answered(term, pre, &self.node.node, told);
+        self.transport.elections().record_vote_reply(term, pre, &self.node.node, told);
         let answer = answer?;
         let RaftReply::Voted { vote, granted, last } = answer else {
             return Err(unexpected(&answer));
@@ -78,7 +78,7 @@ impl PeerNetwork {
                 .check_peer_log_not_rolled_back(self.target, last)
                 .map_err(unreachable)?;
         }
-        let vote = answered(&vote, term)?;
+        let vote = parse_reply_vote(&vote, term)?;
         Ok(VoteResponse::new(vote, last.map(log_id_from_peer), granted))
     }
 }

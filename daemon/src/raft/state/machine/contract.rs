@@ -1,4 +1,4 @@
-//! What a replicated state machine must provide.
+//! The trait that each role's replicated state machine implements.
 
 use std::any::Any;
 use std::io;
@@ -14,11 +14,11 @@ use crate::raft::state::decode::Source;
 use crate::raft::state::encode::Encode;
 use crate::raft::state::replica::{Kind, encode};
 
-/// Reads the state in a snapshot or a backup, without the machine that it is for. This takes seconds
-/// if the state is large.
+/// A function that decodes the state in a snapshot or backup without access to the machine. It
+/// takes seconds for a large state.
 pub type Read<S> = Box<dyn FnOnce(&mut Source) -> io::Result<S> + Send>;
 
-/// Counts the locks, jobs or keys that a backup has brought into a state.
+/// A function that counts the locks, jobs or keys that were restored into a state.
 pub type Count<S> = Box<dyn FnOnce(&S) -> u64 + Send>;
 
 /// A deterministic state machine that Raft replicates.
@@ -27,7 +27,7 @@ pub type Count<S> = Box<dyn FnOnce(&S) -> u64 + Send>;
 pub trait Machine: Send + 'static {
     /// The command in a log entry.
     type Command: Serialize + DeserializeOwned + Send + Sync + 'static;
-    /// The result of applying it, on the node that proposed it.
+    /// The result of applying a command, which is returned on the node that proposed it.
     type Response: Send + 'static;
     /// The replicated state, as it is read from a snapshot or a backup.
     type State: Default + Send + 'static;
@@ -42,7 +42,7 @@ pub trait Machine: Send + 'static {
     fn backup(&self, _now_ms: u64) -> Encode {
         self.frozen()
     }
-    /// Approximate size of the encoded state in bytes.
+    /// Returns the approximate size of the encoded state in bytes.
     fn weight(&self) -> u64;
     /// Returns the memory used by the state, in bytes.
     fn memory(&self) -> u64 {
@@ -65,29 +65,33 @@ pub trait Machine: Send + 'static {
     /// # Errors
     /// The data is not a snapshot of this machine, or has an unsupported version.
     fn read(from: &mut Source) -> io::Result<Self::State>;
-    /// Returns a function that reads a backup. This state may be newer than the backup: what must be
-    /// kept of it is copied now, which must be fast, because the machine is in use meanwhile. No
-    /// entries are applied until the state is replaced.
+    /// Returns a function that decodes a backup.
     ///
-    /// Clients may have seen a later state than that of the backup. So numbers that must never be
-    /// reused continue above `floor`, which is the clock of [`dsync_core::protocol::unique_numbers`]. `at` is the log
-    /// entry of the restore.
+    /// The current state may be newer than the backup, so any part of it that must be kept is
+    /// copied now. That must be fast, because the machine is in use. No entries are applied until
+    /// the state is replaced.
+    ///
+    /// Clients may have seen a later state than the backup's. So numbers that must never be reused
+    /// continue above `floor`, which is derived from the clock as in
+    /// [`dsync_core::protocol::unique_numbers`]. `at` is the log position of the restore.
     fn read_backup(&self, at: LogPosition, floor: u64) -> Read<Self::State>;
-    /// Returns a function that counts what came back in the result of
-    /// [`read_backup`](Self::read_backup). It must be as fast as that.
+    /// Returns a function that counts the restored items in the result of
+    /// [`read_backup`](Self::read_backup). Like that method, this one must return quickly.
     fn count_restored(&self) -> Count<Self::State> {
         Box::new(|_| 0)
     }
-    /// Replaces the state by the one after log entry `index`, and returns the former one: it may take
-    /// long to drop.
+    /// Replaces the state with `state`, which is the state as of log entry `index`. Returns the old
+    /// state, which may be slow to drop.
     fn replace(&mut self, index: u64, state: Self::State) -> Self::State;
-    /// Cluster time of the last applied entry.
+    /// Returns the cluster time of the last applied entry.
     fn now_ms(&self) -> u64;
     /// Activates the rules of that format, and allows [`frozen`](Self::frozen) to write its
     /// records. Called before the first entry, after each restore, and when the format is raised.
     fn set_format(&mut self, format: Format);
-    /// Continues all numbers that must never be reused above the base of the origin. Called before
-    /// the first command of its format, and again after each snapshot, whose state must not change.
+    /// Makes all numbers that must never be reused continue above the origin's base.
+    ///
+    /// Called before the first command in a format that has an origin, and again after loading a
+    /// snapshot, whose state must not change.
     fn begin(&mut self, _origin: Origin) {}
     /// Raises the counters that must never repeat, such as fencing tokens, to the starting value in
     /// a new leader's `origin`. Implementations may only change state that is included in
@@ -100,8 +104,8 @@ pub trait Machine: Send + 'static {
 /// A [`Machine::State`] of any machine.
 pub(crate) type AnyState = Box<dyn Any + Send>;
 
-/// A [`Machine`] of any type, so that the engine is compiled once for all of them. What it answers is
-/// a [`Machine::Response`].
+/// A type-erased [`Machine`], so that the engine is compiled once for all roles. Its responses are
+/// boxed [`Machine::Response`] values.
 pub(crate) trait AnyMachine: Send + 'static {
     /// Decodes a command and applies it.
     fn apply_bytes(
@@ -114,16 +118,16 @@ pub(crate) trait AnyMachine: Send + 'static {
     fn weight(&self) -> u64;
     fn memory(&self) -> u64;
     fn trimmable_memory(&self) -> u64;
-    /// [`Machine::free_memory`], encoded as a log entry.
+    /// Returns the command from [`Machine::free_memory`], encoded as a log entry.
     fn free_memory(&self, reclaim: Reclaim) -> Option<Vec<u8>>;
     fn largest_memory_use(&self) -> Option<LargestUse>;
     /// Replaces the state with an empty one, and returns the old state.
     fn take_state(&mut self, index: u64) -> AnyState;
-    /// [`Machine::read`]
+    /// Returns a type-erased [`Machine::read`].
     fn reader(&self) -> Read<AnyState>;
-    /// [`Machine::read_backup`] and [`Machine::count_restored`]
+    /// Combines [`Machine::read_backup`] and [`Machine::count_restored`] into one function.
     fn backup_reader(&self, at: LogPosition, floor: u64) -> Read<(AnyState, u64)>;
-    /// [`Machine::replace`]; the state must come from one of the two.
+    /// Calls [`Machine::replace`]. Fails if `state` belongs to another type of machine.
     fn replace_by(&mut self, index: u64, state: AnyState) -> io::Result<AnyState>;
     fn now_ms(&self) -> u64;
     fn set_format(&mut self, format: Format);

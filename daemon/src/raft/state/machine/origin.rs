@@ -1,4 +1,4 @@
-//! Gets the [`Origin`] of a cluster into its log, ahead of all commands.
+//! Writes a cluster's [`Origin`] to the log before any command.
 //!
 //! Each leader repeats it with the current time, which raises the counters. So a cluster whose
 //! machines were all restored from snapshots does not issue the same numbers again.
@@ -19,7 +19,7 @@ impl Shared {
     /// because any of its concurrent proposals may be first in the log.
     ///
     /// # Errors
-    /// [`ProposeError::Refused`]: it cannot be encoded.
+    /// [`ProposeError::Refused`] if the origin cannot be encoded.
     pub(crate) fn with_origin(
         &self,
         entry: Vec<u8>,

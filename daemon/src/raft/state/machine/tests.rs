@@ -1,4 +1,4 @@
-//! Tests of the connection to openraft.
+//! Tests of the adapter between openraft and the state machine.
 
 use std::path::Path;
 use std::sync::Weak;
@@ -11,23 +11,24 @@ use crate::raft::state::replica::{Kind, Piece, encode};
 use crate::raft::storage::fs::{Fs, FsFile, FsLock, SimFs};
 use crate::raft::{Encode, Source};
 
-/// A machine without state. It tells whether it could go on while a snapshot was encoded, or read.
+/// An empty machine that records whether it was unlocked while a snapshot was encoded or a backup
+/// was decoded.
 #[derive(Default)]
-struct Nothing {
+struct EmptyMachine {
     shared: Arc<OnceLock<Weak<Shared<Self>>>>,
-    /// Whether it could be used while its state was read.
+    /// Whether the machine was unlocked while the backup was decoded.
     was_free: bool,
 }
 
-impl Nothing {
-    /// A look whether the machine can be used.
+impl EmptyMachine {
+    /// Returns a function that checks whether the machine is currently unlocked.
     fn is_free(&self) -> impl Fn() -> Option<bool> + use<> {
         let shared = self.shared.get().and_then(Weak::upgrade);
         move || shared.as_ref().map(|shared| shared.machine.try_lock().is_some())
     }
 }
 
-impl Machine for Nothing {
+impl Machine for EmptyMachine {
     type Command = ();
     type Response = ();
     type State = bool;
@@ -59,19 +60,19 @@ impl Machine for Nothing {
 
 /// A file system that remembers which threads it was used on.
 #[derive(Debug, Default)]
-struct Watched {
+struct ThreadRecordingFs {
     fs: SimFs,
     on: Mutex<Vec<ThreadId>>,
 }
 
-impl Watched {
+impl ThreadRecordingFs {
     fn used(&self) -> &SimFs {
         self.on.lock().push(thread::current().id());
         &self.fs
     }
 }
 
-impl Fs for Watched {
+impl Fs for ThreadRecordingFs {
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
         self.used().create_dir_all(dir)
     }
@@ -99,14 +100,14 @@ impl Fs for Watched {
 }
 
 #[tokio::test]
-async fn snapshots_are_written_and_read_beside_the_runtime() {
-    let fs = Arc::new(Watched::default());
+async fn snapshot_io_does_not_run_on_the_runtime_thread() {
+    let fs = Arc::new(ThreadRecordingFs::default());
     let disk: Arc<dyn Fs> = fs.clone();
     let snapshots = SnapshotStore::open(disk, Path::new("/data/snapshots")).unwrap();
-    let shared = Shared::new(Nothing::default(), snapshots, none(), false);
+    let shared = Shared::new(EmptyMachine::default(), snapshots, no_cluster(), false);
     let mut machine = StateMachine(Arc::new(shared));
     machine.0.load().unwrap();
-    let received = received(&machine.0);
+    let received = received_snapshot(&machine.0);
     fs.on.lock().clear();
     machine.build_snapshot().await.unwrap();
     let current = machine.get_current_snapshot().await.unwrap().unwrap();
@@ -116,65 +117,65 @@ async fn snapshots_are_written_and_read_beside_the_runtime() {
     assert!(!used.is_empty() && !used.contains(&here), "{used:?}, the runtime is on {here:?}");
 }
 
-/// Its own state, as if the leader had sent it.
-fn received(shared: &Shared) -> SnapshotData {
+/// Returns a snapshot of the machine's own state, as if the leader had sent it.
+fn received_snapshot(shared: &Shared) -> SnapshotData {
     let written = shared.snapshots.write(&shared.freeze().unwrap()).unwrap().unwrap();
     SnapshotData::Received(Box::new(written.open().unwrap()), written)
 }
 
 #[tokio::test]
-async fn a_state_that_was_given_up_for_an_unreadable_snapshot_is_never_stored() {
+async fn no_snapshot_is_stored_after_a_failed_install() {
     let fs = SimFs::new();
-    let mut machine = StateMachine(over(&fs));
-    let received = received(&machine.0);
+    let mut machine = StateMachine(shared_on(&fs));
+    let received = received_snapshot(&machine.0);
     fs.flip_bit(&fs.files()[0], usize::try_from(fs.written()).unwrap() - 9, 1).unwrap();
     machine.install_snapshot(&SnapshotMeta::default(), received).await.unwrap_err();
     assert!(machine.build_snapshot().await.is_err() && fs.files().is_empty());
 }
 
-fn over(fs: &SimFs) -> Arc<Shared<Nothing>> {
+fn shared_on(fs: &SimFs) -> Arc<Shared<EmptyMachine>> {
     let snapshots =
         SnapshotStore::open(Arc::new(fs.clone()), Path::new("/data/snapshots")).unwrap();
-    let shared = Arc::new(Shared::new(Nothing::default(), snapshots, none(), true));
-    any(&shared).load().unwrap();
+    let shared = Arc::new(Shared::new(EmptyMachine::default(), snapshots, no_cluster(), true));
+    erase_type(&shared).load().unwrap();
     shared
 }
 
-fn none() -> watch::Receiver<Option<ClusterId>> {
+fn no_cluster() -> watch::Receiver<Option<ClusterId>> {
     watch::Sender::new(None).subscribe()
 }
 
-fn any(shared: &Shared<Nothing>) -> &Shared {
+fn erase_type(shared: &Shared<EmptyMachine>) -> &Shared {
     shared
 }
 
 #[test]
-fn the_machine_goes_on_while_a_snapshot_of_it_is_encoded() {
-    let shared = over(&SimFs::new());
+fn machine_is_unlocked_while_a_snapshot_is_encoded() {
+    let shared = shared_on(&SimFs::new());
     let itself = Arc::clone(&shared.machine.lock().machine.shared);
     itself.set(Arc::downgrade(&shared)).unwrap();
-    any(&shared).take_snapshot(|| {}).unwrap();
+    erase_type(&shared).take_snapshot(|| {}).unwrap();
     assert_eq!(shared.snapshots.store.current().unwrap().unwrap().data.last(), Some(&1));
 }
 
 #[test]
-fn the_machine_goes_on_while_a_backup_of_it_is_read() {
-    let shared = over(&SimFs::new());
+fn machine_is_unlocked_while_a_backup_is_decoded() {
+    let shared = shared_on(&SimFs::new());
     let itself = Arc::clone(&shared.machine.lock().machine.shared);
     itself.set(Arc::downgrade(&shared)).unwrap();
     let done = Some(xxhash_rust::xxh3::xxh3_64(b"state"));
     let piece = Piece { id: 1, offset: 0, data: Bytes::from_static(b"state"), done };
     let data = encode(Kind::Restore, &piece).unwrap().into();
     let payload = EntryPayload::Normal(Proposal { t_ms: 1, nonce: 1, data });
-    any(&shared).apply(Entry { log_id: LogId::new_term_index(1, 1), payload }).unwrap();
+    erase_type(&shared).apply(Entry { log_id: LogId::new_term_index(1, 1), payload }).unwrap();
     assert!(shared.machine.lock().machine.was_free);
     assert_eq!(shared.applied.borrow().last.map(|id| id.index()), Some(1));
 }
 
 #[tokio::test]
-async fn a_damaged_snapshot_is_made_anew_from_memory() {
+async fn damaged_snapshot_is_rebuilt_from_memory() {
     let fs = SimFs::new();
-    let shared = over(&fs);
+    let shared = shared_on(&fs);
     let mut machine = StateMachine(shared.clone());
     let built = machine.build_snapshot().await.unwrap();
     let [file] = &fs.files()[..] else { panic!("{:?}", fs.files()) };
@@ -187,9 +188,9 @@ async fn a_damaged_snapshot_is_made_anew_from_memory() {
 }
 
 #[tokio::test]
-async fn a_follower_gets_the_state_though_the_file_is_damaged_and_the_disk_full() {
+async fn snapshot_is_sent_from_memory_if_the_file_is_damaged_and_the_disk_is_full() {
     let fs = SimFs::new();
-    let shared = over(&fs);
+    let shared = shared_on(&fs);
     let mut machine = StateMachine(shared.clone());
     machine.build_snapshot().await.unwrap();
     let whole = shared.snapshots.store.current().unwrap().unwrap().data;
@@ -202,9 +203,9 @@ async fn a_follower_gets_the_state_though_the_file_is_damaged_and_the_disk_full(
 }
 
 #[tokio::test]
-async fn a_snapshot_without_room_is_put_off_and_told() {
+async fn snapshot_that_does_not_fit_is_postponed_and_reported() {
     let fs = SimFs::new();
-    let shared = over(&fs);
+    let shared = shared_on(&fs);
     let mut machine = StateMachine(shared.clone());
     machine.build_snapshot().await.unwrap();
     fs.limit(40);
@@ -221,15 +222,15 @@ async fn a_snapshot_without_room_is_put_off_and_told() {
 }
 
 #[test]
-fn no_earlier_state_is_kept_while_a_start_applies_the_log() {
+fn state_is_not_frozen_for_hashing_during_startup_replay() {
     let hashes = Hashes::default();
-    let machine = Nothing::default();
+    let machine = EmptyMachine::default();
     let in_another_period = |index| {
         hashes.applied(index, u64::MAX, &machine);
         hashes.hash(true);
         hashes.compared.lock().own().count()
     };
     assert_eq!(in_another_period(1), 0);
-    hashes.look(1, &machine);
+    hashes.queue_if_idle(1, &machine);
     assert_eq!(in_another_period(2), 1);
 }

@@ -41,7 +41,7 @@ pub(super) struct PieceRef<'a> {
     pub(super) done: Option<u64>,
 }
 
-/// True if the entry has the last piece of a backup.
+/// Returns whether the entry has the last piece of a backup.
 pub(crate) fn is_last_restore_entry(entry: &Entry) -> bool {
     let EntryPayload::Normal(Proposal { data, .. }) = &entry.payload else { return false };
     is_piece(data)

@@ -33,8 +33,8 @@ fn bytes_of(state: Encode) -> Vec<u8> {
     crate::raft::state::encode::to_vec(&state).unwrap()
 }
 
-/// A snapshot as the first version reads it: the pieces of a backup, then the machine's.
-fn read_by_the_first<S: serde::de::DeserializeOwned>(bytes: &[u8]) -> S {
+/// Decodes a snapshot as the first release does: the pieces of a backup, then the machine's state.
+fn decode_as_first_release<S: serde::de::DeserializeOwned>(bytes: &[u8]) -> S {
     let (_, rest): (Pieces1, _) = postcard::take_from_bytes(bytes).unwrap();
     postcard::from_bytes(rest).unwrap()
 }
@@ -43,35 +43,35 @@ fn read_by_the_first<S: serde::de::DeserializeOwned>(bytes: &[u8]) -> S {
 type Pieces1 = (u64, Bytes);
 
 #[test]
-fn a_snapshot_of_the_first_format_is_the_pieces_and_the_machine() {
+fn format_1_snapshot_contains_only_restore_pieces_and_machine_state() {
     let replica = replica(Format::FIRST);
     let mut plain = postcard::to_stdvec(&Pieces1::default()).unwrap();
     plain.extend(bytes_of(replica.machine.frozen()));
     assert_eq!(bytes_of(replica.frozen()), plain);
-    let snapshot: lock::Snapshot = read_by_the_first(&plain);
+    let snapshot: lock::Snapshot = decode_as_first_release(&plain);
     assert_eq!(LockMachine::restore(snapshot), Ok(LockMachine::new()));
 }
 
-/// The words are those of the first version: its operators read them.
+/// The expected message is the one that operators of the first release see.
 #[test]
-fn the_first_version_refuses_a_later_snapshot_by_its_format() {
+fn first_release_refuses_a_snapshot_of_a_later_format() {
     let bytes = bytes_of(replica(Format(2)).frozen());
-    // Each machine of that version reads its own version there, and knows 1 alone.
+    // The first release reads this byte as the machine's snapshot version, and only supports 1.
     let (_, rest): (Pieces1, _) = postcard::take_from_bytes(&bytes).unwrap();
     assert_eq!(rest.first(), Some(&2));
-    let snapshot = read_by_the_first::<cache::snapshot::Snapshot>(&bytes);
+    let snapshot = decode_as_first_release::<cache::snapshot::Snapshot>(&bytes);
     let refused = BackingMachine::restore(snapshot).unwrap_err();
     let words = "the cache snapshot has version 2, this program supports 1";
     assert!(refused.message.starts_with(words), "{refused}");
 }
 
 #[test]
-fn the_format_comes_back_with_a_snapshot() {
+fn restoring_a_snapshot_restores_its_format() {
     for format in [Format::FIRST, Format(2)] {
         let bytes = bytes_of(replica(format).frozen());
         let mut fresh = new();
         fresh.restore(None, source(&bytes)).unwrap();
-        assert_eq!((fresh.format(), fresh.is_told()), (format, true));
+        assert_eq!((fresh.format(), fresh.is_format_logged()), (format, true));
         assert_eq!(bytes_of(fresh.frozen()), bytes);
     }
 }
@@ -88,18 +88,18 @@ fn an_entry_raises_the_format_and_never_lowers_it() {
     assert!(why.contains("run the later version"), "{why}");
 }
 
-/// A cluster that was formed at a later format says so in its log, for nodes that do not read it out
-/// of the cluster's id.
+/// A cluster formed at a later format must also record that in its log, for nodes that do not read
+/// the format from the cluster id.
 #[test]
-fn a_format_that_only_the_clusters_id_tells_is_not_told() {
+fn format_from_the_cluster_id_does_not_count_as_logged() {
     let mut replica = replica(Format(2));
-    assert!(!replica.is_told());
+    assert!(!replica.is_format_logged());
     apply(&mut replica, 0, Kind::Format, &Format(2)).unwrap();
-    assert!(replica.is_told());
+    assert!(replica.is_format_logged());
 }
 
 #[test]
-fn a_restore_that_nobody_goes_on_with_is_dropped() {
+fn abandoned_restore_is_dropped_after_the_idle_timeout() {
     let piece = |offset, data: &[u8]| {
         let data = Bytes::copy_from_slice(data);
         Piece { id: 7 << 32, offset, data, done: None }
@@ -108,20 +108,20 @@ fn a_restore_that_nobody_goes_on_with_is_dropped() {
     for (format, kept) in [(Format::FIRST, 3), (Format(2), 0)] {
         let mut replica = replica(format);
         apply(&mut replica, 5, Kind::Restore, &piece(0, b"abc")).unwrap();
-        apply(&mut replica, 5 + PIECE_REST_MS, Kind::Command, &tick).unwrap();
+        apply(&mut replica, 5 + RESTORE_IDLE_TIMEOUT_MS, Kind::Command, &tick).unwrap();
         let mut again = new();
         again.restore(None, source(&bytes_of(replica.frozen()))).unwrap();
         assert_eq!(
             (again.restoring.pieces.len(), again.piece_ms),
             (3, if kept == 0 { 5 } else { 0 })
         );
-        apply(&mut again, 6 + PIECE_REST_MS, Kind::Command, &tick).unwrap();
+        apply(&mut again, 6 + RESTORE_IDLE_TIMEOUT_MS, Kind::Command, &tick).unwrap();
         assert_eq!(again.restoring.pieces.len(), kept, "{format}");
     }
 }
 
 #[test]
-fn an_empty_beginning_leaves_nothing_of_an_interrupted_restore() {
+fn empty_first_piece_discards_an_interrupted_restore() {
     for format in [Format::FIRST, Format::LATEST] {
         let mut replica = replica(format);
         let before = bytes_of(replica.frozen());
@@ -133,9 +133,9 @@ fn an_empty_beginning_leaves_nothing_of_an_interrupted_restore() {
     }
 }
 
-/// A node that starts from a snapshot of the entry before applies the last piece again.
+/// A node that starts from a snapshot taken just before the last piece applies that piece again.
 #[test]
-fn a_restore_goes_on_after_a_snapshot_between_its_pieces() {
+fn restore_resumes_from_a_snapshot_taken_between_its_pieces() {
     let backup = bytes_of(replica(Format::LATEST).machine.frozen());
     let (begin, end) = backup.split_at(backup.len() / 2);
     let piece = |offset: usize, data: &[u8], done| {
@@ -155,16 +155,16 @@ fn a_restore_goes_on_after_a_snapshot_between_its_pieces() {
         let mut fresh = new();
         fresh.restore(None, source(&before)).unwrap();
         let Response::Restore(done) = fresh.apply(at, &last).unwrap() else { panic!("{format}") };
-        replica.restored(at, read.read());
+        replica.finish_restore(at, read.read());
         assert_eq!(done.is_ok(), format == Format::LATEST, "{format}: a later backup, {done:?}");
         assert_eq!(bytes_of(replica.frozen()), bytes_of(fresh.frozen()), "{format}");
         assert_eq!((replica.restoring.pieces.len(), replica.is_loading), (0, false));
     }
 }
 
-/// The first bytes are enough: nothing of it is kept.
+/// The preface is enough to refuse the snapshot, so none of it has to be stored.
 #[test]
-fn a_snapshot_of_a_later_version_is_refused_before_it_is_taken_in() {
+fn snapshot_of_an_unsupported_format_is_refused_by_its_preface() {
     check_format(bytes_of(replica(Format::LATEST).frozen()).into()).unwrap();
     check_format("no snapshot at all".into()).unwrap();
     let later = preface(Format(Format::LATEST.0 + 1)).unwrap();
@@ -172,7 +172,7 @@ fn a_snapshot_of_a_later_version_is_refused_before_it_is_taken_in() {
     assert!(why.contains("run the later version"), "{why}");
 }
 
-/// As earlier versions wrote them: a number for the kind, and what follows.
+/// The encoding must match that of earlier versions: the kind's number, then the content.
 #[test]
 fn entries_begin_with_the_number_of_their_kind() {
     assert_eq!(encode(Kind::Command, &(7_u8, "a")).unwrap(), [0, 7, 1, b'a']);
@@ -181,13 +181,13 @@ fn entries_begin_with_the_number_of_their_kind() {
     assert_eq!(encode(Kind::Format, &Format(2)).unwrap(), [2, 2]);
 }
 
-/// Several entries may be on their way with an origin, also of several leaders.
+/// Several entries with an origin may be in flight at once, even from different leaders.
 #[test]
-fn the_first_origin_counts_and_comes_back_with_a_snapshot() {
+fn first_origin_wins_and_survives_a_snapshot() {
     let cluster = dsync_core::node::ClusterId::formed_at(Rule::Origin.since(), 0x700);
     let mut replica = replica(Rule::Origin.since());
     apply(&mut replica, 0, Kind::Format, &Rule::Origin.since()).unwrap();
-    assert!(!replica.is_told());
+    assert!(!replica.is_format_logged());
     for base in [5_000, 9_000] {
         let tick = encode(Kind::Command, &lock::Batch::default()).unwrap();
         let entry = with_origin(Origin { cluster, base }, tick).unwrap();
@@ -197,14 +197,14 @@ fn the_first_origin_counts_and_comes_back_with_a_snapshot() {
     let mut fresh = Replica::new(LockState::new(Metrics::new()));
     let any: &mut Replica = &mut fresh;
     any.restore(None, source(&bytes)).unwrap();
-    assert!(any.is_told());
+    assert!(any.is_format_logged());
     assert_eq!(bytes_of(any.frozen()), bytes);
     assert_eq!(fresh.machine.last_token().0, 5_000);
 }
 
-/// Nodes of earlier formats take its upper half for the seconds.
+/// Nodes of earlier formats read the upper 32 bits of the id as Unix seconds.
 #[test]
-fn the_id_of_a_restore_has_the_clock() {
+fn restore_id_contains_the_wall_clock_time() {
     let wall_ms = 1_800_000_000_999;
     let id = restore_id(1_800_000_000_999, u64::MAX);
     assert_eq!(

@@ -37,7 +37,7 @@ pub struct SimFs(Arc<Mutex<State>>);
 #[derive(Debug, Default, Clone)]
 struct State {
     inodes: VecMap<u64, Inode>,
-    /// Names, as programs see them.
+    /// The directory entries that programs see.
     names: VecMap<PathBuf, u64>,
     /// Names that survive a power failure.
     durable_names: VecMap<PathBuf, u64>,
@@ -66,7 +66,7 @@ struct Inode {
     dirty: Range<usize>,
     /// An fsync failed: the system has dropped the dirty pages, and a later fsync does not report
     /// them.
-    forsaken: bool,
+    sync_lost: bool,
 }
 
 const BLOCK: usize = 64;
@@ -76,11 +76,11 @@ impl Inode {
         let before = self.current.len();
         if before < len {
             self.current.resize(len, 0);
-            self.soil(before..len);
+            self.mark_dirty(before..len);
         }
     }
 
-    fn soil(&mut self, range: Range<usize>) {
+    fn mark_dirty(&mut self, range: Range<usize>) {
         self.dirty = if self.dirty.is_empty() {
             range
         } else {
@@ -102,17 +102,17 @@ impl Inode {
 }
 
 impl SimFs {
-    /// An empty file system.
+    /// Creates an empty file system.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Total number of bytes written so far.
+    /// Returns the total number of bytes written so far.
     pub fn written(&self) -> u64 {
         self.0.lock().written
     }
 
-    /// Total number of file syncs so far.
+    /// Returns the total number of file syncs so far.
     pub fn syncs(&self) -> u64 {
         self.0.lock().syncs
     }
@@ -141,7 +141,7 @@ impl SimFs {
         state.fail_sync_at = Some(state.syncs + nth);
     }
 
-    /// Makes each sync take longer by this time, if the caller can wait.
+    /// Adds `by` to the duration of each sync, for callers that simulate the delay.
     pub fn hang(&self, by: Duration) {
         self.0.lock().hangs = by;
     }
@@ -165,7 +165,7 @@ impl SimFs {
             inode.current = survivors(inode, dice.as_mut());
             inode.durable.clone_from(&inode.current);
             inode.dirty = 0..0;
-            inode.forsaken = false;
+            inode.sync_lost = false;
         }
         // The names of a folder survive together or not at all, like in a journal transaction.
         if !dice.as_mut().is_some_and(SplitMix::keep) {
@@ -204,23 +204,23 @@ const fn not_found() -> io::ErrorKind {
     io::ErrorKind::NotFound
 }
 
-/// The content of a file after a power failure: the durable content with some randomly selected
-/// blocks of the current one.
+/// Returns the content of a file after a power failure: the durable content with some randomly
+/// selected blocks of the current one.
 fn survivors(inode: &Inode, dice: Option<&mut SplitMix>) -> Vec<u8> {
     let Some(dice) = dice else { return inode.durable.clone() };
     let mut left = inode.durable.clone();
-    if !inode.forsaken && inode.current.len() != left.len() && dice.keep() {
+    if !inode.sync_lost && inode.current.len() != left.len() && dice.keep() {
         left.resize(inode.current.len(), 0);
     }
     for (old, new) in left.chunks_mut(BLOCK).zip(inode.current.chunks(BLOCK)) {
-        if !inode.forsaken && old != new && dice.keep() {
+        if !inode.sync_lost && old != new && dice.keep() {
             old.iter_mut().zip(new).for_each(|(old, new)| *old = *new);
         }
     }
     left
 }
 
-/// splitmix64: good enough for this, and portable.
+/// A splitmix64 generator, which is portable and random enough for choosing what a crash loses.
 struct SplitMix(u64);
 
 impl SplitMix {
@@ -260,7 +260,7 @@ impl State {
         self.inodes.get_mut(&id).ok_or_else(|| not_found().into())
     }
 
-    /// Space left for a file from this offset on.
+    /// Returns how many bytes can be written to file `id` at `offset`, if the capacity is limited.
     fn room_in(&self, id: u64, offset: u64) -> Option<u64> {
         let free = self.capacity?.saturating_sub(self.used());
         let length = self.inodes.get(&id).map_or(0, |inode| inode.current.len());
@@ -285,7 +285,7 @@ impl State {
         let count = usize::try_from(written).map_err(io::Error::other)?;
         let inode = self.by_id(id)?;
         inode.grow(start + count);
-        inode.soil(start..start + count);
+        inode.mark_dirty(start..start + count);
         let target = inode.current.iter_mut().skip(start);
         bytes.iter().take(count).zip(target).for_each(|(new, old)| *old = *new);
         if power <= room && power < wanted {
@@ -427,7 +427,7 @@ impl FsFile for SimFile {
             let inode = state.by_id(self.inode)?;
             let before = inode.current.len();
             inode.current.resize(len, 0);
-            inode.soil(before.min(len)..before.max(len));
+            inode.mark_dirty(before.min(len)..before.max(len));
             Ok(())
         })
     }
@@ -438,10 +438,10 @@ impl FsFile for SimFile {
             let fails = state.fail_sync_at == Some(state.syncs);
             let inode = state.by_id(self.inode)?;
             if fails {
-                inode.forsaken = true;
+                inode.sync_lost = true;
                 return Err(io::Error::from_raw_os_error(rustix::io::Errno::IO.raw_os_error()));
             }
-            if !inode.forsaken {
+            if !inode.sync_lost {
                 inode.write_back();
             }
             Ok(())
@@ -472,7 +472,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sync_writes_back_whatever_was_changed() {
+    fn sync_makes_all_writes_and_length_changes_durable() {
         let mut dice = SplitMix(7);
         let mut draw =
             |below: u64| (0..12).fold(0, |sum, _| sum * 2 + u64::from(dice.keep())) % below;

@@ -27,8 +27,8 @@ pub(super) struct Stored {
     pub(super) starts: u64,
     /// Increases with every start, whatever the clock shows.
     pub(super) incarnation: u64,
-    /// The end of the log. Programs of the first format drop this line and the next, and then they
-    /// are unknown.
+    /// The end of the log. Versions that only support format 1 drop this field and `seen` when they
+    /// rewrite the file.
     pub(super) log: Option<LogEnd>,
     /// The log positions of other nodes, by raft id.
     pub(super) seen: VecMap<RaftId, LogRange>,
@@ -66,7 +66,7 @@ pub(super) fn encode(stored: &Stored) -> String {
     format!("{text}checksum={checksum:016x}\n")
 }
 
-/// Parses a file, or returns the problem.
+/// Parses an identity file, or returns what is wrong with it.
 pub(super) fn decode(bytes: &[u8]) -> Result<Stored, String> {
     let text = std::str::from_utf8(bytes).map_err(|error| error.to_string())?;
     let first = text.lines().next().unwrap_or_default();
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_stored_is_read_as_written_and_without_what_earlier_programs_leave_out() {
+    fn identity_round_trips_with_and_without_optional_fields() {
         let stored = Stored {
             node: "a".to_owned(),
             role: Role::Lock,

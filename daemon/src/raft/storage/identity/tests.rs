@@ -19,7 +19,7 @@ fn refusal(result: Result<Identity, IdentityError>) -> String {
 }
 
 #[test]
-fn it_is_kept_and_starts_are_counted() {
+fn identity_survives_restarts_and_counts_starts() {
     let fs = SimFs::new();
     let mut first = open(&fs, "node-lock-1", Role::Lock).unwrap();
     assert_eq!((first.starts(), first.cluster()), (1, None));
@@ -35,7 +35,7 @@ fn it_is_kept_and_starts_are_counted() {
 }
 
 #[test]
-fn a_directory_has_one_node_one_role_one_cluster_and_one_process() {
+fn directory_refuses_another_node_role_cluster_or_process() {
     let fs = SimFs::new();
     let mut owner = open(&fs, "a", Role::Lock).unwrap();
     let in_use = refusal(open(&fs, "a", Role::Lock));
@@ -54,7 +54,7 @@ fn a_directory_has_one_node_one_role_one_cluster_and_one_process() {
 }
 
 #[test]
-fn a_member_of_a_cluster_has_a_log() {
+fn cluster_member_without_a_log_is_refused() {
     let fs = SimFs::new();
     let mut identity = open(&fs, "a", Role::Lock).unwrap();
     assert!(identity.check_log().is_ok(), "a first start has none");
@@ -69,7 +69,7 @@ fn a_member_of_a_cluster_has_a_log() {
 }
 
 #[test]
-fn every_flipped_bit_is_refused() {
+fn corrupted_or_truncated_identity_file_is_refused() {
     let fs = SimFs::new();
     drop(open(&fs, "a", Role::Lock).unwrap());
     let path = Path::new(DIR).join(FILE);
@@ -87,7 +87,7 @@ fn every_flipped_bit_is_refused() {
 }
 
 #[test]
-fn it_survives_a_power_cut_at_every_byte() {
+fn identity_survives_a_power_cut_at_every_byte() {
     let total = {
         let fs = SimFs::new();
         open(&fs, "a", Role::Lock).unwrap().join(ClusterId(5)).unwrap();
@@ -110,7 +110,7 @@ fn it_survives_a_power_cut_at_every_byte() {
 }
 
 #[test]
-fn a_directory_of_someone_else_is_refused() {
+fn directory_with_foreign_files_or_a_log_without_identity_is_refused() {
     let fs = SimFs::new();
     fs.put(Path::new("/data/dump.rdb"), b"x");
     fs.put(Path::new("/data/.keep"), b"x");
@@ -126,7 +126,7 @@ fn a_directory_of_someone_else_is_refused() {
 }
 
 #[test]
-fn what_the_system_refuses_is_named_with_the_fix() {
+fn io_errors_name_the_path_and_the_fix() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("file");
     std::fs::write(&file, b"").unwrap();
@@ -145,7 +145,7 @@ fn what_the_system_refuses_is_named_with_the_fix() {
 }
 
 #[test]
-fn the_file_is_text_of_a_fixed_form() {
+fn identity_file_format_is_stable() {
     let cluster = Some(ClusterId(11));
     let raft_id = 0x0123_4567_0000_0001;
     let node = "node-lock-1".to_owned();
@@ -175,7 +175,7 @@ fn the_file_is_text_of_a_fixed_form() {
     assert_eq!(decode(before.as_bytes()), Ok(Stored { incarnation: 0, ..stored }));
 }
 
-/// Programs of the first format know one heading only.
+/// Versions that only support format 1 accept only the header `dsync identity 1`.
 #[test]
 fn the_first_version_refuses_the_data_of_a_cluster_of_a_later_format() {
     let fs = SimFs::new();
@@ -193,7 +193,7 @@ fn the_first_version_refuses_the_data_of_a_cluster_of_a_later_format() {
 }
 
 #[test]
-fn the_incarnation_rises_whatever_the_clock_says() {
+fn incarnation_increases_even_if_the_clock_goes_back() {
     let fs = SimFs::new();
     let start = |now_ms| {
         let fs = Arc::new(fs.clone());
@@ -204,7 +204,8 @@ fn the_incarnation_rises_whatever_the_clock_says() {
     assert_eq!([u64::MAX, 1].map(start), [u64::MAX; 2]);
 }
 
-/// A file system on which another start runs from beginning to end just before this one's lock.
+/// A file system that lets a competing startup finish just before the first attempt to lock the
+/// directory.
 #[derive(Debug)]
 struct Overtaken {
     fs: SimFs,
@@ -259,7 +260,8 @@ fn a_refused_directory_is_left_as_it_was() {
     assert_eq!(RealFs.list(folder.path()).unwrap(), ["dump.rdb"]);
 }
 
-/// The survivor of a lost majority keeps them, and so does a node that moves from Redis to Raft.
+/// These files remain on a node that is reset after the majority was lost, and on a node that moves
+/// from Redis to Raft.
 #[test]
 fn a_directory_with_only_files_unrelated_to_raft_is_a_new_one() {
     let folder = tempfile::tempdir().unwrap();
@@ -272,7 +274,7 @@ fn a_directory_with_only_files_unrelated_to_raft_is_a_new_one() {
 
 /// The folders above a new data directory may have been made a moment before.
 #[test]
-fn a_power_cut_after_a_first_start_leaves_the_folders_above() {
+fn new_parent_directories_survive_a_power_cut() {
     let fs = SimFs::new();
     let dir = Path::new("/disk/of/a/node");
     let start = || Identity::open(Arc::new(fs.clone()), dir, "a", Role::Lock, 7, 0).unwrap();
@@ -283,7 +285,7 @@ fn a_power_cut_after_a_first_start_leaves_the_folders_above() {
 }
 
 #[test]
-fn what_is_half_made_goes_first_where_there_is_no_room() {
+fn startup_on_a_full_disk_removes_temporary_files_first() {
     let fs = SimFs::new();
     drop(open(&fs, "a", Role::Lock).unwrap());
     for draft in ["snapshots/draft-0.tmp", "log/log-0000000000000002.seg.tmp"] {
@@ -294,9 +296,9 @@ fn what_is_half_made_goes_first_where_there_is_no_room() {
     assert_eq!(fs.files(), [Path::new(DIR).join(FILE)]);
 }
 
-/// A cache node notes there what it has not written yet, before it has a log of its own.
+/// A cache node may journal its unwritten changes in the directory before it has a Raft log.
 #[test]
-fn the_notes_of_a_cache_node_are_its_own() {
+fn cache_journal_files_are_not_treated_as_foreign() {
     let fs = SimFs::new();
     for name in ["cache-dirty.log", "cache-dirty.log.new", "lock"] {
         fs.put(&Path::new(DIR).join(name), b"x");

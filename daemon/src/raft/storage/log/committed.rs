@@ -1,4 +1,4 @@
-//! Compares what a leader shows of its log with the committed entries of this one.
+//! Compares the log positions and entries that a leader sends with this node's committed entries.
 
 use dsync::peer::{Entry, Landmark, LogId, Payload, Vote};
 use dsync_core::raft::replicas::fit_one_log;
@@ -64,7 +64,8 @@ impl Memory {
                 theirs.index, theirs.term, own.index, own.term
             ))
         });
-        // A node on an older image can lead a second time in one term: then only the contents differ.
+        // A node restored from an older image can lead twice in one term. The entry ids then match,
+        // and only the contents differ.
         by_id.or_else(|| {
             let committed = self.committed?.index();
             let mut sent_again = entries.iter().take_while(|entry| entry.id.index <= committed);
@@ -76,7 +77,7 @@ impl Memory {
         })
     }
 
-    /// The committed entry with that index, or the nearest one that is known.
+    /// Returns the committed entry with that index, or the nearest one that is known.
     fn committed_near(&self, index: u64) -> Option<LogId> {
         let index = self.committed.map(|committed| index.min(committed.index()));
         let held = index.and_then(|index| self.range(&(index..=index)).next());
@@ -103,7 +104,8 @@ mod tests {
         Entry { id, payload: Payload::Blank }
     }
 
-    /// Entries 0 to 4 of term 1, and 5 to 9 of term 3, of which 7 is committed; node 1 leads in term 5.
+    /// Returns a log with entries 0 to 4 in term 1 and 5 to 9 in term 3, committed up to 7. Node 1
+    /// leads in term 5.
     fn log() -> Memory {
         let mut memory = Memory::default();
         for index in 0..10 {
@@ -125,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_committed_can_be_contradicted() {
+    fn only_committed_entries_cause_conflicts() {
         let memory = log();
         for (term, index) in [(1, 0), (1, 4), (3, 5), (3, 7), (6, 8), (3, 9), (4, 100)] {
             assert!(!contradicts(&memory, term, index), "{term} {index}");
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn of_purged_entries_the_last_term_is_known() {
+    fn purged_entries_are_checked_against_the_last_purged_id() {
         let mut memory = log();
         memory.purge(log_id_from_peer(id(3, 6)));
         assert!(!contradicts(&memory, 1, 2) && !contradicts(&memory, 3, 6));
@@ -148,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_lost_its_committed_position_goes_by_the_state() {
+    fn applied_position_is_used_if_the_committed_position_is_lost() {
         let mut memory = log();
         memory.committed = None;
         let found =
@@ -158,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_of_an_earlier_term_may_have_other_entries_but_not_commit_them() {
+    fn leader_of_an_earlier_term_conflicts_only_through_committed_entries() {
         let found = |vote, (committed, other)| {
             log().contradiction(None, &vote, committed, other, &[]).is_some()
         };
@@ -168,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_term_that_is_used_twice_is_found() {
+    fn reused_term_is_detected_as_a_conflict() {
         let mut memory = log();
         let other = |index| {
             let payload = Payload::Normal { t_ms: 1, nonce: 1, data: "x".into() };

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 pub struct LogEnd {
     /// Number of the newest segment.
     pub sequence: u64,
-    /// Its length in bytes.
+    /// Length of that segment's synced data in bytes.
     pub bytes: usize,
     /// The crc32c of these bytes.
     pub crc: u32,
@@ -21,7 +21,8 @@ pub struct LogEnd {
 
 /// Stores the end of the log outside of it. Both methods block.
 pub trait LogEndFile: fmt::Debug + Send + Sync + 'static {
-    /// The last stored position; `None`: there is none, or another program may have written since.
+    /// Returns the last stored position, or `None` if there is none or another version may have
+    /// written to the log since.
     fn known(&self) -> Option<LogEnd>;
     /// Stores a new position. If this fails, the previous one remains valid.
     fn keep(&self, end: LogEnd);
@@ -79,7 +80,7 @@ impl Drop for EndWriter {
     }
 }
 
-/// The format in the file `identity`.
+/// Formats the position as it is stored in the `identity` file.
 impl fmt::Display for LogEnd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:x}:{:x}:{:x}", self.sequence, self.bytes, self.crc)
@@ -104,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_end_is_read_as_written() {
+    fn log_end_round_trips_through_text() {
         let end = LogEnd { sequence: 26, bytes: 4_096, crc: u32::MAX };
         assert_eq!(end.to_string(), "1a:1000:ffffffff");
         assert_eq!(end.to_string().parse(), Ok(end));

@@ -12,7 +12,7 @@ use dsync_core::problem::Explanation;
 pub enum LogError {
     /// A system call failed.
     Io {
-        /// The operation.
+        /// The operation that failed.
         doing: &'static str,
         /// The file.
         path: PathBuf,
@@ -23,18 +23,18 @@ pub enum LogError {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// The position.
+        /// The byte offset in the file.
         offset: u64,
-        /// The problem.
+        /// What is wrong with the file.
         detail: String,
     },
     /// The log is shorter than before, or has different content.
     Shorter {
         /// The file.
         path: PathBuf,
-        /// The problem.
+        /// What is wrong with the file.
         what: String,
-        /// Its previous length.
+        /// The number of bytes that the file is known to have had.
         wanted: usize,
     },
     /// Written entries are missing.
@@ -50,30 +50,30 @@ pub enum LogError {
     Format {
         /// The file.
         path: PathBuf,
-        /// The position.
+        /// The byte offset in the file.
         offset: u64,
-        /// Its format.
+        /// The format found in the file.
         format: u8,
         /// The supported format.
         known: u8,
     },
-    /// Another process uses it.
+    /// Another process is using the log.
     InUse {
         /// The lock file.
         path: PathBuf,
     },
     /// An entry is too large.
     TooLarge {
-        /// Its index.
+        /// Index of the rejected entry.
         index: u64,
-        /// Its size.
+        /// Size of the entry in bytes.
         size: usize,
-        /// The limit.
+        /// The maximum size in bytes.
         max: usize,
     },
     /// The entry does not follow the last one.
     Hole {
-        /// Its index.
+        /// Index of the rejected entry.
         index: u64,
         /// The index of the last entry.
         last: u64,
@@ -83,7 +83,7 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// A system call on a file failed.
+    /// Creates the error for a failed system call on a file.
     pub(super) fn io(doing: &'static str, path: &Path, source: io::Error) -> Self {
         Self::Io { doing, path: path.to_path_buf(), source }
     }
@@ -93,7 +93,7 @@ impl LogError {
         Self::Damaged { path: path.to_path_buf(), offset, detail: detail.into() }
     }
 
-    /// The kind of error, as defined by the system.
+    /// Returns the corresponding I/O error kind.
     pub fn kind(&self) -> io::ErrorKind {
         match self {
             Self::Io { source, .. } => source.kind(),
@@ -140,7 +140,7 @@ impl LogFailure {
         (*self.what).clone()
     }
 
-    /// Converts it to an I/O error.
+    /// Converts the failure to an I/O error.
     pub fn to_io(&self) -> io::Error {
         io::Error::new(self.kind, self.clone())
     }

@@ -26,11 +26,11 @@ pub(super) struct Memory {
     /// Disk locations of the leading `entries` that have already been written.
     places: VecDeque<Place>,
     bytes: usize,
-    /// According to the oldest segment, there were entries before it.
+    /// Whether the header of the oldest segment shows that there were earlier entries.
     begun_late: bool,
 }
 
-/// Approximate memory size of an entry.
+/// Returns the approximate memory size of an entry.
 pub(super) fn weight(entry: &Entry) -> usize {
     let data = match &entry.payload {
         EntryPayload::Normal(proposal) => proposal.data.len(),
@@ -134,7 +134,7 @@ impl Memory {
         }
     }
 
-    /// Index of the first entry in memory.
+    /// Returns the index of the first entry in memory.
     fn first(&self) -> Option<u64> {
         self.entries.front().map(|entry| entry.log_id.index())
     }
@@ -144,7 +144,7 @@ impl Memory {
         (self.entries.len(), self.bytes)
     }
 
-    /// The entries of a range that are in memory.
+    /// Iterates over the entries in `range` that are in memory.
     pub(super) fn range(&self, range: &impl RangeBounds<u64>) -> impl Iterator<Item = &Entry> {
         let first = self.first().unwrap_or(0);
         let Range { start, end } = to_index_range(range);
@@ -157,7 +157,8 @@ impl Memory {
         self.entries.range(start..end.max(start))
     }
 
-    /// First and last index of written entries that are missing.
+    /// Returns the first and last index of entries that are missing although they were never
+    /// purged.
     pub(super) fn missing(&self) -> Option<(u64, u64)> {
         let last = self.last?.index();
         let start = match self.purged {
@@ -218,7 +219,7 @@ mod tests {
         Entry { log_id: LogId::new_term_index(1, index), payload: EntryPayload::Blank }
     }
 
-    fn ten() -> Memory {
+    fn log_of_ten_entries() -> Memory {
         let mut memory = Memory::default();
         (0..10).for_each(|index| memory.append(blank(index)).unwrap());
         memory
@@ -229,8 +230,8 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_cut_to_what_is_held() {
-        let mut memory = ten();
+    fn ranges_are_clamped_to_the_entries_in_memory() {
+        let mut memory = log_of_ten_entries();
         memory.purge(LogId::new_term_index(1, 3));
         assert_eq!(indices(&memory, ..), (4..10).collect::<Vec<_>>());
         assert_eq!(indices(&memory, 0..6), [4, 5]);
@@ -241,8 +242,8 @@ mod tests {
     }
 
     #[test]
-    fn no_hole_is_taken() {
-        let mut memory = ten();
+    fn non_consecutive_entries_are_refused() {
+        let mut memory = log_of_ten_entries();
         assert!(matches!(memory.append(blank(11)), Err(LogError::Hole { index: 11, last: 9 })));
         assert!(matches!(memory.append(blank(9)), Err(LogError::Hole { index: 9, last: 9 })));
         assert!(memory.check(&[blank(10), blank(12)]).is_err());
@@ -250,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_follows_the_last_index_there_is() {
+    fn log_index_does_not_wrap_after_u64_max() {
         let mut memory = Memory::default();
         memory.append(blank(u64::MAX)).unwrap();
         assert!(matches!(memory.append(blank(0)), Err(LogError::Hole { index: 0, .. })));
@@ -261,7 +262,7 @@ mod tests {
 
     #[test]
     fn truncation_and_purge_move_the_end() {
-        let mut memory = ten();
+        let mut memory = log_of_ten_entries();
         memory.truncate_after(Some(LogId::new_term_index(1, 6)));
         assert_eq!(memory.last, Some(LogId::new_term_index(1, 6)));
         memory.purge(LogId::new_term_index(2, 20));

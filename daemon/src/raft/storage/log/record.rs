@@ -10,7 +10,7 @@ use super::error::LogError;
 pub(super) const HEADER: usize = 14;
 /// The current format; later ones are refused.
 pub(super) const FORMAT: u8 = 1;
-/// Capacity for all payloads except entries.
+/// Initial buffer capacity for encoding any payload other than entries.
 pub(super) const SMALL: usize = 64;
 /// Maximum size of a payload: the limit of a frame between nodes.
 pub const RECORD_MAX: usize = 16 << 20;
@@ -121,7 +121,7 @@ pub(super) struct ParsedRecord<'a> {
     pub(super) end: usize,
 }
 
-/// Encodes a payload with this approximate size.
+/// Encodes a payload, preallocating `size` bytes.
 pub(super) fn encode<T: Serialize>(value: &T, size: usize) -> Result<Vec<u8>, LogError> {
     postcard::to_extend(value, Vec::with_capacity(size)).map_err(LogError::Encode)
 }
@@ -228,7 +228,8 @@ pub(super) fn proof_of_damage(bytes: &[u8], sequence: u64, bad: usize) -> Option
         let Some(header) = Header::at(bytes, offset) else { return false };
         let synced = header.synced();
         let [kind, format, ..] = header.rest;
-        // Cheap conditions first: they are rarely true except at a record.
+        // Test the cheap conditions before the checksum, because they rarely hold except at the
+        // start of a record.
         Kind::of(kind).is_some()
             && format == FORMAT
             && synced > bad
@@ -250,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_read_as_written() {
+    fn records_round_trip() {
         let bytes = sample();
         let first = read(&bytes, 7, 0).unwrap();
         assert_eq!((first.kind, first.payload), (Kind::Vote, &b"abc"[..]));
@@ -260,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_is_noticed() {
+    fn every_flipped_bit_in_a_record_is_detected() {
         let good = sample();
         for position in 0..17 {
             for bit in 0..8 {
@@ -273,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_counts_only_in_its_own_place() {
+    fn record_is_valid_only_at_its_original_segment_and_offset() {
         let bytes = sample();
         assert_eq!(read(&bytes, 8, 0).unwrap_err(), RecordError::Checksum);
         let moved = [&[0; 3], &bytes[..]].concat();
@@ -282,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_of_the_same_batch_proves_nothing() {
+    fn later_record_in_the_same_batch_is_not_proof_of_damage() {
         let mut bytes = Vec::new();
         frame(&mut bytes, (1, 0), 0, Kind::Vote, b"abc").unwrap();
         let next = bytes.len();

@@ -14,7 +14,7 @@ use super::spans::Place;
 use crate::raft::storage::fs::{Fs, read_all};
 use crate::raft::types::{Unusable, entry_from_peer, log_id_from_peer, vote_from_peer};
 
-/// A complete segment, with the information when it can be removed.
+/// A segment that is no longer written to. It can be removed once its highest index is purged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SealedSegment {
     pub(super) sequence: u64,
@@ -70,7 +70,8 @@ pub(super) struct Replayed {
     highest: Option<u64>,
 }
 
-/// Reads these segments without changing anything. `None`: there are none.
+/// Reads the segments in `found` without changing any file. Returns `None` if there are no
+/// segments.
 pub(super) fn replay(
     fs: &dyn Fs,
     dir: &Path,
@@ -82,7 +83,7 @@ pub(super) fn replay(
     let Some((&last, older)) = found.split_last() else { return Ok(None) };
     let mut replay = Replay { tail_bytes, ..Replay::default() };
     let mut complete = VecDeque::new();
-    for &sequence in unbroken(older, last) {
+    for &sequence in consecutive_before(older, last) {
         let file = SegmentBytes::read(fs, dir, sequence)?;
         file.check_length(known)?;
         let highest = replay.segment(&file)?;
@@ -118,9 +119,9 @@ fn check_newest(dir: &Path, newest: Option<u64>, known: Option<LogEnd>) -> Resul
     }
 }
 
-/// The sequence numbers before `last` without a gap. An interrupted purge leaves a gap; any other
-/// gap means that entries are missing, which is detected later.
-fn unbroken(older: &[u64], last: u64) -> &[u64] {
+/// Returns the consecutive sequence numbers that directly precede `last`. An interrupted purge
+/// leaves a harmless gap; any other gap means that entries are missing, which is detected later.
+fn consecutive_before(older: &[u64], last: u64) -> &[u64] {
     let steps = older.iter().rev().zip(1..).take_while(|(seq, back)| **seq + back == last);
     older.get(older.len() - steps.count()..).unwrap_or_default()
 }
@@ -168,7 +169,7 @@ impl SegmentBytes {
         Ok(Self { path, sequence, bytes })
     }
 
-    /// Offset after the last non-zero byte.
+    /// Returns the offset after the last non-zero byte.
     fn used(&self) -> usize {
         self.bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
     }
@@ -180,7 +181,7 @@ impl SegmentBytes {
         };
         let used = self.used();
         // The last bytes of a record may be zeros.
-        if self.bytes.len() >= known.bytes && (used >= known.bytes || self.holds(known)) {
+        if self.bytes.len() >= known.bytes && (used >= known.bytes || self.matches_checksum(known)) {
             return Ok(());
         }
         Err(self.shorter(format!("ends at byte {used}"), known))
@@ -194,15 +195,15 @@ impl SegmentBytes {
         bad: Option<RecordError>,
     ) -> Result<(), LogError> {
         match known.filter(|known| known.sequence == self.sequence) {
-            Some(known) if !self.holds(known) && end < known.bytes => Err(self.refusal(end, bad)),
-            Some(known) if !self.holds(known) => {
+            Some(known) if !self.matches_checksum(known) && end < known.bytes => Err(self.refusal(end, bad)),
+            Some(known) if !self.matches_checksum(known) => {
                 Err(self.shorter("is not the file that this node wrote".to_owned(), known))
             }
             Some(_) | None => Ok(()),
         }
     }
 
-    fn holds(&self, known: LogEnd) -> bool {
+    fn matches_checksum(&self, known: LogEnd) -> bool {
         self.bytes.get(..known.bytes).is_some_and(|bytes| crc32c::crc32c(bytes) == known.crc)
     }
 
@@ -210,7 +211,7 @@ impl SegmentBytes {
         LogError::Shorter { path: self.path.clone(), what, wanted: known.bytes }
     }
 
-    /// True if no record starts at this offset.
+    /// Returns whether no record starts at this offset.
     fn ends_at(&self, offset: usize) -> bool {
         let rest = self.bytes.get(offset..).unwrap_or_default();
         rest.iter().take(record::HEADER).all(|byte| *byte == 0)
@@ -249,7 +250,8 @@ struct Replay {
     /// How many bytes of the latest entries to keep in memory.
     tail_bytes: usize,
     begun: bool,
-    /// The end of the records in the last segment, and the reason.
+    /// The offset at which replay of the last segment stopped, and the error if an invalid record
+    /// stopped it.
     stopped: (usize, Option<RecordError>),
     /// Start of the records after the header of the last segment.
     body: usize,
@@ -346,10 +348,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_segments_without_a_gap_count() {
-        assert_eq!(unbroken(&[], 4), &[0_u64; 0]);
-        assert_eq!(unbroken(&[1, 2, 3], 4), &[1, 2, 3]);
-        assert_eq!(unbroken(&[1, 3], 4), &[3]);
-        assert_eq!(unbroken(&[1, 2], 4), &[0_u64; 0]);
+    fn segments_before_a_gap_are_ignored() {
+        assert_eq!(consecutive_before(&[], 4), &[0_u64; 0]);
+        assert_eq!(consecutive_before(&[1, 2, 3], 4), &[1, 2, 3]);
+        assert_eq!(consecutive_before(&[1, 3], 4), &[3]);
+        assert_eq!(consecutive_before(&[1, 2], 4), &[0_u64; 0]);
     }
 }

@@ -11,7 +11,7 @@ use crate::raft::storage::fs::{Fs, FsFile};
 /// The first bytes of every segment.
 pub(super) const MAGIC: &[u8; 8] = b"DSYNCLOG";
 
-/// File name of a segment.
+/// Returns the file name of a segment.
 pub(super) fn name(sequence: u64) -> String {
     format!("log-{sequence:016x}.seg")
 }
@@ -21,10 +21,10 @@ fn sequence_of(name: &str) -> Option<u64> {
     (digits.len() == 16).then(|| u64::from_str_radix(digits, 16).ok())?
 }
 
-/// True if a folder contains a log.
+/// Returns whether a folder contains a log.
 ///
 /// # Errors
-/// Any I/O error; a missing folder contains none.
+/// Any I/O error, except that a missing folder yields `false`.
 pub fn holds_log(fs: &dyn Fs, dir: &Path) -> io::Result<bool> {
     match fs.list(dir) {
         Ok(names) => Ok(names.iter().any(|name| sequence_of(name).is_some())),
@@ -33,7 +33,7 @@ pub fn holds_log(fs: &dyn Fs, dir: &Path) -> io::Result<bool> {
     }
 }
 
-/// Sequence numbers of the segments in a folder, ascending.
+/// Returns the sequence numbers of the segments in a folder, ascending.
 pub(super) fn sequences(fs: &dyn Fs, dir: &Path) -> Result<Vec<u64>, LogError> {
     let names = fs.list(dir).map_err(|e| LogError::io("list", dir, e))?;
     let mut found: Vec<u64> = names.iter().filter_map(|name| sequence_of(name)).collect();
@@ -41,7 +41,7 @@ pub(super) fn sequences(fs: &dyn Fs, dir: &Path) -> Result<Vec<u64>, LogError> {
     Ok(found)
 }
 
-/// The same, after removing unfinished files.
+/// Removes unfinished files, then returns the sequence numbers of the segments in ascending order.
 pub(super) fn list(fs: &dyn Fs, dir: &Path) -> Result<Vec<u64>, LogError> {
     remove_drafts(fs, dir).map_err(|e| LogError::io("clear", dir, e))?;
     sequences(fs, dir)
@@ -50,7 +50,7 @@ pub(super) fn list(fs: &dyn Fs, dir: &Path) -> Result<Vec<u64>, LogError> {
 /// Removes unfinished files after a crash.
 ///
 /// # Errors
-/// Any I/O error; a missing folder is empty.
+/// Any I/O error, except that a missing folder is treated as empty.
 pub fn remove_drafts(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
     let names = match fs.list(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -61,7 +61,7 @@ pub fn remove_drafts(fs: &dyn Fs, dir: &Path) -> io::Result<()> {
 }
 
 /// Writes a temporary file and renames it.
-fn fill(
+fn write_sync_and_rename(
     fs: &dyn Fs,
     file: &dyn FsFile,
     bytes: &[u8],
@@ -73,8 +73,8 @@ fn fill(
     fs.rename(temporary, path).map_err(|e| LogError::io("rename to", path, e))
 }
 
-/// Bytes of zeros in one write. Linux caches a large write in pages as large, and then goes through all blocks of
-/// such a page for each small write and sync.
+/// Maximum number of zero bytes per write when preallocating. Linux caches a large write in equally
+/// large pages, and then walks all blocks of such a page for each small write and sync.
 const ZEROS: usize = 32 * 1024;
 
 /// The active segment.
@@ -85,7 +85,7 @@ pub(super) struct Segment {
     file: Box<dyn FsFile>,
     /// Position of the next record.
     pub(super) end: usize,
-    /// Number of bytes on disk.
+    /// Number of bytes that have been synced.
     pub(super) synced: usize,
     /// Start of the records after the header.
     pub(super) body: usize,
@@ -96,7 +96,7 @@ pub(super) struct Segment {
 }
 
 impl Segment {
-    /// Creates a segment with this header, and names it once it is on disk.
+    /// Creates a segment with this header. The file gets its final name only after it is synced.
     pub(super) fn create(fs: &dyn Fs, dir: &Path, head: &SegmentHeader) -> Result<Self, LogError> {
         let mut bytes = MAGIC.to_vec();
         let place = (head.sequence, bytes.len());
@@ -116,9 +116,10 @@ impl Segment {
         let path = dir.join(name(sequence));
         let temporary = dir.join(format!("{}.tmp", name(sequence)));
         let file = fs.create(&temporary).map_err(|e| LogError::io("create", &temporary, e))?;
-        let filled = fill(fs, file.as_ref(), bytes, &temporary, &path);
+        let filled = write_sync_and_rename(fs, file.as_ref(), bytes, &temporary, &path);
         if filled.is_err() {
-            // On a full disk, free the space. If this fails, the next start does it.
+            // Remove the temporary file, in case the disk is full. If this fails, the next startup
+            // removes it.
             drop(fs.remove(&temporary));
         }
         filled?;
@@ -161,17 +162,17 @@ impl Segment {
         Ok(())
     }
 
-    /// The end of the log on disk.
+    /// Returns the end of the log on disk.
     pub(super) const fn on_disk(&self) -> LogEnd {
         LogEnd { sequence: self.sequence, bytes: self.synced, crc: self.crc.1 }
     }
 
-    /// True if some written data is not on disk yet.
+    /// Returns whether some written data is not on disk yet.
     pub(super) const fn dirty(&self) -> bool {
         self.synced < self.end
     }
 
-    /// Its size on disk in bytes.
+    /// Returns the size of the file in bytes, including preallocated space.
     pub(super) const fn allocated(&self) -> usize {
         self.allocated
     }
@@ -182,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_sequences_match() {
+    fn segment_names_round_trip_and_other_names_are_rejected() {
         assert_eq!(name(26), "log-000000000000001a.seg");
         assert_eq!(sequence_of(&name(u64::MAX)), Some(u64::MAX));
         for other in ["log-1a.seg", "log-000000000000001a.tmp", "snap", "log-00000000000000zz.seg"]

@@ -7,12 +7,13 @@ use tokio::time::Instant;
 
 /// Maximum number of syncs in the statistics.
 const WINDOW: usize = 1_000;
-/// Older syncs say nothing about the disk as it is now.
+/// Syncs older than this are ignored, because they do not reflect the disk's current speed.
 const RECENT: Duration = Duration::from_secs(600);
 /// A disk has recovered if all its syncs in this period were faster than its 99th percentile.
 const RECOVERY: Duration = Duration::from_secs(60);
-/// Among fewer syncs, the 99th percentile is the slowest one, which may be a single exception.
-const ENOUGH: usize = 100;
+/// Minimum number of samples for a 99th percentile. With fewer, it would be the slowest sync, which
+/// may be an outlier.
+const P99_MIN_SAMPLES: usize = 100;
 
 /// Durations of the last syncs, and when they ended.
 #[derive(Debug, Default)]
@@ -21,13 +22,13 @@ pub(super) struct Latencies {
     total: u64,
 }
 
-/// How long the syncs of the last 10 minutes took, of at most 1 000. If the disk has recovered,
+/// Latency percentiles of up to 1 000 syncs from the last 10 minutes. If the disk has recovered,
 /// only the last minute counts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SyncLatency {
     /// The median.
     pub p50: Duration,
-    /// The 99th percentile; of fewer than 100 syncs, the median.
+    /// The 99th percentile, or the median if there are fewer than 100 samples.
     pub p99: Duration,
     /// Number of syncs since the start.
     pub total: u64,
@@ -67,7 +68,7 @@ impl Latencies {
             let rank = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
             sorted.get(rank).copied().unwrap_or_default()
         };
-        let high = if sorted.len() < ENOUGH { 50 } else { 99 };
+        let high = if sorted.len() < P99_MIN_SAMPLES { 50 } else { 99 };
         SyncLatency { p50: at(50), p99: at(high), total: self.total }
     }
 }
@@ -80,7 +81,7 @@ mod tests {
     const FAST: Duration = Duration::from_millis(1);
 
     #[test]
-    fn percentiles_are_over_the_last_thousand() {
+    fn percentiles_cover_the_last_thousand_syncs() {
         let mut latencies = Latencies::default();
         let now = Instant::now();
         assert_eq!(latencies.summary(now), SyncLatency::default());
@@ -94,7 +95,7 @@ mod tests {
 
     /// A node that starts on a busy machine flushes slowly once, and then hardly at all.
     #[test]
-    fn one_slow_sync_does_not_make_a_slow_disk() {
+    fn single_slow_sync_does_not_raise_the_p99() {
         let mut latencies = Latencies::default();
         let now = Instant::now();
         latencies.record(now, SLOW);

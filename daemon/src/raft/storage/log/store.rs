@@ -53,7 +53,7 @@ pub enum WriterKind {
 pub struct LogOptions {
     /// How the writer runs.
     pub writer: WriterKind,
-    /// A segment of this size is completed.
+    /// Size in bytes at which a segment is sealed and a new one is started.
     pub segment_bytes: usize,
     /// Space is allocated in steps of this size.
     pub step_bytes: usize,
@@ -120,7 +120,7 @@ impl Shared {
         self.failed.borrow().clone()
     }
 
-    /// Records a failure; the first one counts.
+    /// Records a failure, unless an earlier one is already recorded.
     pub(super) fn fail(&self, failure: LogFailure) {
         self.failed.send_if_modified(|current| {
             let first = current.is_none();
@@ -131,12 +131,12 @@ impl Shared {
         });
     }
 
-    /// The committed position to write, if its entry is not after `last`.
+    /// Takes the unwritten committed position, unless it is beyond `last`.
     pub(super) fn take_committed(&self, last: Option<peer::LogId>) -> Option<peer::LogId> {
         self.committed.lock().take_if(|place| Some(*place) <= last)
     }
 
-    /// True if [`take_committed`](Self::take_committed) has something to write.
+    /// Returns whether [`take_committed`](Self::take_committed) has something to write.
     pub(super) fn has_committed(&self, last: Option<peer::LogId>) -> bool {
         self.committed.lock().is_some_and(|place| Some(place) <= last)
     }
@@ -145,11 +145,11 @@ impl Shared {
         self.ended.send_replace(true);
     }
 
-    pub(super) fn syncs(&self) {
+    pub(super) fn mark_io_started(&self) {
         self.disk.lock().syncing = Some(Instant::now());
     }
 
-    pub(super) fn synced(&self, took: Duration, last: Option<peer::LogId>) {
+    pub(super) fn record_sync(&self, took: Duration, last: Option<peer::LogId>) {
         if let Some(Observer(observe)) = self.observer.get() {
             observe(took);
         }
@@ -207,7 +207,8 @@ impl LogStore {
         Self::open_kept(fs, dir, options, None)
     }
 
-    /// The same for a log whose end is also stored elsewhere: a shorter log is refused.
+    /// Opens a log whose end position is also stored in `keeper`, and refuses a log that ends
+    /// before that position.
     ///
     /// # Errors
     /// See [`open`](Self::open), and [`LogError::Shorter`].
@@ -272,34 +273,34 @@ impl LogStore {
         Ok(Self { shared, queue })
     }
 
-    /// True if the writer is a task, as in a simulation.
+    /// Returns whether the writer is a task, as in a simulation.
     pub fn is_simulated(&self) -> bool {
         self.shared.is_simulated
     }
 
-    /// A handle for status and metrics.
+    /// Returns a handle for status and metrics.
     pub fn watch(&self) -> LogWatch {
         LogWatch(Arc::clone(&self.shared))
     }
 
-    /// Reserves a slot in the queue. Nothing is changed before, so a cancelled caller has changed
-    /// nothing.
-    async fn room(&self) -> io::Result<mpsc::Permit<'_, Command>> {
+    /// Reserves a slot in the writer's queue. Callers do this before changing anything, so that
+    /// cancellation has no effect.
+    async fn reserve_queue_slot(&self) -> io::Result<mpsc::Permit<'_, Command>> {
         self.shared.check()?;
-        self.queue.reserve().await.map_err(|_| self.gone())
+        self.queue.reserve().await.map_err(|_| self.writer_stopped_error())
     }
 
-    fn gone(&self) -> io::Error {
+    fn writer_stopped_error(&self) -> io::Error {
         self.shared.failure().unwrap_or_else(LogFailure::writer_gone).to_io()
     }
 
-    /// Changes the memory, writes the change to disk, and returns after the sync.
-    async fn durably(&self, change: Change, remember: impl FnOnce(&mut Memory)) -> io::Result<()> {
+    /// Applies `remember` to the in-memory log, writes `change` to disk, and waits for the sync.
+    async fn write_and_sync(&self, change: Change, remember: impl FnOnce(&mut Memory)) -> io::Result<()> {
         let (sender, receiver) = oneshot::channel();
-        let permit = self.room().await?;
+        let permit = self.reserve_queue_slot().await?;
         remember(&mut self.shared.memory.write());
         permit.send(Command { change, done: Completion::Reply(sender) });
-        receiver.await.map_err(|_| self.gone())?
+        receiver.await.map_err(|_| self.writer_stopped_error())?
     }
 }
 
@@ -392,7 +393,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             // Raft needs only the term and the candidate on disk. openraft also records that the
             // candidate has won, for lease reads and for resuming leadership after a restart, and
             // we use neither. Waiting for that sync would silence a new leader until it is deposed.
-            let permit = self.room().await?;
+            let permit = self.reserve_queue_slot().await?;
             self.shared.memory.write().vote = Some(*vote);
             permit.send(Command {
                 change: Change::Elected(vote_to_peer(vote)),
@@ -401,12 +402,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             return Ok(());
         }
         self.shared.pressure.vote_term.send_replace(vote.leader_id().term);
-        // Readers only see it after it is saved: the writer puts it into memory.
-        self.durably(Change::Vote(vote_to_peer(vote)), |_| ()).await
+        // The writer updates the in-memory vote after the sync, so that readers never see an
+        // unsaved vote.
+        self.write_and_sync(Change::Vote(vote_to_peer(vote)), |_| ()).await
     }
 
-    /// Written together with the next record, or in a pause: a committed entry is already on the
-    /// disks of a quorum, and a separate write for each commit would cost as much as the entry.
+    /// Saves the committed position with the next record, or when the writer is idle.
+    ///
+    /// A committed entry is already on the disks of a quorum, and a separate write for each commit
+    /// would cost as much as the entry.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.shared.check()?;
         self.shared.memory.write().committed = committed;
@@ -433,7 +437,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         };
         self.shared.check()?;
         let room = self.queue.reserve_many(changes.len() + 1).await;
-        let mut room = room.map_err(|_| self.gone())?;
+        let mut room = room.map_err(|_| self.writer_stopped_error())?;
         self.shared.memory.write().append_all(entries)?;
         self.shared.pressure.load.send_modify(|load| load.queued_bytes += bytes);
         for change in changes {
@@ -445,13 +449,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
         let change = Change::Truncate(last_log_id.as_ref().map(log_id_to_peer));
-        self.durably(change, |memory| memory.truncate_after(last_log_id)).await
+        self.write_and_sync(change, |memory| memory.truncate_after(last_log_id)).await
     }
 
     /// Returns before the purge is on disk: if it is lost in a crash, some entries covered by a
     /// snapshot remain, and are purged again.
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
-        let permit = self.room().await?;
+        let permit = self.reserve_queue_slot().await?;
         self.shared.memory.write().purge(log_id);
         let change = Change::Purge(log_id_to_peer(&log_id));
         permit.send(Command { change, done: Completion::Nobody });

@@ -1,4 +1,4 @@
-//! Reads the files of a log, next to the running store or without it.
+//! Reads a log's files directly, whether or not a store has the log open.
 
 use std::io;
 use std::path::Path;
@@ -22,7 +22,7 @@ pub fn verify(fs: &dyn Fs, dir: &Path) -> Result<(), LogError> {
         fs.forget(&dir.join(segment::name(sequence)));
         match SegmentBytes::read(fs, dir, sequence) {
             Ok(file) => check_segment(&file)?,
-            // It was purged in the meantime.
+            // The segment was purged in the meantime.
             Err(LogError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error),
         }
@@ -30,7 +30,8 @@ pub fn verify(fs: &dyn Fs, dir: &Path) -> Result<(), LogError> {
     Ok(())
 }
 
-/// The entries of a log that is not in use, and its purged position. Nothing is changed.
+/// Returns the purged position and the entries of a log that is not in use, without changing any
+/// file.
 ///
 /// # Errors
 /// See [`LogStore::open`](super::LogStore::open).

@@ -25,13 +25,13 @@ pub struct LogStatus {
     pub flushed: Option<LogId>,
     /// Number of entries in memory.
     pub entries: usize,
-    /// Their approximate memory size in bytes.
+    /// Approximate size in bytes of the entries in memory.
     pub memory_bytes: usize,
     /// Approximate size in bytes of all entries, including those that are only on disk.
     pub bytes: usize,
-    /// Number of files.
+    /// Number of segment files.
     pub segments: usize,
-    /// Their size on disk in bytes.
+    /// Total size of the segment files in bytes.
     pub disk_bytes: usize,
     /// Duration of the current sync so far.
     pub syncing: Option<Duration>,
@@ -44,7 +44,7 @@ pub struct LogStatus {
 pub struct LogWatch(pub(super) Arc<Shared>);
 
 impl LogWatch {
-    /// The current status.
+    /// Returns the current status.
     pub fn status(&self) -> LogStatus {
         let memory = self.0.memory.read();
         let disk = self.0.disk.lock();
@@ -94,25 +94,25 @@ impl LogWatch {
         self.0.observer.get_or_init(|| Observer(Box::new(observe)));
     }
 
-    /// Why the store has stopped permanently, if it has.
+    /// Returns why the store has stopped permanently, if it has.
     pub fn failure(&self) -> Option<LogFailure> {
         self.0.failure()
     }
 
-    /// Becomes `Some` when the store has stopped permanently: the process should then exit with a
-    /// non-zero status.
+    /// Returns a receiver whose value becomes `Some` when the store has stopped permanently: the
+    /// process should then exit with a non-zero status.
     pub fn failed(&self) -> watch::Receiver<Option<LogFailure>> {
         self.0.failed.subscribe()
     }
 
-    /// Returns when the store was dropped, all waiting data is on disk, and its files can be opened
-    /// again.
+    /// Waits until the store has been dropped, all queued data is on disk, and the log can be
+    /// opened again.
     ///
     /// # Cancel safety
     /// Cancel safe.
     pub async fn closed(&self) {
         let mut ended = self.0.ended.subscribe();
-        // `self` contains the sender, so this returns only when the value changes.
+        // This cannot fail, because `self` owns the sender.
         drop(ended.wait_for(|ended| *ended).await);
     }
 }

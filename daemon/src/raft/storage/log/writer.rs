@@ -27,11 +27,12 @@ use crate::raft::types::TypeConfig;
 /// Maximum number of bytes per sync, unless a single call has more.
 const BATCH_MAX: usize = 4 << 20;
 /// Interval at which the end of the log is stored separately while it is written.
-const KEEP_EVERY: Duration = Duration::from_secs(30);
-/// After this time without a command, the writer has time for what nobody waits for.
-const PAUSE: Duration = Duration::from_millis(500);
-/// Minimum interval at which the end of the log is stored in such pauses.
-const KEEP_IN_PAUSES: Duration = Duration::from_secs(3);
+const STORE_END_INTERVAL: Duration = Duration::from_secs(30);
+/// The writer counts as idle after this long without a command, and then stores the committed
+/// position and the end of the log.
+const IDLE_AFTER: Duration = Duration::from_millis(500);
+/// Minimum interval at which an idle writer stores the end of the log.
+const STORE_END_IDLE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A change to write.
 #[derive(Debug)]
@@ -62,7 +63,7 @@ pub(super) enum Completion {
 }
 
 impl Completion {
-    fn tell(self, result: Result<(), &LogFailure>) {
+    fn notify(self, result: Result<(), &LogFailure>) {
         let result = result.map_err(LogFailure::to_io);
         match self {
             Self::Nobody => {}
@@ -79,7 +80,7 @@ pub(super) struct Command {
     pub(super) done: Completion,
 }
 
-/// The owner of the files.
+/// The log's single writer, which owns the segment files.
 #[derive(Debug)]
 pub(super) struct Writer {
     pub(super) fs: Arc<dyn Fs>,
@@ -94,7 +95,8 @@ pub(super) struct Writer {
     pub(super) segment_bytes: usize,
     pub(super) step: usize,
     pub(super) end_file: EndWriter,
-    /// Dropped before `ended`, because of the field order.
+    /// The lock on the log directory. It is declared before `ended`, so that it is released before
+    /// the writer's exit is reported.
     #[expect(dead_code, reason = "held until the writer has ended")]
     pub(super) lock: Box<dyn FsLock>,
     #[expect(dead_code, reason = "tells by being dropped")]
@@ -121,7 +123,7 @@ struct Batch {
     vote: Option<peer::Vote>,
     purge: bool,
     sync: bool,
-    /// The end of the log is stored afterwards.
+    /// Whether to store the end of the log after this batch.
     keep: bool,
     written: Instant,
 }
@@ -134,7 +136,7 @@ impl Writer {
             let batch = match receive(&mut queue, &waker) {
                 Poll::Ready(Some(first)) => self.write(gather(first, &mut queue)),
                 Poll::Ready(None) => break,
-                Poll::Pending => self.pause(),
+                Poll::Pending => self.write_while_idle(),
             };
             if let Some(batch) = batch {
                 self.hang();
@@ -149,7 +151,7 @@ impl Writer {
     fn hang(&self) {
         let hangs = self.fs.hangs();
         if !hangs.is_zero() {
-            self.shared.syncs();
+            self.shared.mark_io_started();
             std::thread::sleep(hangs);
         }
     }
@@ -161,15 +163,15 @@ impl Writer {
         sync_takes: Duration,
     ) {
         loop {
-            let batch = match tokio::time::timeout(PAUSE, queue.recv()).await {
+            let batch = match tokio::time::timeout(IDLE_AFTER, queue.recv()).await {
                 Ok(Some(first)) => self.write(gather(first, &mut queue)),
                 Ok(None) => break,
-                Err(_) => self.pause(),
+                Err(_) => self.write_while_idle(),
             };
             if let Some(batch) = batch {
                 let sync_takes = sync_takes + self.fs.hangs();
                 if batch.sync && !sync_takes.is_zero() {
-                    self.shared.syncs();
+                    self.shared.mark_io_started();
                     tokio::time::sleep(sync_takes).await;
                 }
                 self.complete(batch);
@@ -178,10 +180,10 @@ impl Writer {
         self.finish();
     }
 
-    /// Uses a pause to store what would wait for the next write, which may never come: the committed
-    /// position, and the end of the log. After a crash, they tell that the node had these entries.
-    fn pause(&mut self) -> Option<Batch> {
-        let is_due = self.end_file.is_update_due(KEEP_IN_PAUSES);
+    /// Stores the committed position and the end of the log while the writer is idle, because the
+    /// next write may never come. After a crash, they prove that the node had these entries.
+    fn write_while_idle(&mut self) -> Option<Batch> {
+        let is_due = self.end_file.is_update_due(STORE_END_IDLE_INTERVAL);
         let is_new = self.end_file.stored != Some(self.active.on_disk())
             || self.shared.has_committed(self.state.last);
         if !(is_due && is_new) {
@@ -207,19 +209,19 @@ impl Writer {
             written,
         };
         let failure = self.shared.failure().or_else(|| {
-            self.shared.syncs();
-            let error = self.put(changes, &mut batch).err()?;
+            self.shared.mark_io_started();
+            let error = self.write_changes(changes, &mut batch).err()?;
             Some(self.fail(&error))
         });
         if let Some(failure) = failure {
-            batch.done.into_iter().for_each(|done| done.tell(Err(&failure)));
+            batch.done.into_iter().for_each(|done| done.notify(Err(&failure)));
             return None;
         }
         batch.written = Instant::now();
         Some(batch)
     }
 
-    fn put(&mut self, changes: Vec<Change>, batch: &mut Batch) -> Result<(), LogError> {
+    fn write_changes(&mut self, changes: Vec<Change>, batch: &mut Batch) -> Result<(), LogError> {
         let mut payloads = Vec::with_capacity(changes.len());
         let mut after = self.state;
         let mut lasts = Vec::new();
@@ -305,37 +307,37 @@ impl Writer {
             highest: self.highest.take(),
             bytes: old.allocated(),
         });
-        self.keep();
+        self.store_log_end();
         Ok(())
     }
 
     /// Stores the end of the log separately.
-    fn keep(&mut self) {
+    fn store_log_end(&mut self) {
         self.end_file.store(self.active.on_disk());
     }
 
     /// Syncs a batch and answers its commands.
     fn complete(&mut self, batch: Batch) {
-        match self.settle(&batch) {
+        match self.sync_batch(&batch) {
             Ok(()) => {
-                batch.done.into_iter().for_each(|done| done.tell(Ok(())));
-                // No caller waits for this.
-                if batch.keep || batch.sync && self.end_file.is_update_due(KEEP_EVERY) {
-                    self.keep();
+                batch.done.into_iter().for_each(|done| done.notify(Ok(())));
+                // Store the end of the log after replying, so that no caller waits for it.
+                if batch.keep || batch.sync && self.end_file.is_update_due(STORE_END_INTERVAL) {
+                    self.store_log_end();
                 }
             }
             Err(error) => {
                 let failure = self.fail(&error);
-                batch.done.into_iter().for_each(|done| done.tell(Err(&failure)));
+                batch.done.into_iter().for_each(|done| done.notify(Err(&failure)));
             }
         }
     }
 
-    fn settle(&mut self, batch: &Batch) -> Result<(), LogError> {
+    fn sync_batch(&mut self, batch: &Batch) -> Result<(), LogError> {
         if batch.sync {
-            self.shared.syncs();
+            self.shared.mark_io_started();
             self.active.sync()?;
-            self.shared.synced(batch.written.elapsed(), self.state.last);
+            self.shared.record_sync(batch.written.elapsed(), self.state.last);
         }
         if !batch.placed.is_empty() {
             self.shared.record_locations(&batch.placed);
@@ -396,7 +398,7 @@ impl Writer {
             return;
         }
         self.end_file.wait();
-        self.keep();
+        self.store_log_end();
     }
 
     fn close(&mut self) -> Result<(), LogError> {
@@ -411,7 +413,7 @@ impl Writer {
     }
 }
 
-/// The commands of one batch: the first, and those that wait behind it.
+/// Collects a batch from `first` and the commands already queued behind it, up to the size limit.
 fn gather(first: Command, queue: &mut mpsc::Receiver<Command>) -> Vec<Command> {
     let mut size = first.change.size();
     let mut commands = Vec::with_capacity(queue.len() + 1);
@@ -434,9 +436,10 @@ impl Wake for Unpark {
     }
 }
 
-/// `blocking_recv`, but for no longer than [`PAUSE`]: tokio's timers need a runtime.
+/// Like `blocking_recv`, but times out after [`IDLE_AFTER`]. It parks the thread, because tokio's timers
+/// need a runtime.
 fn receive(queue: &mut mpsc::Receiver<Command>, waker: &Waker) -> Poll<Option<Command>> {
-    let until = Instant::now() + PAUSE;
+    let until = Instant::now() + IDLE_AFTER;
     loop {
         let polled = queue.poll_recv(&mut Context::from_waker(waker));
         let left = until.saturating_duration_since(Instant::now());

@@ -53,7 +53,8 @@ impl Written {
 
 impl Drop for Written {
     fn drop(&mut self) {
-        // After publishing, this name no longer exists. If removing fails, the next start does it.
+        // A published file no longer has this name. If the removal fails, the next startup removes
+        // the file.
         self.fs.discard(&self.path);
     }
 }

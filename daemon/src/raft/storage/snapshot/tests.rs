@@ -29,7 +29,7 @@ fn files(fs: &SimFs) -> Vec<PathBuf> {
 }
 
 #[test]
-fn the_newest_is_kept_and_the_rest_removed() {
+fn only_the_newest_snapshot_is_kept() {
     let fs = SimFs::new();
     let store = open(&fs);
     assert_eq!(store.current().unwrap(), None);
@@ -47,7 +47,7 @@ fn the_newest_is_kept_and_the_rest_removed() {
 }
 
 #[test]
-fn pieces_are_taken_in_order_only() {
+fn drafts_accept_pieces_only_in_order_and_are_removed_if_abandoned() {
     let fs = SimFs::new();
     let store = open(&fs);
     let whole = snapshot(4, b"abcdef");
@@ -71,7 +71,7 @@ fn pieces_are_taken_in_order_only() {
 }
 
 #[test]
-fn a_damaged_newest_is_refused_even_if_an_older_is_there() {
+fn damaged_newest_snapshot_is_refused_even_if_an_older_one_exists() {
     let fs = SimFs::new();
     open(&fs).save(&snapshot(5, b"five")).unwrap();
     let older = files(&fs).remove(0);
@@ -99,7 +99,7 @@ fn a_damaged_newest_is_refused_even_if_an_older_is_there() {
 }
 
 #[test]
-fn a_later_format_is_named() {
+fn error_for_a_later_snapshot_format_names_both_formats() {
     let fs = SimFs::new();
     open(&fs).save(&snapshot(5, b"five")).unwrap();
     let path = files(&fs).remove(0);
@@ -114,7 +114,7 @@ fn a_later_format_is_named() {
 }
 
 #[test]
-fn a_power_cut_at_any_byte_leaves_the_old_or_the_new() {
+fn power_cut_at_any_byte_leaves_the_old_or_the_new_snapshot() {
     let total = {
         let fs = SimFs::new();
         open(&fs).save(&snapshot(5, b"five")).unwrap();
@@ -140,7 +140,7 @@ fn a_power_cut_at_any_byte_leaves_the_old_or_the_new() {
 }
 
 #[test]
-fn a_full_disk_and_a_failed_sync_leave_the_old() {
+fn a_full_disk_or_a_failed_sync_keeps_the_old_snapshot() {
     let fs = SimFs::new();
     let store = open(&fs);
     store.save(&snapshot(5, b"five")).unwrap();
@@ -156,7 +156,7 @@ fn a_full_disk_and_a_failed_sync_leave_the_old() {
 }
 
 #[test]
-fn the_bytes_on_disk_do_not_change() {
+fn snapshot_file_format_is_stable() {
     let fs = SimFs::new();
     open(&fs).save(&snapshot(5, b"data")).unwrap();
     let bytes = read_all(&fs, &files(&fs).remove(0)).unwrap();
@@ -168,7 +168,7 @@ fn the_bytes_on_disk_do_not_change() {
 }
 
 #[test]
-fn an_open_snapshot_is_read_to_its_end_though_a_later_one_replaces_it() {
+fn open_snapshot_stays_readable_after_it_is_replaced() {
     let store = open(&SimFs::new());
     store.save(&snapshot(5, b"the fifth")).unwrap();
     let mut fifth = store.open_current().unwrap().unwrap();
@@ -178,7 +178,7 @@ fn an_open_snapshot_is_read_to_its_end_though_a_later_one_replaces_it() {
 }
 
 #[test]
-fn damage_after_the_check_keeps_the_last_piece_back() {
+fn damage_after_opening_fails_the_read_of_the_last_piece() {
     let fs = SimFs::new();
     let store = open(&fs);
     store.save(&snapshot(5, b"the fifth")).unwrap();
@@ -190,7 +190,7 @@ fn damage_after_the_check_keeps_the_last_piece_back() {
 }
 
 #[test]
-fn a_state_that_is_being_written_leaves_space_for_the_log() {
+fn writing_a_snapshot_leaves_disk_space_for_the_log() {
     let fs = SimFs::new();
     let store = open(&fs);
     fs.limit(100_000);

@@ -1,4 +1,4 @@
-//! Damage to a disk that programs do not notice.
+//! Simulates silent disk corruption, disk images and disk replacement.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -37,7 +37,7 @@ impl SimFs {
         state.inodes.insert(id, inode);
     }
 
-    /// All files.
+    /// Returns the paths of all files.
     pub fn files(&self) -> Vec<PathBuf> {
         self.0.lock().names.keys().cloned().collect()
     }

@@ -1,4 +1,4 @@
-//! Damaged and missing files: refused with file and position.
+//! Tests that damaged or missing files are refused, with an error that names the file and offset.
 
 use std::path::{Path, PathBuf};
 
@@ -23,8 +23,8 @@ fn path(sequence: u64) -> PathBuf {
     Path::new(DIR).join(segment::name(sequence))
 }
 
-/// A log of three segments, the last one with a batch before its last.
-fn three() -> Rig {
+/// Writes a log of three segments, the last of which contains more than one batch.
+fn three_segment_log() -> Rig {
     let rig = Rig::new();
     assert!(!rig.run(&State::default(), SCRIPT).failed);
     assert_eq!(rig.fs.list(Path::new(DIR)).unwrap().len(), 3);
@@ -33,7 +33,7 @@ fn three() -> Rig {
 
 #[test]
 fn a_flipped_bit_in_an_older_segment_is_refused() {
-    let rig = three();
+    let rig = three_segment_log();
     let mut undetected = 0;
     let mut misplaced = Vec::new();
     for sequence in [1, 2] {
@@ -59,7 +59,7 @@ fn a_flipped_bit_in_an_older_segment_is_refused() {
 
 #[test]
 fn a_flipped_bit_before_the_last_batch_is_refused() {
-    let rig = three();
+    let rig = three_segment_log();
     let last = path(3);
     let good = read_all(&rig.fs, &last).unwrap();
     let used = good.iter().rposition(|byte| *byte != 0).unwrap() + 1;
@@ -78,8 +78,8 @@ fn a_flipped_bit_before_the_last_batch_is_refused() {
 }
 
 #[test]
-fn the_error_names_file_and_place_and_what_to_do() {
-    let rig = three();
+fn damage_error_names_the_file_the_offset_and_the_fix() {
+    let rig = three_segment_log();
     rig.fs.flip_bit(&path(2), 100, 0).unwrap();
     let error = rig.open().unwrap_err().to_string();
     assert!(error.contains("/data/log/log-0000000000000002.seg is damaged at byte "), "{error}");
@@ -87,8 +87,8 @@ fn the_error_names_file_and_place_and_what_to_do() {
 }
 
 #[test]
-fn zeros_where_records_were_are_refused() {
-    let rig = three();
+fn zeroed_records_are_refused() {
+    let rig = three_segment_log();
     let good = read_all(&rig.fs, &path(1)).unwrap();
     let blank = [&good[..100], &vec![0; good.len() - 100]].concat();
     rig.fs.put(&path(1), &blank);
@@ -99,7 +99,7 @@ fn zeros_where_records_were_are_refused() {
 #[test]
 fn missing_files_are_refused() {
     for gone in [1, 2] {
-        let rig = three();
+        let rig = three_segment_log();
         rig.fs.remove(&path(gone)).unwrap();
         let error = rig.open().unwrap_err();
         let LogError::Missing { path: oldest, first, last } = &error else { panic!("{error}") };
@@ -110,15 +110,15 @@ fn missing_files_are_refused() {
 }
 
 #[test]
-fn a_file_that_is_no_segment_is_refused() {
-    let rig = three();
+fn file_without_the_segment_magic_is_refused() {
+    let rig = three_segment_log();
     rig.fs.put(&path(2), b"hello, world");
     let error = rig.open().unwrap_err().to_string();
     assert!(error.contains("does not begin like a log segment"), "{error}");
 }
 
 #[test]
-fn purged_segments_that_came_back_are_removed() {
+fn purged_segments_that_reappear_are_removed() {
     let rig = Rig::new();
     let first = rig.run(&State::default(), SCRIPT);
     let old = read_all(&rig.fs, &path(1)).unwrap();

@@ -1,4 +1,4 @@
-//! Logs with a separately stored end.
+//! Tests of logs whose end position is stored separately.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::rig::{DIR, Op, Rig, Run, State};
 use crate::raft::storage::fs::{Crash, Fs, read_all};
 use crate::raft::types::{Entry, EntryPayload, LogId};
 
-/// Keeps it in memory.
+/// Stores the log's end position in memory.
 #[derive(Debug, Default)]
 struct Kept(Mutex<Option<LogEnd>>);
 
@@ -43,7 +43,7 @@ fn newest(rig: &Rig) -> PathBuf {
     Path::new(DIR).join(segment::name(*sequences.last().unwrap()))
 }
 
-/// A log that was written and closed.
+/// Writes a log and closes it cleanly.
 fn closed() -> (Rig, Arc<Kept>, Run) {
     let mut rig = Rig::new();
     let kept = Arc::<Kept>::default();
@@ -53,10 +53,10 @@ fn closed() -> (Rig, Arc<Kept>, Run) {
     (rig, kept, run)
 }
 
-/// After a clean stop the newest file comes back shorter by any number of bytes, with zeros in place of
-/// them, or not at all. Each time some entries would be missing, and nothing in the log tells.
+/// After a clean stop, the newest file is truncated, zero-filled from some offset, or removed. Each
+/// case loses entries, which the log alone cannot reveal.
 #[test]
-fn a_newest_file_that_comes_back_shorter_is_refused() {
+fn truncated_or_missing_newest_segment_is_refused() {
     let (rig, kept, run) = closed();
     let path = newest(&rig);
     let known = kept.known().unwrap();
@@ -87,7 +87,7 @@ fn a_newest_file_that_comes_back_shorter_is_refused() {
     rig.check(&run).unwrap();
 }
 
-/// The same file as it was some time before, and good in itself.
+/// The older copy is valid in itself, so only the stored end position reveals the loss.
 #[test]
 fn an_older_copy_of_the_newest_file_is_refused() {
     let (rig, kept, run) = closed();
@@ -101,9 +101,10 @@ fn an_older_copy_of_the_newest_file_is_refused() {
     assert!(matches!(error, LogError::Shorter { .. }), "{error}");
 }
 
-/// What was written after the end was kept last may be lost with the power, and is no damage.
+/// Data written after the stored end position may be lost in a power failure without counting as
+/// damage.
 #[test]
-fn what_comes_behind_the_known_end_is_as_without_it() {
+fn losing_writes_after_the_stored_end_is_not_damage() {
     let (rig, kept, run) = closed();
     let known = kept.known();
     rig.fs.cut_power_after(40);
@@ -113,9 +114,9 @@ fn what_comes_behind_the_known_end_is_as_without_it() {
     rig.check(&cut).unwrap();
 }
 
-/// No further write and no clean stop follow.
+/// Both positions must be stored even if no further write or clean stop follows.
 #[test]
-fn the_end_and_what_is_committed_are_stored_in_a_pause() {
+fn idle_writer_stores_the_log_end_and_the_committed_position() {
     let mut rig = Rig::new();
     let kept = Arc::<Kept>::default();
     rig.keeper = Some(Arc::<Kept>::clone(&kept));
@@ -128,7 +129,7 @@ fn the_end_and_what_is_committed_are_stored_in_a_pause() {
     rig.block_on(store.blocking_append([Entry { log_id, payload: EntryPayload::Blank }])).unwrap();
     pause();
     assert_ne!(kept.known(), empty);
-    // A follower may learn this much later.
+    // A follower may learn of the commit long after the append.
     rig.block_on(store.save_committed(Some(log_id))).unwrap();
     pause();
     let end = kept.0.lock().take();
@@ -144,7 +145,7 @@ fn the_end_and_what_is_committed_are_stored_in_a_pause() {
 }
 
 #[test]
-fn a_damaged_complete_segment_is_found_beside_the_store() {
+fn verify_detects_a_damaged_sealed_segment() {
     let (rig, _, _) = closed();
     let verify = || super::super::verify(&rig.fs, Path::new(DIR));
     verify().unwrap();

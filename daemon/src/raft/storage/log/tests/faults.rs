@@ -6,7 +6,7 @@ use std::path::Path;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 
-use super::power::{SCRIPT, total};
+use super::power::{SCRIPT, script_bytes};
 use super::rig::{Rig, State};
 use crate::raft::storage::fs::{Crash, Fs as _};
 use crate::raft::types::{Entry, EntryPayload, LogId, TypeConfig, Vote};
@@ -15,8 +15,8 @@ fn blank(index: u64) -> Entry {
     Entry { log_id: LogId::new_term_index(1, index), payload: EntryPayload::Blank }
 }
 
-/// Every call of a store that failed must fail with what it failed of.
-async fn refuses_everything(store: &mut super::super::LogStore, needle: &str) {
+/// Asserts that every call on a failed store returns an error containing `needle`.
+async fn assert_all_calls_fail(store: &mut super::super::LogStore, needle: &str) {
     let (sender, receiver) = TypeConfig::oneshot();
     let id = LogId::new_term_index(1, 0);
     let answers: [io::Result<()>; 8] = [
@@ -37,7 +37,7 @@ async fn refuses_everything(store: &mut super::super::LogStore, needle: &str) {
 }
 
 #[test]
-fn a_failed_sync_stops_the_store_for_good() {
+fn failed_sync_stops_the_store_permanently() {
     let rig = Rig::new();
     let mut store = rig.open().unwrap();
     let failed = store.watch().failed();
@@ -49,7 +49,7 @@ fn a_failed_sync_stops_the_store_for_good() {
         assert!(error.to_string().contains("cannot sync /data/log/log-"), "{error}");
         assert!(failed.borrow().is_some());
         let syncs = rig.fs.syncs();
-        refuses_everything(&mut store, "the Raft log has stopped: cannot sync").await;
+        assert_all_calls_fail(&mut store, "the Raft log has stopped: cannot sync").await;
         assert_eq!(rig.fs.syncs(), syncs, "a sync was tried again");
     });
     let watch = rig.close(store);
@@ -58,7 +58,7 @@ fn a_failed_sync_stops_the_store_for_good() {
 }
 
 #[test]
-fn every_failed_sync_of_a_run_is_survived() {
+fn log_recovers_whichever_sync_fails() {
     let mut rig = Rig::new();
     let before = rig.fs.syncs();
     assert!(!rig.run(&State::default(), SCRIPT).failed);
@@ -69,11 +69,11 @@ fn every_failed_sync_of_a_run_is_survived() {
             rig.reset();
             rig.fs.fail_sync(nth);
             let run = rig.run(&State::default(), SCRIPT);
-            // The last sync closes the log, when every call was answered already.
+            // The last sync only closes the log, after every call has been answered.
             assert_eq!(run.failed, nth < syncs, "sync {nth} of {syncs}");
             rig.fs.crash(crash);
             let state = rig.check(&run).unwrap();
-            // What was read back after a failed sync is on disk from then on.
+            // Data that was recovered after a failed sync must survive a later power failure.
             rig.crash(Crash::Power);
             assert_eq!(rig.read().unwrap().0, state, "sync {nth}, {crash:?}");
         }
@@ -81,9 +81,9 @@ fn every_failed_sync_of_a_run_is_survived() {
 }
 
 #[test]
-fn a_disk_that_is_full_at_any_byte_is_survived() {
+fn log_recovers_after_the_disk_fills_at_any_byte() {
     let mut rig = Rig::new();
-    for room in 0..total() {
+    for room in 0..script_bytes() {
         rig.reset();
         rig.fs.full_after(Some(room));
         let run = rig.run(&State::default(), SCRIPT);
@@ -93,7 +93,7 @@ fn a_disk_that_is_full_at_any_byte_is_survived() {
 }
 
 #[test]
-fn a_full_disk_is_named_with_the_fix() {
+fn a_full_disk_error_names_the_file_and_the_fix() {
     let rig = Rig::new();
     let mut store = rig.open().unwrap();
     rig.fs.full_after(Some(5));
@@ -101,7 +101,7 @@ fn a_full_disk_is_named_with_the_fix() {
         let error = store.save_vote(&Vote::new(2, 1)).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::StorageFull);
         assert!(error.to_string().contains("; fix: free space on that disk"), "{error}");
-        refuses_everything(&mut store, "cannot write /data/log/log-").await;
+        assert_all_calls_fail(&mut store, "cannot write /data/log/log-").await;
     });
     rig.close(store);
 }
@@ -125,7 +125,7 @@ fn a_start_on_a_full_disk_leaves_no_file_behind() {
 }
 
 #[test]
-fn an_append_with_a_hole_or_too_large_changes_nothing() {
+fn non_consecutive_or_oversized_append_changes_nothing() {
     let rig = Rig::new();
     let mut store = rig.open().unwrap();
     rig.block_on(async {
@@ -148,7 +148,7 @@ fn an_append_with_a_hole_or_too_large_changes_nothing() {
 }
 
 #[test]
-fn one_process_at_a_time() {
+fn log_cannot_be_opened_twice() {
     let rig = Rig::new();
     let store = rig.open().unwrap();
     let error = rig.open().unwrap_err().to_string();

@@ -1,4 +1,4 @@
-//! The bytes on disk never change.
+//! Tests that the log's on-disk format does not change.
 
 use std::path::Path;
 

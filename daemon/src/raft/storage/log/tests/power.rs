@@ -3,7 +3,7 @@
 use super::rig::{Op, Rig, State};
 use crate::raft::storage::fs::Crash;
 
-/// Every kind of call, over several segments.
+/// A script that makes every kind of call and spans several segments.
 pub(super) const SCRIPT: &[Op] = &[
     Op::Vote(1),
     Op::Append(1, 20),
@@ -28,8 +28,8 @@ pub(super) const SCRIPT: &[Op] = &[
     Op::Settle,
 ];
 
-/// Bytes that the script writes when nothing fails.
-pub(super) fn total() -> u64 {
+/// Returns the number of bytes that the script writes when nothing fails.
+pub(super) fn script_bytes() -> u64 {
     let rig = Rig::new();
     let run = rig.run(&State::default(), SCRIPT);
     assert!(!run.failed && run.acknowledged == SCRIPT.len() - 1);
@@ -39,12 +39,12 @@ pub(super) fn total() -> u64 {
 #[test]
 fn a_cut_at_any_byte_loses_nothing_acknowledged() {
     let mut rig = Rig::new();
-    for cut in 0..=total() {
+    for cut in 0..=script_bytes() {
         for crash in [Crash::Process, Crash::Power, Crash::Scattered(cut)] {
             rig.reset();
             let state = rig.cut(SCRIPT, cut, crash);
             let state = state.unwrap_or_else(|why| panic!("cut at {cut}, {crash:?}: {why}"));
-            // What was recovered is a log like any other.
+            // The recovered log must accept further writes and survive another crash.
             let committed = rig.read().unwrap().1;
             let mut again = rig.run(&state, &[Op::Append(2, 9), Op::Vote(1), Op::Settle]);
             assert!(!again.failed);
@@ -56,9 +56,9 @@ fn a_cut_at_any_byte_loses_nothing_acknowledged() {
 }
 
 #[test]
-fn a_cut_during_recovery_changes_nothing() {
+fn power_cut_during_recovery_loses_nothing_acknowledged() {
     let mut rig = Rig::new();
-    for cut in (0..=total()).step_by(7) {
+    for cut in (0..=script_bytes()).step_by(7) {
         rig.reset();
         rig.fs.cut_power_after(cut);
         let run = rig.run(&State::default(), SCRIPT);
@@ -75,7 +75,7 @@ fn a_cut_during_recovery_changes_nothing() {
 }
 
 #[test]
-fn without_a_crash_everything_is_kept_and_purged_segments_go() {
+fn clean_stop_keeps_all_entries_and_removes_purged_segments() {
     let rig = Rig::new();
     let run = rig.run(&State::default(), SCRIPT);
     let end = run.states.last().unwrap();

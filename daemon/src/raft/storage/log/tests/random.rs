@@ -21,8 +21,9 @@ fn crash() -> impl Strategy<Value = Crash> {
     prop_oneof![Just(Crash::Process), Just(Crash::Power), any::<u64>().prop_map(Crash::Scattered),]
 }
 
-/// A life: what is called, after how many bytes it ends, and how.
-fn life() -> impl Strategy<Value = (Vec<Op>, u64, Crash)> {
+/// Generates one run of the process: its calls, the number of bytes written before it crashes, and
+/// the kind of crash.
+fn run_until_crash() -> impl Strategy<Value = (Vec<Op>, u64, Crash)> {
     (prop::collection::vec(op(), 1..40), 0..6_000_u64, crash())
 }
 
@@ -30,7 +31,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 192, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_log_holds_what_the_model_allows(lives in prop::collection::vec(life(), 1..5)) {
+    fn log_matches_the_model_after_random_calls_and_crashes(lives in prop::collection::vec(run_until_crash(), 1..5)) {
         let rig = Rig::new();
         let mut state = State::default();
         let mut committed = Vec::new();

@@ -23,7 +23,7 @@ use crate::raft::types::{Entry, EntryPayload, LogId, Proposal, TypeConfig, Vote}
 
 pub(super) const DIR: &str = "/data/log";
 
-/// Small segments and steps: every few calls begin a new one.
+/// Options with tiny segments, so that a new segment starts every few calls.
 pub(super) const SMALL: LogOptions = LogOptions {
     writer: WriterKind::Task { sync_takes: Duration::from_micros(50) },
     segment_bytes: 300,
@@ -31,26 +31,27 @@ pub(super) const SMALL: LogOptions = LogOptions {
     tail_bytes: 200,
 };
 
-/// A call.
+/// One operation in a test script.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Op {
-    /// So many entries with so many bytes each; the answer is awaited at the next `Settle`.
+    /// Appends entries, given their number and size in bytes. The result is awaited at the next
+    /// `Settle`.
     Append(u8, u8),
-    /// A vote of a new term, for this node.
+    /// Saves a vote for this node, raising the term by the given amount.
     Vote(u8),
-    /// Drops so many entries from the end.
+    /// Removes the given number of entries from the end.
     Truncate(u8),
-    /// Purges all but so many entries.
+    /// Purges all but the given number of entries.
     Purge(u8),
-    /// Purges so far behind the end: a snapshot was installed.
+    /// Purges beyond the end of the log, as after installing a snapshot.
     PurgeAhead(u8),
-    /// Says that everything is committed.
+    /// Marks all entries as committed.
     Commit,
-    /// Waits for everything.
+    /// Waits for all outstanding appends.
     Settle,
 }
 
-/// What a log holds, but for what it knows to be committed.
+/// The contents of a log, excluding its committed position.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct State {
     pub(super) vote: Option<Vote>,
@@ -107,23 +108,23 @@ impl State {
     }
 }
 
-/// A script that was run, up to its end or to a failure.
+/// The result of running a script until it ended or failed.
 #[derive(Debug)]
 pub(super) struct Run {
     /// The state before and after every call that was made.
     pub(super) states: Vec<State>,
-    /// How many calls are acknowledged, those before the last acknowledged one included.
+    /// The number of calls up to and including the last acknowledged one.
     pub(super) acknowledged: usize,
-    /// What was said to be committed.
+    /// All positions that were saved as committed.
     pub(super) committed: Vec<LogId>,
     /// The log failed or could not be opened.
     pub(super) failed: bool,
 }
 
-/// A simulated disk and a runtime whose time passes by itself.
+/// A simulated disk, and a runtime whose paused clock advances automatically.
 pub(super) struct Rig {
     pub(super) fs: SimFs,
-    /// Keeps where the log ends, if the log has one.
+    /// Separate storage for the log's end position, if the test uses it.
     pub(super) keeper: Option<Arc<dyn LogEndFile>>,
     runtime: Runtime,
 }
@@ -135,7 +136,7 @@ impl Rig {
         Self { fs: SimFs::new(), keeper: None, runtime }
     }
 
-    /// Forgets everything on the disk.
+    /// Replaces the disk with an empty one.
     pub(super) fn reset(&mut self) {
         self.fs = SimFs::new();
     }
@@ -173,7 +174,7 @@ impl Rig {
         run
     }
 
-    /// What the log holds; the store is closed again.
+    /// Opens the log, returns its contents and committed position, and closes it again.
     pub(super) fn read(&self) -> Result<(State, Option<LogId>), LogError> {
         let mut store = self.open()?;
         let read = self.block_on(async {
@@ -190,7 +191,7 @@ impl Rig {
         Ok(read)
     }
 
-    /// The power goes now, nothing more is written.
+    /// Simulates an immediate crash, after which nothing more is written.
     pub(super) fn crash(&self, crash: Crash) {
         self.fs.cut_power_after(0);
         self.fs.crash(crash);
@@ -204,7 +205,7 @@ impl Rig {
         self.check(&run)
     }
 
-    /// Checks that the log holds a state that it may hold after a run.
+    /// Checks that the log's state is one of those allowed after `run`, and returns it.
     pub(super) fn check(&self, run: &Run) -> Result<State, String> {
         let (state, committed) = self.read().map_err(|error| error.to_string())?;
         if committed.is_some_and(|committed| !run.committed.contains(&committed)) {
@@ -225,7 +226,7 @@ async fn execute(store: &mut LogStore, script: &[Op], run: &mut Run) -> bool {
     let mut state = run.states.last().cloned().unwrap_or_default();
     let mut fine = true;
     for (call, op) in (1..).zip(script) {
-        if let Some(done) = make(store, *op, &mut state, run, &mut waiting, call).await {
+        if let Some(done) = execute_op(store, *op, &mut state, run, &mut waiting, call).await {
             run.states.push(state.clone());
             fine &= done;
         } else {
@@ -241,7 +242,7 @@ async fn execute(store: &mut LogStore, script: &[Op], run: &mut Run) -> bool {
 
 type Waiting = Vec<(usize, tokio::sync::oneshot::Receiver<std::io::Result<()>>)>;
 
-/// Waits for answers; false if one is an error.
+/// Waits for the outstanding appends. Returns `false` if any of them failed.
 async fn settle(waiting: &mut Waiting, run: &mut Run) -> bool {
     let mut fine = true;
     for (call, receiver) in waiting.drain(..) {
@@ -254,8 +255,9 @@ async fn settle(waiting: &mut Waiting, run: &mut Run) -> bool {
     fine
 }
 
-/// Makes one call. `None` for `Settle`, else whether it succeeded so far.
-async fn make(
+/// Executes one operation. Returns `None` for `Settle`, and otherwise whether the call has
+/// succeeded so far.
+async fn execute_op(
     store: &mut LogStore,
     op: Op,
     state: &mut State,
@@ -273,7 +275,8 @@ async fn make(
         }
         Op::Commit => {
             run.committed.extend(state.last);
-            // What was read to be applied may leave memory.
+            // Stream the entries as the state machine would, which allows them to be evicted from
+            // memory.
             let mut reader = store.get_log_reader().await;
             if let Ok(read) = reader.entries_stream(..).await.try_collect::<Vec<_>>().await {
                 assert_eq!(read, state.entries);
