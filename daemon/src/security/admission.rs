@@ -12,20 +12,20 @@ use super::tokens::ValidToken;
 /// An accepted caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Admission {
-    /// Its rights.
+    /// The caller's access level.
     pub right: Right,
-    /// The node, if it has a certificate.
+    /// The calling node, if the caller presented a node certificate.
     pub member: Option<Member>,
-    /// Its name for the log: that of its token or its certificate.
+    /// The caller's name in log messages, taken from its token or certificate.
     pub who: Cow<'static, str>,
-    /// It may only use names that begin with one of these texts; `None`: all.
+    /// The name prefixes that the caller is limited to, or `None` if it may use any name.
     pub prefixes: Option<Arc<[String]>>,
-    /// Its token.
+    /// The token that the caller presented.
     pub(super) token: Option<ValidToken>,
 }
 
 impl Admission {
-    /// Any caller of a node without a secret.
+    /// The admission given to every caller on a node that has no cluster secret.
     pub const OPEN: Self = Self {
         right: Right::Admin,
         member: None,
@@ -54,7 +54,7 @@ impl Admission {
 /// The token of a caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum PresentedToken {
-    /// None.
+    /// The caller presented no token.
     Nothing,
     /// An invalid token.
     Unknown,
@@ -63,7 +63,7 @@ pub(super) enum PresentedToken {
 }
 
 /// Accepts or rejects a client by its token.
-pub(super) fn of_client(token: PresentedToken) -> Result<Admission, Refusal> {
+pub(super) fn admit_client(token: PresentedToken) -> Result<Admission, Refusal> {
     let denied = |why: &str| Err(Refusal::new("denied", why));
     match token {
         PresentedToken::ValidToken(known) => Ok(Admission {
@@ -97,7 +97,7 @@ pub(super) fn admit(
         // access.
         (Plane::Client, Some(member)) => Ok(Admission::of_node(Right::Reader, member)),
         // A session can hold locks of many names, and only the gateways check them all.
-        (Plane::Client, None) => match of_client(token) {
+        (Plane::Client, None) => match admit_client(token) {
             Ok(client) if client.prefixes.is_some() => denied(
                 "this token is limited to name prefixes: use it with HTTP, or with a Redis client"
                     .to_owned(),

@@ -117,7 +117,7 @@ impl Security {
     }
 
     /// Synchronises the token list with each of `peers`. Failed exchanges are retried after the
-    /// next round of greetings.
+    /// next discovery round.
     pub async fn exchange_tokens(self: &Arc<Self>, peers: &[PeerConnection]) {
         let with = async |peer: &PeerConnection| {
             let asking = TokenNews {

@@ -1,7 +1,7 @@
-//! The certificate that HTTP clients get. They want an ECDSA key, and the name by which they know the node.
+//! The certificate presented to HTTP clients, which need an ECDSA key and a matching host name.
 //!
-//! Its authority is derived from the secret like that of the nodes, so that all nodes have one. `dsctl ca` prints
-//! both.
+//! Like the CA for nodes, its CA is derived from the cluster secret, so all nodes share it.
+//! `dsctl ca` prints both CAs.
 
 use std::net::IpAddr;
 
@@ -18,7 +18,8 @@ use time::OffsetDateTime;
 
 use super::node_cert::{self, Authority, Failure};
 
-/// The parts of a private key in PKCS #8 (RFC 5915) around the two numbers in it.
+/// The fixed bytes of a PKCS #8 key (RFC 5915) that precede the private scalar and the public
+/// point.
 const PKCS8_BEGIN: [u8; 36] = [
     0x30, 0x81, 0x87, 0x02, 0x01, 0x00, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02,
     0x01, 0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07, 0x04, 0x6d, 0x30, 0x6b, 0x02,
@@ -26,7 +27,7 @@ const PKCS8_BEGIN: [u8; 36] = [
 ];
 const PKCS8_MIDDLE: [u8; 5] = [0xa1, 0x44, 0x03, 0x42, 0x00];
 
-/// The authority for HTTP clients, and its certificate.
+/// Derives the CA for HTTP clients, and returns it with its certificate.
 pub(super) fn authority(secret: &ClusterSecret) -> Result<Authority, Failure> {
     let key =
         SecretKey::from_slice(&secret.web_authority_key()).map_err(|error| error.to_string())?;
@@ -34,15 +35,15 @@ pub(super) fn authority(secret: &ClusterSecret) -> Result<Authority, Failure> {
     let pkcs8 = [&PKCS8_BEGIN, &key.to_bytes()[..], &PKCS8_MIDDLE, public.as_bytes()].concat();
     let pkcs8 = PrivatePkcs8KeyDer::from(pkcs8);
     let key = KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, &PKCS_ECDSA_P256_SHA256)?;
-    // Systems that know several clusters tell them apart by this name.
+    // Include the cluster in the name, so that a trust store can hold the CAs of several clusters.
     let name = format!("dsync cluster {}", secret.authority().short());
     node_cert::authority(key, &name)
 }
 
-/// The certificates of both authorities, in PEM.
+/// Returns the certificates of both authorities, in PEM.
 pub(super) fn authorities(secret: &ClusterSecret) -> Result<String, Failure> {
     let web = authority(secret)?.1;
-    let nodes = node_cert::of_nodes(secret)?.1;
+    let nodes = node_cert::node_authority(secret)?.1;
     Ok([web.der(), nodes.der()].map(|one| pem(one)).concat())
 }
 
@@ -76,7 +77,7 @@ pub(super) fn mint(
     node_cert::sign(&key, &authority(secret)?, "dsync", names, now)
 }
 
-/// The names by which clients may know a node.
+/// Returns the host names and addresses that clients may use to reach this node.
 pub(super) fn names(config: &NodeConfig, machine: &str) -> Vec<String> {
     let host = |address: &str| split_address(address).ok().map(|(host, _)| host.to_owned());
     let given = config.security.names.iter().cloned();
@@ -84,7 +85,7 @@ pub(super) fn names(config: &NodeConfig, machine: &str) -> Vec<String> {
     let always = ["dsync", "localhost", "127.0.0.1", "::1"].map(str::to_owned);
     let mut names: Vec<String> =
         always.into_iter().chain(own.into_iter().flatten()).chain(given).collect();
-    // A certificate cannot be for everything, and a machine may be called anything.
+    // Drop unspecified addresses such as 0.0.0.0, and machine names that are not valid host names.
     names.retain(|name| match name.parse::<IpAddr>() {
         Ok(address) => !address.is_unspecified(),
         Err(_) => is_host(name),

@@ -48,18 +48,19 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct Security {
     secret: ClusterSecret,
-    /// Also accepted while the secret is being changed: nodes may have it as theirs.
+    /// A second secret that is accepted during a rotation, because other nodes may be using it.
     previous: Option<ClusterSecret>,
     trust: Trust,
     me: Arc<Credentials>,
-    /// What HTTP clients get.
+    /// The certificate presented to HTTP clients.
     web: Arc<Credentials>,
-    /// The names in that certificate.
+    /// The host names and addresses in the certificate for HTTP clients.
     names: Vec<String>,
     member: Member,
     /// The roles for which the node's certificate is valid.
     roles: Vec<Role>,
-    /// When its certificate was created; `None`: it comes from files and is not renewed.
+    /// When the node's certificate was generated, or `None` if it was loaded from the operator's
+    /// files.
     made: Option<OffsetDateTime>,
     /// The operator's own files, if there are any.
     files: Option<Reloaded>,
@@ -67,10 +68,11 @@ pub struct Security {
 }
 
 impl Security {
-    /// Creates or reads the certificates in the configuration; `None`: there is no secret.
+    /// Generates or loads the node's certificates. Returns `None` if no cluster secret is
+    /// configured.
     ///
     /// # Errors
-    /// The invalid key or file, without showing a secret.
+    /// Names the invalid setting or file, without revealing any secret.
     pub fn open(config: &NodeConfig) -> Result<Option<Arc<Self>>, String> {
         let given = &config.security;
         let Some(secret) = &given.secret else { return Ok(None) };
@@ -84,7 +86,7 @@ impl Security {
         let cluster = secret.authority().short();
         let member = Member { cluster, role: config.role, node: config.node_id.clone() };
         let roles: Vec<Role> = config.roles().iter().map(|one| one.role).collect();
-        // Before they are used, so that no change is missed.
+        // Hash the files before loading them, so that a change in between is not missed.
         let files = given.tls.clone().map(Reloaded::new);
         let (trust, me, member) = match &given.tls {
             None => {
@@ -103,7 +105,7 @@ impl Security {
             Some(now) => Arc::new(
                 https_cert::mint(&secret, &names, now).map_err(|error| cannot_mint(&error))?,
             ),
-            // The operator's own certificate is for all callers.
+            // An operator-provided certificate is presented to HTTP clients too.
             None => Arc::clone(&me),
         };
         Ok(Some(Arc::new(Self {
@@ -121,8 +123,8 @@ impl Security {
         })))
     }
 
-    /// The certificates of the authorities by which HTTP clients know the nodes, in PEM, now and
-    /// after a change of the secret; `None`: the operator provides them.
+    /// Returns, in PEM, the CA certificates with which HTTP clients verify the nodes, for both
+    /// secrets during a rotation. Returns `None` if the operator provides the certificates.
     pub fn authorities(&self) -> Option<String> {
         self.made?;
         [Some(&self.secret), self.previous.as_ref()]
@@ -132,17 +134,17 @@ impl Security {
             .collect()
     }
 
-    /// Performs handshakes with callers.
+    /// Returns the TLS acceptor for incoming connections.
     pub fn acceptor(&self) -> Acceptor {
         Acceptor::new(self.trust.clone(), Arc::clone(&self.me)).with_web(Arc::clone(&self.web))
     }
 
-    /// Performs handshakes with HTTPS clients.
+    /// Returns a TLS acceptor for HTTPS clients.
     pub fn http_acceptor(&self) -> Acceptor {
         Acceptor::for_http(Arc::clone(&self.me))
     }
 
-    /// A network that connects only to nodes of this cluster.
+    /// Wraps `net` in TLS, so that it connects only to nodes of this cluster.
     pub fn dialing(&self, net: Net) -> Net {
         Arc::new(SecureNetwork::new(net, self.trust.clone(), Some(Arc::clone(&self.me))))
     }
@@ -150,35 +152,36 @@ impl Security {
     /// Accepts or rejects a caller.
     ///
     /// # Errors
-    /// The reason, for the caller.
+    /// Returns the refusal to send to the caller.
     pub fn admit(&self, member: Option<Member>, hello: &ClientHello) -> Result<Admission, Refusal> {
-        let token = self.shown(hello.auth.as_deref());
+        let token = self.look_up_token(hello.auth.as_deref());
         admission::admit(hello.plane, &hello.id, member, token)
     }
 
     /// Accepts or rejects an HTTP client.
     ///
     /// # Errors
-    /// The reason, for the client.
+    /// Returns the refusal to send to the client.
     pub fn admit_web(&self, token: Option<&str>) -> Result<Admission, Refusal> {
         if token.is_none() {
             return Err(Refusal::new("denied", "a token is required in the header Authorization"));
         }
-        admission::of_client(self.shown(token))
+        admission::admit_client(self.look_up_token(token))
     }
 
-    fn shown(&self, token: Option<&str>) -> PresentedToken {
+    fn look_up_token(&self, token: Option<&str>) -> PresentedToken {
         let Some(token) = token else { return PresentedToken::Nothing };
         self.tokens.find(token).map_or(PresentedToken::Unknown, PresentedToken::ValidToken)
     }
 
-    /// Returns when a caller must be disconnected, because its token was revoked or has expired.
+    /// Waits until the caller's token is revoked or expires, after which the caller must be
+    /// disconnected.
     ///
     /// # Cancel safety
     /// Cancel safe.
     pub async fn token_invalidated(&self, caller: &Admission) {
         match &caller.token {
-            Some(known) => self.tokens.revoked(known).await,
+            Some(known) => self.tokens.wait_until_invalid(known).await,
             None => std::future::pending().await,
         }
     }
@@ -186,7 +189,7 @@ impl Security {
     /// Renews or reloads the certificate, and reloads the list of tokens, until `stop`.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let renewing = async {
-            let Some(mut made) = self.made else { return self.follow_files().await };
+            let Some(mut made) = self.made else { return self.watch_certificate_files().await };
             loop {
                 // Short sleeps, because the clock may be changed or the machine suspended.
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -220,8 +223,8 @@ fn cannot_mint(error: &node_cert::Failure) -> String {
     format!("cannot make a certificate: {error}")
 }
 
-/// The settings of a node, with the state of its list of tokens: the file may have changed since
-/// the node read it, or be invalid.
+/// Returns the node's settings together with the current state of its token list, because the token
+/// file may have changed or become invalid since startup.
 pub async fn with_tokens(settings: &[Setting], security: Option<&Security>) -> Vec<Setting> {
     static MODE: DiskProbe<u32> = DiskProbe::new();
     let (marks, failure) = security.and_then(|security| security.tokens.status()).unzip();
@@ -256,7 +259,8 @@ pub(crate) fn file_mode(file: impl AsRef<Path>) -> Option<u32> {
     Some(std::fs::metadata(file).ok()?.permissions().mode() & 0o777)
 }
 
-/// The secret from which the password of Redis is derived, if it is not the current one.
+/// Returns the names the outdated secret from which the Redis password was derived, if it was
+/// derived from one.
 pub fn old_redis_password(config: &NodeConfig) -> Option<&'static str> {
     let redis = config.redis.as_ref()?;
     let password = redis.password.as_ref()?.expose();
@@ -278,7 +282,7 @@ pub fn old_redis_password(config: &NodeConfig) -> Option<&'static str> {
 /// Parses a secret in the configuration.
 ///
 /// # Errors
-/// The problem, without showing the secret.
+/// Describes what is wrong, without revealing the secret.
 pub fn parse(key: &str, secret: &Secret) -> Result<ClusterSecret, String> {
     ClusterSecret::parse(secret.expose())
         .map_err(|why| format!("{key} is not a cluster secret: {why}"))
@@ -318,10 +322,11 @@ fn read_files(
     Ok((trust, me, named))
 }
 
-/// The certificates in the file of a configuration key.
+/// Reads the PEM certificates in `file`, which is the value of the setting `key`.
 ///
 /// # Errors
-/// There are none, with the key and the file.
+/// Fails if the file cannot be read or has no certificate. The message names the setting and the
+/// file.
 pub fn certificates(key: &str, file: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let read = read_pem(file)
         .map_err(pem::Error::Io)
@@ -333,10 +338,10 @@ pub fn certificates(key: &str, file: &str) -> Result<Vec<CertificateDer<'static>
     }
 }
 
-/// A file in PEM, also as editors on Windows save it.
+/// Reads a PEM file, also accepting the encodings that Windows editors use.
 ///
 /// # Errors
-/// It cannot be read.
+/// Fails if the file cannot be read.
 pub fn read_pem(file: &str) -> std::io::Result<Vec<u8>> {
     std::fs::read(file).map(|bytes| dsync_core::text::utf8(&bytes).into_owned())
 }

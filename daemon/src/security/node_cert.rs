@@ -21,30 +21,30 @@ const ED25519_PKCS8: [u8; 16] = [
     0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
 ];
 
-/// True if a certificate from that time should be renewed: half of its validity is over, or the
-/// clock was set back before it.
+/// Returns whether a certificate created at `made` should be renewed, because half of its validity
+/// has passed or the clock was set back to before its creation.
 pub(super) fn is_due(made: OffsetDateTime, now: OffsetDateTime) -> bool {
     now < made || now > made + VALID / 2
 }
 
-/// A failure of the library, which does not occur for valid inputs.
+/// An error from the certificate libraries, which does not occur for valid inputs.
 pub(super) type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// An authority with its certificate.
 pub(super) type Authority = (Issuer<'static, KeyPair>, Certificate);
 
-/// The authority for nodes.
-pub(super) fn of_nodes(secret: &ClusterSecret) -> Result<Authority, Failure> {
+/// Derives the CA for node certificates from the cluster secret.
+pub(super) fn node_authority(secret: &ClusterSecret) -> Result<Authority, Failure> {
     let seed = secret.authority_key();
     let pkcs8 = PrivatePkcs8KeyDer::from([&ED25519_PKCS8[..], &seed].concat());
     let key = KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, &PKCS_ED25519)?;
     authority(key, "dsync cluster")
 }
 
-/// An authority of that name.
+/// Creates a self-signed CA with the given key and common name.
 pub(super) fn authority(key: KeyPair, name: &str) -> Result<Authority, Failure> {
     let mut authority = CertificateParams::default();
-    authority.distinguished_name = named(name);
+    authority.distinguished_name = common_name(name);
     authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     authority.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     let certificate = authority.self_signed(&key)?;
@@ -66,13 +66,14 @@ pub(super) fn mint(
     for role in roles {
         names.push(SanType::URI(Member { role: *role, ..member.clone() }.to_string().try_into()?));
     }
-    // Readers of metrics need a host name in the certificate, whatever address they use.
+    // Metrics scrapers need a host name to verify, whichever address they connect to.
     names.push(SanType::DnsName("dsync".to_owned().try_into()?));
     let key = KeyPair::generate_for(&PKCS_ED25519)?;
-    sign(&key, &of_nodes(secret)?, &member.node, names, now)
+    sign(&key, &node_authority(secret)?, &member.node, names, now)
 }
 
-/// Creates a certificate for that key, with a name for people and names for programs.
+/// Issues a certificate for `key`, with `name` as its common name and `names` as its subject
+/// alternative names.
 pub(super) fn sign(
     key: &KeyPair,
     (issuer, authority): &Authority,
@@ -81,7 +82,7 @@ pub(super) fn sign(
     now: OffsetDateTime,
 ) -> Result<Credentials, Failure> {
     let mut own = CertificateParams::default();
-    own.distinguished_name = named(name);
+    own.distinguished_name = common_name(name);
     own.subject_alt_names = names;
     own.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
@@ -94,7 +95,7 @@ pub(super) fn sign(
     Ok(Credentials::new(chain, key)?)
 }
 
-fn named(name: &str) -> DistinguishedName {
+fn common_name(name: &str) -> DistinguishedName {
     let mut names = DistinguishedName::new();
     names.push(DnType::CommonName, name);
     names

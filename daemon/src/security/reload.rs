@@ -12,41 +12,43 @@ use super::{Security, read_files};
 use crate::task::run_blocking;
 use crate::telemetry::wall_ms;
 
-/// Time between two looks at the files.
-const LOOK: Duration = Duration::from_secs(2);
+/// Interval at which the certificate files are checked for changes.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The files of `TLS_CA`, `TLS_CERT` and `TLS_KEY`.
 #[derive(Debug)]
 pub(super) struct Reloaded {
     files: TlsFiles,
-    /// A hash of what they had at the start.
+    /// Hash of the files' contents at startup.
     first: u64,
-    /// Why their present contents are not used.
+    /// Why the files' current contents were rejected, if they were.
     refused: Mutex<Option<String>>,
 }
 
 impl Reloaded {
     pub(super) fn new(files: TlsFiles) -> Self {
-        Self { first: contents(&files), files, refused: Mutex::default() }
+        Self { first: hash_contents(&files), files, refused: Mutex::default() }
     }
 }
 
-/// Times of modification would miss a changed link, by which Kubernetes replaces a secret.
-fn contents(files: &TlsFiles) -> u64 {
+/// Hashes the contents of the files. Modification times would miss a swapped symlink, which is how
+/// Kubernetes updates a secret.
+fn hash_contents(files: &TlsFiles) -> u64 {
     let all =
         [&files.ca, &files.cert, &files.key].map(|file| std::fs::read(file).unwrap_or_default());
     xxhash_rust::xxh3::xxh3_64(&all.concat())
 }
 
 impl Security {
-    /// Never returns. Files that do not fit together are not used: they may be half replaced.
-    pub(super) async fn follow_files(self: &Arc<Self>) {
+    /// Reloads the certificate files whenever they change, and never returns. Files that do not
+    /// match each other are ignored, because an update may be half done.
+    pub(super) async fn watch_certificate_files(self: &Arc<Self>) {
         let Some(Reloaded { first, .. }) = &self.files else {
             return std::future::pending().await;
         };
         let mut used = *first;
         loop {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let this = Arc::clone(self);
             used = run_blocking(move || this.reload_if_changed(used)).await.unwrap_or(used);
         }
@@ -55,7 +57,7 @@ impl Security {
     /// Reloads the files unless their hash is `used`. Returns the hash of the files in use.
     fn reload_if_changed(&self, used: u64) -> u64 {
         let Some(Reloaded { files, refused, .. }) = &self.files else { return used };
-        let now = contents(files);
+        let now = hash_contents(files);
         let why = if now == used { None } else { self.reload(files).err() };
         let before = std::mem::replace(&mut *refused.lock(), why.clone());
         let Some(why) = why else { return now };
@@ -101,7 +103,8 @@ impl Security {
         )
     }
 
-    /// Changed files that cannot be used: the next start would fail.
+    /// Returns a problem if the certificate files have changed but cannot be used, because the next
+    /// startup would fail.
     pub fn problem(&self) -> Option<Problem> {
         let why = self.files.as_ref()?.refused.lock().clone()?;
         Some(

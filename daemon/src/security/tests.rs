@@ -1,4 +1,4 @@
-//! Access to nodes with a secret.
+//! Tests of authentication on nodes that have a cluster secret.
 
 use dsync::net::{Network as _, TcpNetwork};
 use dsync::preamble::Plane;
@@ -11,7 +11,7 @@ use super::*;
 const WITHIN: Duration = Duration::from_secs(5);
 
 #[test]
-fn a_certificate_is_made_anew_when_the_clock_says_so() {
+fn certificate_is_renewed_at_half_its_validity_or_if_the_clock_goes_back() {
     let made = OffsetDateTime::UNIX_EPOCH + time::Duration::days(20_000);
     for (days, due) in [(0, false), (3, false), (4, true), (400, true), (-1, true)] {
         assert_eq!(node_cert::is_due(made, made + time::Duration::days(days)), due, "{days}");
@@ -31,8 +31,9 @@ fn security(node: &str, now: u8, before: Option<u8>) -> Arc<Security> {
     Security::open(&config).unwrap().unwrap()
 }
 
-/// What both sides of a handshake say: whom the server sees, and what the client is told.
-async fn shake(server: &Security, client: Net) -> (Option<Member>, Result<Option<Member>, String>) {
+/// Runs a TLS handshake. Returns the member that the server sees, and the member or error that the
+/// client sees.
+async fn handshake(server: &Security, client: Net) -> (Option<Member>, Result<Option<Member>, String>) {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let listener = TcpNetwork.listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -61,65 +62,66 @@ fn plain() -> Net {
 }
 
 #[tokio::test]
-async fn nodes_of_one_secret_know_each_other_by_name() {
+async fn nodes_with_the_same_secret_authenticate_each_other_by_name() {
     let a = security("a", 1, None);
     let b = security("b", 1, None);
-    let (seen, met) = shake(&a, b.dialing(plain())).await;
+    let (seen, met) = handshake(&a, b.dialing(plain())).await;
     assert_eq!(seen.map(|m| (m.role, m.node)), Some((Role::Lock, "b".to_owned())));
     assert_eq!(met.unwrap().map(|m| m.node), Some("a".to_owned()));
 }
 
 #[tokio::test]
-async fn strangers_are_told_why() {
+async fn nodes_with_another_secret_are_refused_with_a_reason() {
     let a = security("a", 1, None);
     let stranger = security("b", 2, None);
-    let (seen, met) = shake(&a, stranger.dialing(plain())).await;
+    let (seen, met) = handshake(&a, stranger.dialing(plain())).await;
     assert_eq!(seen, None);
     assert!(met.unwrap_err().contains("a different CLUSTER_SECRET"));
-    // One that trusts everybody, and shows a certificate of its own making.
+    // This node trusts the server's CA, but presents a certificate from a different CA.
     let trust = Trust { keys: vec![secret(1).authority()], ..Trust::default() };
     let forged = SecureNetwork::new(plain(), trust.clone(), Some(Arc::clone(&stranger.me)));
-    let (seen, met) = shake(&a, Arc::new(forged)).await;
+    let (seen, met) = handshake(&a, Arc::new(forged)).await;
     assert_eq!(seen, None);
     assert!(met.unwrap_err().contains("it rejected our certificate"));
-    // A client has none, and is nobody until it shows a token.
+    // A client has no certificate, and stays anonymous until it presents a token.
     let client = SecureNetwork::new(plain(), trust, None);
-    let (seen, met) = shake(&a, Arc::new(client)).await;
+    let (seen, met) = handshake(&a, Arc::new(client)).await;
     assert_eq!(seen, None);
     assert!(met.is_ok());
 }
 
 #[tokio::test]
-async fn a_secret_is_changed_in_two_rounds() {
-    // First each node trusts the new one, then each uses it: all meet all at every moment.
+async fn nodes_can_connect_throughout_a_two_round_secret_rotation() {
+    // Nodes first trust the new secret, and then switch to it. Nodes in adjacent stages must be
+    // able to connect.
     let old = security("a", 1, None);
     let first = security("b", 1, Some(2));
     let second = security("c", 2, Some(1));
     let new = security("d", 2, None);
     for (one, other) in [(&old, &first), (&first, &second), (&second, &new)] {
         for (server, client) in [(one, other), (other, one)] {
-            let (seen, met) = shake(server, client.dialing(plain())).await;
+            let (seen, met) = handshake(server, client.dialing(plain())).await;
             assert!(seen.is_some() && met.is_ok(), "{seen:?} {met:?}");
         }
     }
-    let (seen, met) = shake(&old, new.dialing(plain())).await;
+    let (seen, met) = handshake(&old, new.dialing(plain())).await;
     assert!(seen.is_none() && met.is_err());
 }
 
 #[tokio::test]
-async fn a_certificate_of_another_time_is_a_clock_that_is_wrong() {
+async fn expired_or_future_certificate_error_mentions_the_clock() {
     let a = security("a", 1, None);
     for (days, said) in [(-30, "by the clock here, it expired"), (30, "clock")] {
         let then = OffsetDateTime::now_utc() + time::Duration::days(days);
         let b = security("b", 1, None);
         b.me.renew(node_cert::mint(&secret(1), &b.member, &b.roles, then).unwrap());
-        let (_, met) = shake(&b, a.dialing(plain())).await;
+        let (_, met) = handshake(&b, a.dialing(plain())).await;
         assert!(met.unwrap_err().contains(said));
     }
 }
 
 #[test]
-fn tokens_are_worth_what_they_were_made_for() {
+fn tokens_grant_their_own_right_and_only_on_the_client_plane() {
     let a = security("a", 1, Some(2));
     let hail = |plane, auth: Option<String>| ClientHello {
         plane,
@@ -141,7 +143,7 @@ fn tokens_are_worth_what_they_were_made_for() {
     }
     assert!(a.admit(None, &hail(Plane::Client, None)).is_err());
     let member = Member { node: "b".to_owned(), ..a.member.clone() };
-    // As a client a node may look, whatever it says of itself.
+    // A node that connects as a client gets read access, whatever id it claims.
     let looks = a.admit(Some(member.clone()), &hail(Plane::Client, None)).unwrap();
     assert_eq!((looks.right, looks.who.as_ref()), (Right::Reader, &*member.to_string()));
     let refusal = a.admit(Some(member), &hail(Plane::Peer, None)).unwrap_err();
@@ -149,7 +151,7 @@ fn tokens_are_worth_what_they_were_made_for() {
 }
 
 #[test]
-fn a_password_of_redis_that_outlived_its_secret_is_known() {
+fn redis_password_derived_from_an_old_secret_is_detected() {
     let whose = |username: Option<&str>, password: String| {
         let mut config = crate::app::dev::lock_node(0, &[1], Path::new("unused"));
         let text = |byte| Some(Secret::new(secret(byte).print()));
@@ -174,7 +176,7 @@ fn a_password_of_redis_that_outlived_its_secret_is_known() {
     assert_eq!(whose(Some(ClusterSecret::REDIS_USER), of(1)), None);
     assert_eq!(whose(Some(ClusterSecret::REDIS_USER), of(2)), Some("CLUSTER_SECRET_PREVIOUS"));
     assert_eq!(whose(Some(ClusterSecret::REDIS_USER), of(3)), Some("another CLUSTER_SECRET"));
-    // Somebody's own.
+    // These passwords were chosen by the operator.
     assert_eq!(whose(Some(ClusterSecret::REDIS_USER), "hunter2".to_owned()), None);
     assert_eq!(whose(None, of(3)), None);
 }

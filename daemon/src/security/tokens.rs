@@ -12,8 +12,8 @@ use tokio::sync::watch;
 
 /// Interval at which the clock is checked for expired tokens, because it may be changed or the
 /// machine suspended.
-const CLOCK: Duration = Duration::from_secs(5);
-/// Maximum size of the file.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Maximum size of a token file in bytes.
 const FILE_MAX: u64 = 256 * 1024;
 
 /// All access tokens of a node: those derived from the secrets, those shared by the cluster, and
@@ -22,13 +22,13 @@ const FILE_MAX: u64 = 256 * 1024;
 pub(super) struct Tokens {
     derived: Vec<([u8; 32], Right)>,
     file: Option<PathBuf>,
-    /// The state of the file before it was last read.
+    /// The modification times and sizes of the token files, taken just before they were last read.
     stamp: Mutex<Option<Stamp>>,
     lists: Mutex<Lists>,
     /// The named tokens that are not revoked, from both the file and the cluster's list. Expired
     /// tokens are included.
     listed: watch::Sender<Arc<TokenList>>,
-    /// Why the file cannot be read any more, so that an old list is used.
+    /// Why the last reload of the file failed. The previous list stays in use meanwhile.
     failure: Mutex<Option<String>>,
     /// True until the node has asked its peers which tokens were revoked while it was down. No
     /// named token is accepted until then.
@@ -41,7 +41,7 @@ pub(super) struct Tokens {
 struct Lists {
     file: TokenList,
     cluster: Arc<ClusterTokens>,
-    /// Digest of `cluster`. Nodes compare digests after each round of greetings.
+    /// Digest of `cluster`. Nodes compare digests after each discovery round.
     digest: u128,
 }
 
@@ -51,17 +51,17 @@ pub(super) struct ValidToken {
     pub(super) right: Right,
     /// The token's name, or `None` if the token is derived from a secret.
     pub(super) name: Option<String>,
-    /// Its hash, if it can be revoked.
+    /// The token's hash, if the token can be revoked.
     pub(super) listed: Option<[u8; 32]>,
-    /// It is only for names that begin with one of these texts; `None`: for all.
+    /// The name prefixes that the token is limited to, or `None` if it is valid for any name.
     pub(super) prefixes: Option<Arc<[String]>>,
 }
 
 impl Tokens {
-    /// Reads the file, if there is one.
+    /// Derives the built-in tokens from `secrets`, and reads the token file if there is one.
     ///
     /// # Errors
-    /// Why it is not valid, with its name.
+    /// Fails if the file is unreadable or invalid. The message names the file.
     pub(super) fn open(secrets: &[ClusterSecret], file: Option<&str>) -> Result<Self, String> {
         let of =
             |secret: &ClusterSecret| Right::ALL.map(|right| (secret.token(right).hash(), right));
@@ -125,10 +125,10 @@ impl Tokens {
         self.merge(&revoked);
     }
 
-    /// Finds a token.
+    /// Looks up a token that a caller presented. Returns `None` unless it is currently valid.
     pub(super) fn find(&self, shown: &str) -> Option<ValidToken> {
         let hash = Token::parse(shown).ok()?.hash();
-        // Only hashes are compared, so the duration reveals nothing about a token.
+        // Only hashes are compared, so timing reveals nothing about a token.
         let derived = self.derived.iter().find(|(known, _)| *known == hash);
         if let Some((_, right)) = derived {
             return Some(ValidToken { right: *right, name: None, listed: None, prefixes: None });
@@ -140,16 +140,16 @@ impl Tokens {
         Some(ValidToken { right: entry.right, name, listed: Some(hash), prefixes })
     }
 
-    /// Returns when the token is no longer valid.
+    /// Waits until the token is no longer valid.
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(super) async fn revoked(&self, known: &ValidToken) {
+    pub(super) async fn wait_until_invalid(&self, known: &ValidToken) {
         let Some(hash) = known.listed else { return std::future::pending().await };
         let mut list = self.listed.subscribe();
         loop {
             let prefixes = known.prefixes.as_deref().unwrap_or_default();
-            let time = match what_is_left(
+            let time = match remaining_validity(
                 &list.borrow_and_update(),
                 &hash,
                 known.right,
@@ -202,17 +202,18 @@ impl Tokens {
 /// How long a token is still valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Validity {
-    /// It is not valid any more.
+    /// The token is no longer valid.
     Nothing,
-    /// At least for this time; then the clock must be checked again, because it may have been
-    /// changed.
+    /// The token is valid for at least this long. The clock must then be checked again, because it
+    /// may have been changed.
     AtLeast(Duration),
-    /// Until it is revoked: it does not expire.
+    /// The token does not expire, and is valid until it is revoked.
     Forever,
 }
 
-/// The remaining validity of a token that was accepted with that right and for those names, at the time `now_s`.
-fn what_is_left(
+/// Returns the remaining validity at `now_s` of a token that was accepted with `right` and
+/// `prefixes`.
+fn remaining_validity(
     list: &TokenList,
     hash: &[u8; 32],
     right: Right,
@@ -225,30 +226,32 @@ fn what_is_left(
         None => Validity::Nothing,
         Some(None) => Validity::Forever,
         Some(Some(end)) => {
-            Validity::AtLeast(Duration::from_secs(end.saturating_sub(now_s)).min(CLOCK))
+            Validity::AtLeast(Duration::from_secs(end.saturating_sub(now_s)).min(CLOCK_CHECK_INTERVAL))
         }
     }
 }
 
-/// Modification time and size of both files, to detect changes; `None`: it does not exist.
+/// The modification time and size of the token file and of the prefix token file, for detecting
+/// changes. `None` means that the file does not exist.
 type Stamp = [Option<(SystemTime, u64)>; 2];
 
 fn stamp(file: &Path) -> Stamp {
-    [file, &limited(file)].map(|file| {
+    [file, &prefix_tokens_file(file)].map(|file| {
         let data = std::fs::metadata(file).ok()?;
         Some((data.modified().ok()?, data.len()))
     })
 }
 
-/// The file with the tokens for some names. It lies beside the real file, if `file` is a link.
-fn limited(file: &Path) -> PathBuf {
+/// Returns the path of the file with prefix-limited tokens. If `file` is a symlink, the result is
+/// next to its target.
+fn prefix_tokens_file(file: &Path) -> PathBuf {
     scoped_tokens_file(&file.canonicalize().unwrap_or_else(|_| file.to_owned()))
 }
 
 fn read(file: &Path) -> Result<TokenList, String> {
     let mut list = TokenList::default();
     read_into(&mut list, file)?;
-    let limited = limited(file);
+    let limited = prefix_tokens_file(file);
     if limited.exists() {
         read_into(&mut list, &limited)?;
     }
@@ -284,17 +287,17 @@ fn now_s() -> u64 {
 mod tests {
     use super::*;
 
-    /// As it is for a new cluster.
+    /// A new cluster has no token file yet, so the error must say how to create one.
     #[test]
-    fn a_missing_file_is_to_be_created() {
+    fn missing_token_file_error_says_how_to_create_it() {
         let refused = Tokens::open(&[], Some("/nonexistent/tokens")).unwrap_err();
         assert!(refused.contains("touch /nonexistent/tokens"), "{refused}");
     }
 
-    /// A clock that is set, or a machine that slept, ends a token as time does: what was slept for says
-    /// nothing.
+    /// Expiry follows the wall clock, which can jump when it is set or the machine is suspended.
+    /// One long sleep would miss such a jump.
     #[test]
-    fn a_token_ends_when_the_clock_says_so() {
+    fn token_validity_follows_the_wall_clock_and_the_current_list() {
         let entry = |byte: u8, ends_s| Entry {
             right: Right::Writer,
             name: byte.to_string(),
@@ -304,17 +307,17 @@ mod tests {
         };
         let entries = vec![entry(1, Some(1_000)), entry(2, None)];
         let list = TokenList { entries, revoked: Vec::new() };
-        let at = |now_s| what_is_left(&list, &[1; 32], Right::Writer, &[], now_s);
+        let at = |now_s| remaining_validity(&list, &[1; 32], Right::Writer, &[], now_s);
         assert_eq!(
             at(10),
-            Validity::AtLeast(CLOCK),
+            Validity::AtLeast(CLOCK_CHECK_INTERVAL),
             "an hour's sleep would miss a clock that is set"
         );
         assert_eq!(at(998), Validity::AtLeast(Duration::from_secs(2)));
         assert_eq!([at(1_000), at(90_000)], [Validity::Nothing; 2]);
-        assert_eq!(what_is_left(&list, &[2; 32], Right::Writer, &[], u64::MAX), Validity::Forever);
-        // It was created again with another right, or removed.
-        assert_eq!(what_is_left(&list, &[2; 32], Right::Admin, &[], 0), Validity::Nothing);
-        assert_eq!(what_is_left(&list, &[3; 32], Right::Writer, &[], 0), Validity::Nothing);
+        assert_eq!(remaining_validity(&list, &[2; 32], Right::Writer, &[], u64::MAX), Validity::Forever);
+        // The token was recreated with another right, or removed.
+        assert_eq!(remaining_validity(&list, &[2; 32], Right::Admin, &[], 0), Validity::Nothing);
+        assert_eq!(remaining_validity(&list, &[3; 32], Right::Writer, &[], 0), Validity::Nothing);
     }
 }
