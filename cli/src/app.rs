@@ -1,4 +1,4 @@
-//! From arguments to an exit code.
+//! The entry point: parses the arguments, runs the command, and returns its exit code.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -28,11 +28,11 @@ pub(crate) fn main() -> ExitCode {
         Ok(parsed) => parsed,
         Err(error) => return report_parse_error(&error, &line, &early_output(&raw)).into(),
     };
-    let settings = match Settings::resolve(&cli.global, &process_vars, cli.command.needs()) {
+    let settings = match Settings::resolve(&cli.global, &process_vars, cli.command.settings_scope()) {
         Ok(settings) => settings,
-        Err(failure) => return tell(&failure, &early_output(&raw)).into(),
+        Err(failure) => return report_failure(&failure, &early_output(&raw)).into(),
     };
-    if !cli.command.takes(settings.output) {
+    if !cli.command.supports_format(settings.output) {
         let text = match settings.output {
             Format::Token => "only `dsctl lock acquire` and `dsctl lock convert` support -o token",
             _ => "only `dsctl doctor` supports junit, nagios and prometheus",
@@ -47,7 +47,7 @@ pub(crate) fn main() -> ExitCode {
     }
     if settings.is_cluster_unnamed
         && settings.style.verbosity != Verbosity::Quiet
-        && cli.command.needs() == SettingsScope::Cluster
+        && cli.command.settings_scope() == SettingsScope::Cluster
         && let Some(note) = choice::note_if_ambiguous(&settings.endpoints)
     {
         out.note(&note);
@@ -59,7 +59,7 @@ pub(crate) fn main() -> ExitCode {
         |failure| failure.fault.code == dsync_core::Code::Denied,
         |exit| *exit == Exit::Findings && process_vars("DSCTL_TOKEN").is_none(),
     );
-    let exit = result.unwrap_or_else(|failure| tell(&failure, &ctx.out));
+    let exit = result.unwrap_or_else(|failure| report_failure(&failure, &ctx.out));
     if may_lack_access
         && let Some(advice) =
             Installed::find().and_then(|it| it.access_hint(ctx.settings.access.as_ref()))
@@ -72,14 +72,14 @@ pub(crate) fn main() -> ExitCode {
     exit.into()
 }
 
-/// Reports a failure, and returns how the process ends. For monitoring plugins a failure means an
-/// unknown state.
-fn tell(failure: &Failure, out: &Output) -> Exit {
+/// Prints a failure and returns its exit code. With `-o nagios`, every failure exits with the
+/// UNKNOWN status.
+fn report_failure(failure: &Failure, out: &Output) -> Exit {
     out.failure(failure);
     if out.format() == Format::Nagios { Exit::Unknown } else { failure.exit }
 }
 
-/// An output for messages before the settings are known.
+/// Creates an output for messages that are printed before the settings are resolved.
 fn early_output(raw: &[OsString]) -> Output {
     Output::new(format_of_raw(raw, &process_vars), style_of_raw(raw, &process_vars))
 }
@@ -87,7 +87,7 @@ fn early_output(raw: &[OsString]) -> Output {
 /// Help and version exit with success; everything else that clap refuses is a usage error.
 fn report_parse_error(error: &clap::Error, line: &[OsString], out: &Output) -> Exit {
     if error.use_stderr() {
-        return tell(&usage::from_clap_error(error, line), out);
+        return report_failure(&usage::from_clap_error(error, line), out);
     }
     out.styled(&usage::render_help_or_version(error, line))
         .map_or_else(|failure| failure.exit, |()| Exit::Done)

@@ -1,4 +1,4 @@
-//! The cluster, as the verbs reach it from `dsctl`: through a client.
+//! Implements the `Backend` trait for `dsctl`, which reaches the cluster through a client.
 
 use std::time::Duration;
 
@@ -17,13 +17,14 @@ use crate::ctx::Ctx;
 use crate::error::Failure;
 use crate::survey::{self, client};
 
-/// An error offers its request id for a retry only if the nodes remember it for this long.
-const RETRY_BY_HAND: Duration = Duration::from_secs(60);
+/// An error suggests retrying with the request id only if the nodes remember the id for at least
+/// this long.
+const MANUAL_RETRY_WINDOW: Duration = Duration::from_secs(60);
 
 #[async_trait]
 impl Backend for Ctx {
     async fn lock(&self, request: LockRequest) -> Result<Served<LockReply>> {
-        served(self.lock_waiting(request, Duration::ZERO).await)
+        into_served_result(self.lock_waiting(request, Duration::ZERO).await)
     }
 
     async fn queue(&self, mut request: QueueRequest, call: Call) -> Result<Served<QueueReply>> {
@@ -32,10 +33,10 @@ impl Backend for Ctx {
         {
             command.mark_push_from_running_job();
         }
-        let is_remembered = request.rules().known_for() >= RETRY_BY_HAND;
+        let is_remembered = request.rules().known_for() >= MANUAL_RETRY_WINDOW;
         let options = self.options(self.settings.timeout + call.wait, None);
         let answer = self.client().call(request, &CallOptions { request_id: call.id, ..options });
-        served(self.outcome(answer.await).map_err(|failure| {
+        into_served_result(self.outcome(answer.await).map_err(|failure| {
             let failure = failure.of_request(call.id);
             if is_remembered { failure } else { failure.once_only() }
         }))
@@ -43,7 +44,7 @@ impl Backend for Ctx {
 
     async fn cache(&self, request: CacheRequest, call: Call) -> Result<Served<CacheReply>> {
         let options = CallOptions { request_id: call.id, ..self.options(self.left(), None) };
-        served(self.outcome(self.client().call(request, &options).await))
+        into_served_result(self.outcome(self.client().call(request, &options).await))
     }
 
     async fn cache_at(&self, node: &NodeRef, request: CacheRequest) -> Result<Served<CacheReply>> {
@@ -53,7 +54,7 @@ impl Backend for Ctx {
     }
 
     async fn nodes(&self) -> Result<Vec<NodeRef>> {
-        survey::directory(self).await.map_err(error)
+        survey::directory(self).await.map_err(into_ops_error)
     }
 
     async fn admin_at(
@@ -61,7 +62,7 @@ impl Backend for Ctx {
         route: &NodeRoute,
         request: AdminRequest,
     ) -> Result<Served<AdminReply>> {
-        served(self.admin_by(client(self, route), request, route.admin_target()).await)
+        into_served_result(self.admin_by(client(self, route), request, route.admin_target()).await)
     }
 
     async fn admin_within(
@@ -99,7 +100,7 @@ impl Backend for Ctx {
     }
 
     fn default_owner(&self) -> Result<Name> {
-        self.settings.owner(None).map_err(error)
+        self.settings.owner(None).map_err(into_ops_error)
     }
 
     fn is_paged(&self) -> bool {
@@ -119,15 +120,15 @@ impl Backend for Ctx {
     }
 }
 
-fn served<T>(answer: crate::error::Result<Answer<T>>) -> Result<Served<T>> {
-    into_served_reply(answer.map_err(error)?.into())
+fn into_served_result<T>(answer: crate::error::Result<Answer<T>>) -> Result<Served<T>> {
+    into_served_reply(answer.map_err(into_ops_error)?.into())
 }
 
 fn into_served_reply<T>(answer: NodeAnswer<T>) -> Result<Served<T>> {
     Ok(Served { reply: answer.result?, by: answer.served_by })
 }
 
-fn error(failure: Failure) -> Error {
+fn into_ops_error(failure: Failure) -> Error {
     let mut error = Error::from(failure.fault);
     error.cause = failure.cause;
     error.request_id = failure.request_id.map(Into::into);

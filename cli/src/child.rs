@@ -41,7 +41,7 @@ pub(crate) use stop::SHORT_GRACE;
 pub(crate) use system::{exit_by_signal, ignores_signal};
 pub(crate) use terminal::has_terminal;
 
-/// Maximum time until a change of the command is noticed that no signal reports.
+/// How often to poll for changes in the command's state that no signal reports.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How to start a command.
@@ -49,11 +49,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct SpawnOptions<'a> {
     /// Environment variables, added last.
     pub(crate) variables: &'a [(&'static str, String)],
-    /// Give it a process group of its own.
+    /// Whether the command gets its own process group.
     pub(crate) group: bool,
     /// The first deadline; see [`Child::set_deadline`]. The command does not start after it.
     pub(crate) deadline: Option<Duration>,
-    /// For notes to the user.
+    /// The output for notes to the user.
     pub(crate) out: &'a Output,
 }
 
@@ -73,7 +73,7 @@ pub(crate) struct Child {
     /// The name of the command in messages about its leftover processes.
     pub(crate) label: String,
     out: Output,
-    /// The signal that stopped it.
+    /// The signal that suspended the command, while it is suspended.
     stopped: Option<Signal>,
     /// The last termination signal sent to the command. Later signals do not overwrite TERM.
     stop_signal: Option<Signal>,
@@ -84,7 +84,7 @@ pub(crate) struct Child {
     /// Set while an INT is pending that `dsctl` has sent to itself, and must not forward.
     has_raised_interrupt: bool,
     stop: Stop,
-    /// What the user was already told.
+    /// The warnings that were already printed, so that they are not repeated.
     warned: Warned,
 }
 
@@ -111,7 +111,7 @@ pub(crate) fn start(command: &[OsString], options: &SpawnOptions<'_>) -> Result<
 /// Starts a command with pipes for its stdin and stderr, and for its stdout if that is read.
 ///
 /// # Errors
-/// Those of [`start`].
+/// Fails in the same cases as [`start`].
 pub(crate) fn start_piped(
     command: &[OsString],
     options: &SpawnOptions<'_>,
@@ -133,8 +133,8 @@ pub(crate) fn start_piped(
 /// Starts a command with a pipe for its stdout.
 ///
 /// # Errors
-/// Those of [`start`].
-pub(crate) fn start_read(
+/// Fails in the same cases as [`start`].
+pub(crate) fn start_with_stdout_pipe(
     command: &[OsString],
     options: &SpawnOptions<'_>,
 ) -> Result<(Child, ChildStdout)> {
@@ -176,7 +176,7 @@ fn spawn(
         system::take_terminal_before_exec(&mut starting);
     }
     if options.group {
-        system::ignore_sigttin_and_sigttou(&mut starting, terminal::is_own());
+        system::ignore_sigttin_and_sigttou(&mut starting, terminal::is_in_foreground());
     }
     system::before_exec(&mut starting, has_guardian, options.deadline);
     // Install a SIGCHLD handler. If dsctl has inherited SIGCHLD as ignored, the kernel would
@@ -284,9 +284,9 @@ impl Child {
         Ok(ended)
     }
 
-    /// Tests whether the command can be signalled, or its process group once it has exited. The
-    /// group would not tell earlier, because the relay may be in it.
-    fn test(&self) -> rustix::io::Result<()> {
+    /// Checks whether the command can be signalled, or its process group once it has exited. Before
+    /// that, checking the group would be misleading, because the relay may be a member.
+    fn check_signalable(&self) -> rustix::io::Result<()> {
         if self.has_group && self.status.is_some() {
             test_kill_process_group(self.pid)
         } else {
@@ -304,9 +304,9 @@ impl Child {
         }
     }
 
-    fn tell_out_of_reach(&mut self) {
+    fn warn_cannot_signal(&mut self) {
         if !std::mem::replace(&mut self.warned.out_of_reach, true) {
-            self.out.note_aside(
+            self.out.note_in_background(
                 "the command runs as another user, so dsctl cannot stop it if its lease is lost: \
                  run `sudo dsctl … -- COMMAND`, not `dsctl … -- sudo COMMAND`"
                     .to_owned(),
@@ -326,7 +326,7 @@ impl Child {
         }
         // Other errors mean that the command has just ended, which does not matter.
         if self.send(signal) == Err(Errno::PERM) {
-            self.tell_out_of_reach();
+            self.warn_cannot_signal();
         }
         if asks_to_end {
             self.stopped = None;
@@ -334,22 +334,22 @@ impl Child {
         }
     }
 
-    /// Passes on a signal that dsctl received. Not Ctrl-Z: dsctl would be stopped too, and could
-    /// not continue the command. If the command shares dsctl's process group, the terminal has
-    /// already sent the signal to it.
+    /// Forwards a signal that dsctl received. Skips Ctrl-Z, which would stop dsctl too so that it
+    /// could not resume the command, and signals that the terminal has already sent to a shared
+    /// process group.
     pub(crate) fn pass_on(&mut self, signal: Signal) {
         if signal == Signal::INT && std::mem::take(&mut self.has_raised_interrupt) {
             return;
         }
         let by_terminal = [Signal::INT, Signal::QUIT, Signal::WINCH].contains(&signal);
-        if signal == Signal::TSTP || (!self.has_group && by_terminal && terminal::is_own()) {
+        if signal == Signal::TSTP || (!self.has_group && by_terminal && terminal::is_in_foreground()) {
             return;
         }
-        // The terminal may signal processes of another user.
-        if by_terminal && self.test() == Err(Errno::PERM) && terminal::is_own() {
+        // Unlike dsctl, the terminal is allowed to signal the processes of another user.
+        if by_terminal && self.check_signalable() == Err(Errno::PERM) && terminal::is_in_foreground() {
             self.lend_terminal();
             if signal != Signal::WINCH {
-                self.out.note_aside(
+                self.out.note_in_background(
                     "the command has the terminal now: press the key again to signal it".to_owned(),
                 );
             }
@@ -358,13 +358,14 @@ impl Child {
         self.signal(signal);
     }
 
-    /// Whether it runs as another user, and was not stopped by any signal.
+    /// Returns whether dsctl was denied permission to signal the command, which runs as another
+    /// user.
     pub(crate) fn is_out_of_reach(&self) -> bool {
         self.warned.out_of_reach
     }
 }
 
-/// The exit code of `lock run` for a command that ended like this.
+/// Converts the command's exit status into the exit code of `lock run`.
 pub(crate) fn exit_of(status: ExitStatus) -> Exit {
     let byte = |number: i32| u8::try_from(number).unwrap_or(u8::MAX);
     match (status.code(), status.signal()) {

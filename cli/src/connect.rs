@@ -8,26 +8,27 @@ use dsync::{Client, ClientConfig};
 
 use crate::settings::access::Access;
 
-/// The network of this machine, and its clock. `access` is for closed clusters.
+/// Returns the real network and clock. `access` holds the credentials for a cluster that has a
+/// secret.
 pub(crate) fn network(access: Option<&Access>) -> Net {
     Access::network(access)
 }
 
-/// Timeout of the greeting of one node, if there are others to try.
-pub(crate) const GREETING: Duration = Duration::from_secs(1);
+/// The handshake timeout for one node, when there are other nodes to try.
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A client for these endpoints; it connects on the first call. It gives up if no endpoint greets
-/// within `greeting`, and immediately if all refuse the connection, because a user is waiting.
-pub(crate) fn client(net: &Net, endpoints: &[String], greeting: Duration) -> Client {
-    of(net, endpoints, greeting).fail_fast()
+/// Creates a client that connects on its first call. Because a user is waiting, it fails if no
+/// endpoint completes the handshake in time, and immediately if all refuse the connection.
+pub(crate) fn client(net: &Net, endpoints: &[String], handshake_timeout: Duration) -> Client {
+    new_client(net, endpoints, handshake_timeout).fail_fast()
 }
 
-/// A client that keeps trying until the timeout of a call.
-pub(crate) fn patient(net: &Net, endpoints: &[String]) -> Client {
-    of(net, endpoints, GREETING)
+/// Creates a client that keeps trying to connect until a call times out.
+pub(crate) fn retrying_client(net: &Net, endpoints: &[String]) -> Client {
+    new_client(net, endpoints, HANDSHAKE_TIMEOUT)
 }
 
-fn of(net: &Net, endpoints: &[String], connect_timeout: Duration) -> Client {
+fn new_client(net: &Net, endpoints: &[String], connect_timeout: Duration) -> Client {
     let endpoints = endpoints.to_vec();
     let name = "dsctl".to_owned();
     Client::new(ClientConfig { endpoints, connect_timeout, name }, Arc::clone(net))

@@ -19,7 +19,7 @@ use crate::output::Output;
 use crate::settings::Settings;
 use crate::settings::context::Contexts;
 
-/// One run of a command.
+/// The state of one invocation of `dsctl`: its settings, output, deadline and client.
 #[derive(Debug)]
 pub(crate) struct Ctx {
     pub(crate) settings: Settings,
@@ -29,12 +29,13 @@ pub(crate) struct Ctx {
     until: Mutex<Instant>,
     net: OnceLock<Net>,
     client: OnceLock<Client>,
-    /// True if all endpoints that answered belong to the same cluster.
+    /// Set once `dsctl` has begun to check that all endpoints belong to the same cluster, so that
+    /// the check runs only once.
     agreed: AtomicBool,
 }
 
 impl Ctx {
-    /// A run that starts now.
+    /// Creates the context of a command. Its timeout starts now.
     pub(crate) fn new(settings: Settings, out: Output) -> Self {
         let request_id = settings.request_id.unwrap_or_else(random_id);
         let until = Mutex::new(Instant::now() + settings.timeout);
@@ -44,17 +45,17 @@ impl Ctx {
         Self { settings, out, request_id, until, net, client, agreed }
     }
 
-    /// The same command again from the start, with its full timeout and new connections.
+    /// Returns a fresh context with the same settings, a full timeout and new connections.
     pub(crate) fn again(&self) -> Self {
         Self::new(self.settings.clone(), self.out.clone())
     }
 
-    /// The network, and the clock for leases.
+    /// Returns the network, which also provides the clock for leases.
     pub(crate) fn net(&self) -> &Net {
         self.net.get_or_init(|| connect::network(self.settings.access.as_ref()))
     }
 
-    /// The client, created on first use.
+    /// Returns the client, created on first use.
     pub(crate) fn client(&self) -> &Client {
         self.client.get_or_init(|| {
             // Each run starts with another endpoint, so that the load is spread, and a node that
@@ -70,7 +71,7 @@ impl Ctx {
         })
     }
 
-    /// Stores in the context which cluster its lock nodes belong to. A failure to do so is ignored.
+    /// Saves the cluster id of the lock nodes in the context file. Errors are ignored.
     fn remember_cluster(&self) {
         let Some((name, None)) = &self.settings.context else { return };
         let (Ok(file), Some(met)) =
@@ -97,32 +98,33 @@ impl Ctx {
         *self.until.lock() = Instant::now() + self.settings.timeout;
     }
 
-    /// Time left for the command.
+    /// Returns the time left until the command's deadline.
     pub(crate) fn left(&self) -> Duration {
         self.until.lock().saturating_duration_since(Instant::now())
     }
 
-    /// Options of a call that may use at most `within` of the time left.
+    /// Returns call options whose timeout is `within`, or the command's remaining time if that is
+    /// shorter.
     pub(crate) fn options(&self, within: Duration, target: Option<String>) -> CallOptions {
-        // Zero would mean the default of the library.
+        // A timeout of zero would select the library's default.
         let timeout = within.min(self.left()).max(Duration::from_millis(1));
         CallOptions { timeout, request_id: self.request_id, target }
     }
 
-    /// Sends a request to the lock service. The time of --wait is not available for finding a
-    /// leader.
+    /// Sends a request to the lock service with the normal timeout. The time added by `--wait` is
+    /// not spent on finding a leader.
     pub(crate) async fn lock(&self, request: LockRequest) -> Result<Answer<LockReply>> {
         self.lock_waiting(request, Duration::ZERO).await
     }
 
-    /// Sends a request that the lock service answers only after a while.
+    /// Sends a request that the lock service may hold for up to `wait` before it replies.
     pub(crate) async fn lock_waiting(
         &self,
         request: LockRequest,
         wait: Duration,
     ) -> Result<Answer<LockReply>> {
         let changes = matches!(request, LockRequest::Do(_));
-        // A context that knows its cluster accepts no other one anyway.
+        // If the context stores a cluster id, the client already rejects nodes of other clusters.
         let is_known = matches!(self.settings.context, Some((_, Some(_))));
         if changes && !is_known && !self.agreed.swap(true, Ordering::Relaxed) {
             self.client().agree().await?;
@@ -184,12 +186,13 @@ impl Ctx {
     }
 }
 
-/// A random request id, never 0.
+/// Returns a random, nonzero request id.
 pub(crate) fn random_id() -> u128 {
     rand::random::<u128>().max(1)
 }
 
-/// The reply does not match the request, so the node runs another version.
+/// Returns the error for a reply that does not match its request, which means that the node runs
+/// another version.
 pub(crate) fn unexpected(served_by: &str) -> Failure {
     dsync_ops::Error::unexpected(served_by).into()
 }

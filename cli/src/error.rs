@@ -17,11 +17,12 @@ pub(crate) struct Failure {
     pub(crate) fault: Fault,
     /// The machine-readable cause of the error, if known.
     pub(crate) cause: Option<Box<Cause>>,
-    /// How the process ends.
+    /// The exit code of the process.
     pub(crate) exit: Exit,
-    /// Its name in JSON, if it is more specific than that of the error code.
+    /// The error's name in JSON output, if it is more specific than the error code.
     pub(crate) name: Option<&'static str>,
-    /// Print it to stderr in every format, because stdout belongs to a child process.
+    /// Whether to print the failure to stderr in every format, because stdout is used for other
+    /// output.
     pub(crate) stderr: bool,
     /// The request id. If the outcome is unknown, it is set only if the request can be repeated
     /// safely.
@@ -29,9 +30,9 @@ pub(crate) struct Failure {
     /// For a bulk push, the number of jobs that were pushed before the failure. Boxed to keep
     /// `Result` values small.
     pub(crate) pushed: Option<Box<u64>>,
-    /// For several keys: some were changed.
+    /// Whether a request for several keys changed some of them before it failed.
     pub(crate) part: bool,
-    /// Others had the lock for as long as the request could wait.
+    /// Whether the request failed because other clients held the lock for the whole wait.
     pub(crate) busy: bool,
 }
 
@@ -83,9 +84,9 @@ impl From<Error> for Failure {
             ..error.fault.into()
         };
         match error.reason {
-            // The data is bad, not the usage.
+            // This is a data error, not a usage error.
             Some(Reason::TooLarge) => failure.exit(Exit::Data),
-            // Its name stays `wrong_role`.
+            // Keep the error name `wrong_role`.
             Some(Reason::NoRaftGroup) => failure,
             Some(Reason::NotANumber | Reason::Overflow) => {
                 Self { name, ..failure }.exit(Exit::Data)
@@ -111,12 +112,12 @@ impl From<Error> for Failure {
 }
 
 impl Failure {
-    /// A failure with this error code.
+    /// Creates a failure with this error code.
     pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
         Fault::new(code, message).into()
     }
 
-    /// An invalid argument.
+    /// Creates a usage error, for an invalid argument.
     pub(crate) fn usage(message: impl Into<String>) -> Self {
         Self::new(Code::InvalidArgument, message)
     }
@@ -142,7 +143,7 @@ impl Failure {
         self
     }
 
-    /// Prints it to stderr only.
+    /// Makes the failure print to stderr in every output format.
     #[must_use]
     pub(crate) fn on_stderr(mut self) -> Self {
         self.stderr = true;
@@ -156,8 +157,8 @@ impl Failure {
         self
     }
 
-    /// Marks that this many jobs were pushed. A repetition with the same request id pushes only the
-    /// others.
+    /// Records how many jobs were pushed before the failure. A retry with the same request id
+    /// pushes only the remaining jobs.
     #[must_use]
     pub(crate) fn after_pushing(mut self, jobs: u64, request_id: u128) -> Self {
         self.request_id = NonZero::new(request_id);
@@ -179,8 +180,8 @@ impl Failure {
         self
     }
 
-    /// Marks a request that nodes do not recognise: if its outcome is unknown, repeating it may
-    /// have a second effect.
+    /// Marks the request as unsafe to retry if its outcome is unknown, because the nodes would not
+    /// recognise a retry and could apply it twice.
     #[must_use]
     pub(crate) fn once_only(mut self) -> Self {
         if self.fault.effect == Effect::Unknown {
@@ -190,7 +191,7 @@ impl Failure {
         self
     }
 
-    /// The JSON document, without version and kind.
+    /// Returns the failure as a JSON document, without the version and kind fields.
     pub(crate) fn document(&self) -> Value {
         let mut error = json!({
             "code": self.name.unwrap_or_else(|| self.fault.code.as_str()),
@@ -209,7 +210,7 @@ impl Failure {
         json!({ "error": error })
     }
 
-    /// The lines for people: the error, whether the request took effect, and the hint.
+    /// Returns the human-readable lines: the error, whether the request took effect, and the hint.
     pub(crate) fn lines(&self) -> Vec<String> {
         let mut lines = vec![format!("error: {}", self.fault.message)];
         match (self.fault.effect, self.request_id) {
@@ -234,7 +235,7 @@ impl Failure {
     }
 }
 
-/// The effect's name in JSON.
+/// Returns the effect's name in JSON.
 const fn outcome_name(effect: Effect) -> &'static str {
     match effect {
         Effect::None => "none",
@@ -248,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_pushed_before_a_failure_is_done() {
+    fn failed_bulk_push_reports_the_jobs_already_pushed() {
         let broken = Failure::usage("line 3: it is not a JSON object");
         let none = broken.clone().after_pushing(0, 0xabc);
         assert_eq!((none.fault.effect, none.fault.hint.as_deref()), (Effect::None, None));
@@ -265,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_to_be_repeated_by_its_id_only_where_nodes_know_it_again() {
+    fn retry_by_request_id_is_suggested_only_when_it_is_safe() {
         let unknown =
             Failure::from(Fault::unknown("no answer").hint("repeat it")).of_request(0xabc);
         assert!(unknown.lines().iter().any(|line| line.contains("--request-id")));

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use dsync_core::Code;
 
-/// How the process ends.
+/// The exit status of `dsctl`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
     Done,
@@ -35,7 +35,7 @@ pub(crate) enum Exit {
     Signal(u8),
 }
 
-/// The table: code and meaning.
+/// Every exit code with its meaning, as `dsctl help exit-codes` prints them.
 pub(crate) const TABLE: &[(&str, &str)] = &[
     ("0", "done"),
     (
@@ -89,7 +89,7 @@ pub(crate) const TABLE: &[(&str, &str)] = &[
 ];
 
 impl Exit {
-    /// The exit code as a number.
+    /// Returns the exit code as a number.
     pub(crate) const fn number(self) -> u8 {
         match self {
             Self::Done => 0,
@@ -118,7 +118,7 @@ impl Exit {
         }
     }
 
-    /// The exit code for an error code.
+    /// Returns the exit code for an error code.
     pub(crate) const fn of(code: Code) -> Self {
         match code {
             Code::InvalidArgument => Self::Usage,
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn every_number_in_use_is_in_the_table() {
+    fn every_exit_code_is_listed_in_the_help_table() {
         let fixed = [
             Exit::Done,
             Exit::Findings,

@@ -9,7 +9,8 @@ use dsync_core::Code;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 
-/// For input that is too large: at most this many bytes are read to report its size.
+/// The maximum number of bytes read from a file or stdin. Oversized input is read up to this limit
+/// so that the error can report its size.
 const READ_MAX: u64 = 64 * 1024 * 1024;
 
 /// The source of the input.
@@ -20,8 +21,9 @@ enum Source {
 }
 
 impl Source {
-    /// `what` names the input in the error message if it is missing.
-    fn of(given: Option<&str>, what: &str) -> Result<Self> {
+    /// Determines the source from the argument. `what` names the input in the error if it is
+    /// missing.
+    fn from_argument(given: Option<&str>, what: &str) -> Result<Self> {
         match given {
             None if io::stdin().is_terminal() => {
                 Err(Failure::usage(format!("a {what} is missing"))
@@ -36,9 +38,9 @@ impl Source {
     }
 }
 
-/// Opens the input for reading in pieces.
+/// Opens the input for streaming.
 pub(crate) fn open(given: Option<&str>, what: &str) -> Result<Box<dyn Read + Send>> {
-    Ok(match Source::of(given, what)? {
+    Ok(match Source::from_argument(given, what)? {
         Source::Text(text) => Box::new(io::Cursor::new(text)),
         Source::Stdin => Box::new(io::stdin()),
         Source::File(file) => open_file_argument(&file)?,
@@ -70,13 +72,13 @@ pub(crate) fn bytes(
     max_bytes: usize,
     too_large_hint: &str,
 ) -> Result<Vec<u8>> {
-    let bytes = match Source::of(given, what)? {
+    let bytes = match Source::from_argument(given, what)? {
         Source::Text(text) => text.into_bytes(),
-        Source::Stdin => read_some(io::stdin().lock(), "stdin")?,
-        Source::File(file) => read_some(open_file_argument(&file)?, &file)?,
+        Source::Stdin => read_up_to_limit(io::stdin().lock(), "stdin")?,
+        Source::File(file) => read_up_to_limit(open_file_argument(&file)?, &file)?,
     };
     if bytes.len() > max_bytes {
-        // Reading stopped at this size.
+        // If reading stopped at the limit, the input may be larger still.
         let more = if u64::try_from(bytes.len()) == Ok(READ_MAX) { "more than " } else { "" };
         let text = format!("the {what} has {more}{} bytes, the limit is {max_bytes}", bytes.len());
         return Err(bad_data(text).hint(too_large_hint));
@@ -84,19 +86,19 @@ pub(crate) fn bytes(
     Ok(bytes)
 }
 
-fn read_some(from: impl Read, what: &str) -> Result<Vec<u8>> {
+fn read_up_to_limit(from: impl Read, what: &str) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let read = from.take(READ_MAX).read_to_end(&mut bytes);
     read.map_err(|error| unreadable(what, &error))?;
     Ok(bytes)
 }
 
-/// The input cannot be used.
+/// Returns the error for invalid input data, which exits with code 65.
 pub(crate) fn bad_data(message: String) -> Failure {
     Failure::new(Code::InvalidArgument, message).named("bad_data").exit(Exit::Data)
 }
 
-/// The file cannot be read.
+/// Returns the error for an input that cannot be read.
 pub(crate) fn unreadable(what: &str, error: &io::Error) -> Failure {
     let failure = bad_data(format!("cannot read {what}: {error}"));
     match error.kind() {

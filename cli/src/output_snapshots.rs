@@ -38,7 +38,7 @@ use crate::settings::context::{Context, Contexts};
 use crate::top::args::Tab;
 use crate::top::view as top;
 
-/// The document of a view, which is the same in JSON and in YAML.
+/// Returns a view's JSON document, and asserts that its YAML form parses to the same value.
 fn document(view: &View) -> Value {
     let yaml = text_for_test(view, Format::Yaml);
     let document = serde_json::from_str(&text_for_test(view, Format::Json)).unwrap();
@@ -46,8 +46,8 @@ fn document(view: &View) -> Value {
     document
 }
 
-/// Records a view as text and as JSON lines. The JSON document is the same: of a list only what stands beside its
-/// items is recorded, with their number in their place.
+/// Compares a view's text and JSON Lines output with the snapshot `name`. The JSON document must
+/// hold the same data, so for a list only its other fields and its item count are recorded.
 pub(crate) fn record(name: &str, view: &View) {
     use std::fmt::Write as _;
     let mut all = String::new();
@@ -96,8 +96,8 @@ fn holder(owner: &str, token: u64, mode: Mode) -> Holder {
     }
 }
 
-fn noted() -> Holders {
-    let LockView { name: lock, holders, .. } = held();
+fn holders_with_notes() -> Holders {
+    let LockView { name: lock, holders, .. } = held_lock();
     let note = Some("build 4711\n\u{1b}[31m".to_owned());
     let held_ms = Some(185_000);
     let details = |holder| HolderDetails {
@@ -110,7 +110,7 @@ fn noted() -> Holders {
     Holders(holders.into_iter().map(details).collect())
 }
 
-fn held() -> LockView {
+fn held_lock() -> LockView {
     LockView {
         name: name("deploy/prod"),
         mode: Some(Mode::Exclusive),
@@ -130,11 +130,11 @@ fn held() -> LockView {
     }
 }
 
-fn crowded() -> LockView {
+fn lock_with_truncated_lists() -> LockView {
     LockView { more_holders: 3, more_waiters: 40, ..held() }
 }
 
-fn delayed() -> LockView {
+fn delayed_lock() -> LockView {
     LockView {
         name: name("report"),
         mode: None,
@@ -146,7 +146,7 @@ fn delayed() -> LockView {
     }
 }
 
-fn shared() -> LockView {
+fn semaphore_lock() -> LockView {
     LockView {
         name: name("pool"),
         mode: Some(Mode::Permits { take: 1, of: 5 }),
@@ -161,7 +161,7 @@ fn shared() -> LockView {
     }
 }
 
-fn steps() -> Vec<CycleStep> {
+fn deadlock_cycle() -> Vec<CycleStep> {
     let step = |waiter: &str, lock: &str, holder: &str| CycleStep {
         waiter: name(waiter),
         session: SessionId(7),
@@ -172,7 +172,7 @@ fn steps() -> Vec<CycleStep> {
 }
 
 #[test]
-fn lock_results() {
+fn lock_command_output_matches_snapshots() {
     let grant = grant();
     let lease = Duration::from_secs(30);
     let session = SessionId(9_007_199_254_740_993);
@@ -197,19 +197,19 @@ fn lock_results() {
         "lock-force-release",
         &LockForceRelease { name: lock(), released: true, token, reason }.view(),
     );
-    record("lock-show", &Lock::of(&held(), &noted()).view());
-    record("lock-show-more", &Lock::of(&crowded(), &Holders::default()).view());
-    record("lock-list-more", &LockList::of(&[crowded()], false, &noted()).view());
-    record("lock-deadlocks-more", &LockWaitGraph::of(&steps(), true).view());
-    record("lock-show-delayed", &Lock::of(&delayed(), &Holders::default()).view());
-    record("lock-list", &LockList::of(&[held(), shared(), delayed()], false, &noted()).view());
-    record("lock-list-empty", &LockList::of(&[], false, &noted()).view());
-    record("lock-deadlocks", &LockWaitGraph::of(&steps(), false).view());
+    record("lock-show", &Lock::of(&held_lock(), &holders_with_notes()).view());
+    record("lock-show-more", &Lock::of(&lock_with_truncated_lists(), &Holders::default()).view());
+    record("lock-list-more", &LockList::of(&[lock_with_truncated_lists()], false, &holders_with_notes()).view());
+    record("lock-deadlocks-more", &LockWaitGraph::of(&deadlock_cycle(), true).view());
+    record("lock-show-delayed", &Lock::of(&delayed_lock(), &Holders::default()).view());
+    record("lock-list", &LockList::of(&[held_lock(), semaphore_lock(), delayed_lock()], false, &holders_with_notes()).view());
+    record("lock-list-empty", &LockList::of(&[], false, &holders_with_notes()).view());
+    record("lock-deadlocks", &LockWaitGraph::of(&deadlock_cycle(), false).view());
     record("lock-deadlocks-empty", &LockWaitGraph::of(&[], false).view());
 }
 
 #[test]
-fn lock_events() {
+fn lock_event_output_matches_snapshots() {
     let kinds = [
         EventKind::Granted { grant: grant(), owner: name("ci@build7"), session: SessionId(12) },
         EventKind::Released {
@@ -226,7 +226,7 @@ fn lock_events() {
             grace_ms: 2_000,
         },
         EventKind::SessionExpired { session: SessionId(12), owner: name("ci@build7") },
-        EventKind::Deadlock(steps()),
+        EventKind::Deadlock(deadlock_cycle()),
     ];
     for (at, kind) in kinds.into_iter().enumerate() {
         let event = Event { index: 10_423, at_ms: 5_000, kind };
@@ -260,13 +260,13 @@ fn raft_group() -> Group {
     Group { role: Role::Lock, replies, elsewhere: false }
 }
 
-fn in_redis() -> Group {
+fn redis_queue_group() -> Group {
     Group { role: Role::Queue, replies: Vec::new(), elsewhere: true }
 }
 
 #[test]
-fn raft_results() {
-    let groups = [raft_group(), in_redis()];
+fn raft_command_output_matches_snapshots() {
+    let groups = [raft_group(), redis_queue_group()];
     record("raft-leader", &RaftLeader::of(&groups[..1]).unwrap().view());
     record("raft-leader-both", &RaftLeader::of(&groups).unwrap().view());
     record("raft-peers", &RaftPeers::of(&groups[..1]).unwrap().view());
@@ -299,25 +299,25 @@ fn raft_results() {
 }
 
 #[test]
-fn cluster_results() {
+fn cluster_command_output_matches_snapshots() {
     record("cluster-status", &ClusterStatus::of(&cluster::sample::replies(), &[]).view());
     let group = raft_group();
     let mut known: Vec<_> = group.replies.iter().map(|one| one.known.clone()).collect();
     known.push(NodeRef { node: None, role: None, address: "127.0.0.1:9001".to_owned() });
-    let groups = [group, in_redis()];
+    let groups = [group, redis_queue_group()];
     record("cluster-topology", &ClusterTopology::of(&known, &groups[..1], &known[..1]).view());
     record("cluster-topology-both", &ClusterTopology::of(&known, &groups, &[]).view());
     record("cluster-wait", &waited(Goal::Nodes(3), "3 of 3 nodes serve", 1_250));
 }
 
 #[test]
-fn top_results() {
+fn top_output_matches_snapshots() {
     record("top", &top::once(&top::sample::sample(), None));
     record("top-nobody", &top::once(&top::sample::nobody(), Some(Tab::Locks)));
 }
 
 #[test]
-fn node_results() {
+fn node_command_output_matches_snapshots() {
     let mut info = cluster::sample::info(1);
     info.problems = vec!["disk 95 % full".to_owned()];
     record("node-info", &NodeDetails::of(&info).view());
@@ -327,7 +327,7 @@ fn node_results() {
 }
 
 #[test]
-fn other_results() {
+fn version_context_and_bench_output_matches_snapshots() {
     record("version", &misc::version("0.1.0"));
     let prod = Context {
         endpoints: vec!["10.0.0.1:8001".to_owned(), "10.0.0.2:8001".to_owned()],
@@ -361,7 +361,7 @@ fn other_results() {
 }
 
 #[test]
-fn errors_for_people_and_for_machines() {
+fn text_and_json_error_output_matches_snapshot() {
     let mut lost = Failure::from(Fault::unknown("no answer from 127.0.0.1:8001 within 5s"))
         .hint("repeat it")
         .of_request(0xabc);
@@ -381,7 +381,7 @@ fn errors_for_people_and_for_machines() {
 }
 
 #[test]
-fn texts_that_look_like_something_else_stay_texts_in_yaml() {
+fn strings_that_resemble_other_types_round_trip_through_yaml() {
     let texts = ["no", "4711", "1e3", "null", "a: b", "- x", "multi\nline", "2026-01-01", ""];
     let view = View::document("Lock", json!({ "no": texts, "sub": { "a": [], "b": {} } }));
     assert_eq!(document(&view)["no"], json!(texts));
@@ -391,7 +391,7 @@ fn texts_that_look_like_something_else_stay_texts_in_yaml() {
 }
 
 #[test]
-fn a_hostile_answer_cannot_drive_the_terminal() {
+fn control_characters_in_node_replies_are_escaped() {
     let mut info = cluster::sample::info(1);
     info.state = "\u{1b}[2Jgone\nnode-lock-9  leader".to_owned();
     info.problems = vec!["\u{7}bell".to_owned()];

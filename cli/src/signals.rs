@@ -58,7 +58,7 @@ impl Signals {
     /// Listens for termination signals except SIGALRM. With no child command to stop, it is safe to
     /// let SIGALRM kill dsctl.
     pub(crate) fn ending() -> Result<Self> {
-        Self::of(&[Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT])
+        Self::listen_for(&[Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT])
     }
 
     /// Listens for termination signals, and catches Ctrl-Z, SIGUSR1 and SIGUSR2 so that they do not
@@ -68,21 +68,22 @@ impl Signals {
         Self::forwarded(false)
     }
 
-    /// Receives all signals that are passed on. Without `stopping`, Ctrl-Z is ignored.
+    /// Listens for all signals that are forwarded to a child. Unless `stopping` is set, also
+    /// catches Ctrl-Z so that it does not suspend `dsctl`.
     pub(crate) fn forwarded(stopping: bool) -> Result<Self> {
         let mut signals = [&ENDING[..], &NOTIFICATIONS].concat();
         signals.extend((!stopping).then_some(Signal::TSTP));
-        Self::of(&signals)
+        Self::listen_for(&signals)
     }
 
-    /// The signal that ended the command, if any.
+    /// Returns the signal that ended the command, if any.
     pub(crate) fn ended_by(&self) -> Option<Signal> {
         self.ended_by
     }
 
     /// Receives these signals, except those that the parent process ignores (nohup, background
     /// jobs).
-    fn of(signals: &[Signal]) -> Result<Self> {
+    fn listen_for(signals: &[Signal]) -> Result<Self> {
         let mut streams = Vec::new();
         for one in signals {
             let number = one.as_raw();
@@ -97,7 +98,7 @@ impl Signals {
         Ok(Self { streams, ended_by: None, is_hup_a_reload: false })
     }
 
-    /// The next signal.
+    /// Waits for the next signal.
     ///
     /// # Cancel safety
     /// Cancel safe: a signal is not lost.
@@ -119,7 +120,7 @@ impl Signals {
         one
     }
 
-    /// The next signal that ends the command.
+    /// Waits for the next termination signal.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -133,7 +134,7 @@ impl Signals {
     }
 }
 
-/// The exit code after this signal.
+/// Returns the exit code of a command that `signal` terminated.
 pub(crate) fn exit_of(signal: Signal) -> Exit {
     Exit::Signal(u8::try_from(signal.as_raw()).unwrap_or(127))
 }
@@ -152,10 +153,10 @@ fn ignored_mask(status: &str) -> u64 {
         .unwrap_or(0)
 }
 
-/// Name of the failure after a signal.
+/// The error name of a command that a signal interrupted.
 pub(crate) const INTERRUPTED: &str = "interrupted";
 
-/// The failure after a signal.
+/// Returns the failure of a command that `signal` interrupted.
 pub(crate) fn interrupted(signal: Signal) -> Failure {
     let text = format!("interrupted by signal {}; the request was abandoned", signal.as_raw());
     Failure::new(Code::Timeout, text).named(INTERRUPTED).exit(exit_of(signal))
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_signal_ends_with_128_and_its_number() {
+    fn signal_exit_code_is_128_plus_the_signal_number() {
         assert_eq!(exit_of(Signal::INT).number(), 130);
         assert_eq!(exit_of(Signal::TERM).number(), 143);
     }

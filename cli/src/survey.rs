@@ -1,4 +1,5 @@
-//! What only `dsctl` knows of a cluster: its node files, and which nodes it connects to directly.
+//! Lists the nodes of a cluster and chooses routes to them, using the endpoints and node files that
+//! only `dsctl` knows.
 
 use dsync::Client;
 use dsync::api::{AdminReply, AdminRequest, NodeInfo};
@@ -19,7 +20,7 @@ pub(crate) async fn silent_endpoints(nodes: &[NodeReply<NodeInfo>], ctx: &Ctx) -
     dsync_ops::cluster::survey::silent_endpoints(ctx, nodes).await
 }
 
-/// Every node that the cluster or a node file names.
+/// Returns every node that the cluster or a node file names.
 pub(crate) async fn directory(ctx: &Ctx) -> Result<Vec<NodeRef>> {
     let mut all: Vec<NodeRef> = Vec::new();
     let answer =
@@ -49,15 +50,15 @@ pub(crate) async fn directory(ctx: &Ctx) -> Result<Vec<NodeRef>> {
     Ok(all)
 }
 
-/// The nodes in the node files.
+/// Returns the nodes in the node files.
 pub(crate) fn expected(ctx: &Ctx) -> Vec<NodeRef> {
     let all = ctx.settings.expected.iter();
     all.map(|one| NodeRef { node: one.node.clone(), role: one.role, address: one.address.clone() })
         .collect()
 }
 
-/// An address is connected to directly, whatever name the node has; a name is reached through any
-/// node.
+/// Returns the route to a node that the user named. An address is connected to directly, and a node
+/// name is reached through any node.
 pub(crate) fn route_to_named(ctx: &Ctx, node: &str) -> dsync_ops::Result<NodeRoute> {
     if !node.contains(':') {
         return Ok(NodeRoute::forwarded(Name::parse("node", node)?));
@@ -67,6 +68,8 @@ pub(crate) fn route_to_named(ctx: &Ctx, node: &str) -> dsync_ops::Result<NodeRou
     Ok(NodeRoute { direct: Some(client), ..NodeRoute::default() })
 }
 
+/// Returns the route to a known node.
+///
 /// An endpoint that the user named is connected to directly, so that an error describes the
 /// connection from this machine. Other addresses may be reachable only inside the cluster's
 /// network, so they are reached through a node.
@@ -78,13 +81,13 @@ pub(crate) fn route_to(ctx: &Ctx, known: &NodeRef) -> NodeRoute {
     }
     let address = std::slice::from_ref(&known.address);
     NodeRoute {
-        direct: Some(connect::client(ctx.net(), address, connect::GREETING)),
+        direct: Some(connect::client(ctx.net(), address, connect::HANDSHAKE_TIMEOUT)),
         target: None,
         role: known.role,
     }
 }
 
-/// The client that sends requests on a route.
+/// Returns the client that sends requests on a route.
 pub(crate) fn client<'a>(ctx: &'a Ctx, route: &'a NodeRoute) -> &'a Client {
     route.direct.as_ref().unwrap_or_else(|| ctx.client())
 }

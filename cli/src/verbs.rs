@@ -6,9 +6,9 @@ use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 
-/// The arguments of a subcommand, and what it does with them.
+/// A subcommand that can be executed with its parsed arguments.
 pub(crate) trait Execute {
-    /// Runs it, and prints its result.
+    /// Runs the subcommand, and prints its result.
     async fn execute(self, ctx: &Ctx) -> Result<Exit>;
 }
 
@@ -18,13 +18,13 @@ impl<O: Operation> Execute for O {
     }
 }
 
-/// Prints an answer, and ends as its verdict says.
+/// Prints an answer, and returns the exit code or failure that its verdict calls for.
 pub(crate) fn print(ctx: &Ctx, answer: &impl Answer) -> Result<Exit> {
     let end = match answer.verdict() {
         Verdict::Done => Ok(Exit::Done),
         Verdict::Findings => Ok(Exit::Findings),
         Verdict::Incomplete => Ok(Exit::Unavailable),
-        // Stdout has the answer.
+        // Report the error on stderr, because the answer is printed to stdout.
         Verdict::Partly(error) => Err(Failure::from(error).on_stderr()),
         Verdict::Failed(error) => return Err(error.into()),
     };
@@ -32,8 +32,8 @@ pub(crate) fn print(ctx: &Ctx, answer: &impl Answer) -> Result<Exit> {
     end
 }
 
-/// Declares `enum Verb` with the subcommands of a noun, from its table of verbs. For one that is `own`, a type
-/// with its name must be in scope, and implement clap's `Args` and [`Execute`].
+/// Declares `enum Verb` with the subcommands in a table of verbs. For each verb marked `own`, a
+/// type of that name must be in scope, and implement clap's `Args` and [`Execute`].
 macro_rules! subcommands {
     (@$noun:ident [$($done:tt)*] $verb:ident derived $http:ident $e:ident $u:ident; $($rest:tt)*) => {
         subcommands!(@$noun [$($done)* $verb(dsync_ops::$noun::$verb)] $($rest)*);

@@ -32,7 +32,7 @@ pub(crate) async fn repeat(
     loop {
         tokio::select! {
             _ = tick.tick() => {}
-            () = ctx.out.unread() => return Ok(Exit::Done),
+            () = ctx.out.wait_until_reader_gone() => return Ok(Exit::Done),
         }
         ctx.renew_time();
         match look().await {

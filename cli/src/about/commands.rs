@@ -6,7 +6,7 @@ use crate::args::Cli;
 use crate::args::usage::command_with_global_options_hidden;
 use crate::error::{Failure, Result};
 
-/// The command that these words name, built, with its full name.
+/// Returns the fully built subcommand at the path `words`, such as `lock acquire`.
 pub(crate) fn resolve(words: &[String]) -> Result<Command> {
     find_subcommand(Cli::command(), words)
 }
@@ -24,7 +24,7 @@ fn find_subcommand(mut root: Command, words: &[String]) -> Result<Command> {
     Ok(found.clone())
 }
 
-/// The long help of the command that these words name.
+/// Returns the long help of the subcommand at the path `words`.
 pub(crate) fn long_help(words: &[String]) -> Result<clap::builder::StyledStr> {
     let root = if words.is_empty() { Cli::command() } else { command_with_global_options_hidden() };
     Ok(find_subcommand(root, words)?.render_long_help())

@@ -17,13 +17,13 @@ use super::commands;
 /// Prints one manual page, or writes all of them.
 pub(crate) fn run(args: &Man, ctx: &Ctx) -> Result<Exit> {
     let Some(directory) = &args.dir else {
-        let page = page(commands::resolve(&args.command)?)?;
+        let page = render_page(commands::resolve(&args.command)?)?;
         ctx.out.raw(&page)?;
         return Ok(Exit::Done);
     };
-    fs::create_dir_all(directory).map_err(|error| failed(directory, &error))?;
+    fs::create_dir_all(directory).map_err(|error| write_error(directory, &error))?;
     let mut written = 0_usize;
-    write_all(commands::resolve(&[])?, directory, &mut written)?;
+    write_pages(commands::resolve(&[])?, directory, &mut written)?;
     let text = format!("{written} pages written to {}", directory.display());
     let place = directory.display().to_string();
     ctx.out.done("ManualPages", json!({"directory": place, "pages": written}), &text)?;
@@ -31,23 +31,23 @@ pub(crate) fn run(args: &Man, ctx: &Ctx) -> Result<Exit> {
 }
 
 /// Writes the page of a command and those of its subcommands.
-fn write_all(command: Command, directory: &Path, written: &mut usize) -> Result<()> {
+fn write_pages(command: Command, directory: &Path, written: &mut usize) -> Result<()> {
     for sub in command.get_subcommands() {
-        write_all(sub.clone(), directory, written)?;
+        write_pages(sub.clone(), directory, written)?;
     }
     let file = directory.join(format!("{}.1", file_name(&command)));
-    let text = page(command)?;
-    fs::write(&file, text).map_err(|error| failed(&file, &error))?;
+    let text = render_page(command)?;
+    fs::write(&file, text).map_err(|error| write_error(&file, &error))?;
     *written += 1;
     Ok(())
 }
 
-/// `dsctl-lock-acquire`.
+/// Returns the name of a command's manual page, such as `dsctl-lock-acquire`.
 fn file_name(command: &Command) -> String {
     command.get_display_name().unwrap_or_else(|| command.get_name()).replace(' ', "-")
 }
 
-fn page(command: Command) -> Result<String> {
+fn render_page(command: Command) -> Result<String> {
     let name = file_name(&command);
     let mut text = Vec::new();
     clap_mangen::Man::new(command.disable_help_flag(true))
@@ -59,7 +59,7 @@ fn page(command: Command) -> Result<String> {
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
-fn failed(path: &Path, error: &std::io::Error) -> Failure {
+fn write_error(path: &Path, error: &std::io::Error) -> Failure {
     Failure::new(Code::Internal, format!("cannot write {}: {error}", path.display()))
 }
 
@@ -71,7 +71,7 @@ mod tests {
     fn every_command_has_a_page() {
         let directory = tempfile::tempdir().unwrap();
         let mut written = 0;
-        write_all(commands::resolve(&[]).unwrap(), directory.path(), &mut written).unwrap();
+        write_pages(commands::resolve(&[]).unwrap(), directory.path(), &mut written).unwrap();
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), written);
         let page = fs::read_to_string(directory.path().join("dsctl-lock-acquire.1")).unwrap();
         assert!(page.contains(".TH DSCTL-LOCK-ACQUIRE 1"), "{page}");

@@ -1,4 +1,4 @@
-//! `dsctl help`, `man`, `completion`, `version`: the program about itself.
+//! The commands that describe `dsctl` itself: `help`, `man`, `completion` and `version`.
 
 pub(crate) mod args;
 mod commands;

@@ -120,7 +120,8 @@ impl From<RightArg> for Right {
     }
 }
 
-/// The beginning of names, as `TOKENS_FILE` can have it.
+/// Parses a `--prefix` value. Rejects commas, whitespace and control characters, because a
+/// `TOKENS_FILE` cannot store them.
 fn prefix(text: &str) -> Result<String, String> {
     let splits = |c: char| c == ',' || c.is_whitespace() || c.is_control();
     if text.is_empty() || text.contains(splits) {

@@ -1,4 +1,4 @@
-//! `dsctl ca`: what HTTP clients need to verify the nodes.
+//! `dsctl ca`: prints the CA certificates that HTTP clients need to verify the nodes.
 
 use std::time::Duration;
 
@@ -10,23 +10,24 @@ use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 
-/// Maximum time for one node.
-const EACH: Duration = Duration::from_secs(3);
-/// The question. Nodes answer HTTP on the connections of `dsctl` too, which verify the node.
+/// Timeout for fetching the certificates from one node.
+const NODE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The HTTP request for the certificates. It is sent over a regular `dsctl` connection, which
+/// verifies the node and also accepts HTTP.
 const REQUEST: &[u8] = b"GET /v1/node/ca HTTP/1.0\r\n\r\n";
 
-/// Prints the certificates of the cluster's authorities, as the first node that answers knows them.
+/// Prints the cluster's CA certificates, fetched from the first node that responds.
 pub(crate) async fn run(ctx: &Ctx) -> Result<Exit> {
     let mut failure = Failure::usage("no endpoint was specified");
     for endpoint in &ctx.settings.endpoints {
-        let asked = tokio::time::timeout(EACH.min(ctx.left()), ask(ctx, endpoint)).await;
+        let asked = tokio::time::timeout(NODE_TIMEOUT.min(ctx.left()), fetch_ca_response(ctx, endpoint)).await;
         let said = asked.unwrap_or_else(|_| Err("the node does not answer".to_owned()));
         match said.as_deref().map(|said| said.split_once("\r\n\r\n")) {
             Ok(Some((head, pem))) if head.split(' ').nth(1) == Some("200") => {
                 ctx.out.raw(pem)?;
                 return Ok(Exit::Done);
             }
-            Ok(Some((head, body))) => return Err(refused(ctx, endpoint, head, body)),
+            Ok(Some((head, body))) => return Err(http_error(ctx, endpoint, head, body)),
             Ok(None) => {
                 failure = Failure::new(Code::Incompatible, format!("{endpoint}: no answer"));
             }
@@ -36,10 +37,10 @@ pub(crate) async fn run(ctx: &Ctx) -> Result<Exit> {
     Err(failure)
 }
 
-/// Why a node sends no certificates.
-fn refused(ctx: &Ctx, endpoint: &str, head: &str, body: &str) -> Failure {
+/// Converts a node's HTTP error response into a failure.
+fn http_error(ctx: &Ctx, endpoint: &str, head: &str, body: &str) -> Failure {
     let problem: serde_json::Value = serde_json::from_str(body).unwrap_or_default();
-    // Who is not served at all gets a line of text.
+    // A node that rejects the connection itself replies in plain text instead of JSON.
     let is_text = head.to_ascii_lowercase().contains("content-type: text/plain");
     let line = body.lines().next().filter(|_| is_text);
     let why = problem.get("detail").and_then(|why| why.as_str()).or(line);
@@ -50,9 +51,9 @@ fn refused(ctx: &Ctx, endpoint: &str, head: &str, body: &str) -> Failure {
     Failure::new(Code::NotFound, why)
 }
 
-async fn ask(ctx: &Ctx, endpoint: &str) -> std::result::Result<String, String> {
+async fn fetch_ca_response(ctx: &Ctx, endpoint: &str) -> std::result::Result<String, String> {
     let words = |error: std::io::Error| dsync::secure::TlsError::explain(&error);
-    let mut stream = ctx.net().connect(endpoint, EACH).await.map_err(words)?;
+    let mut stream = ctx.net().connect(endpoint, NODE_TIMEOUT).await.map_err(words)?;
     stream.write_all(REQUEST).await.map_err(words)?;
     stream.flush().await.map_err(words)?;
     let mut said = Vec::new();

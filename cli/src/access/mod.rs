@@ -1,4 +1,4 @@
-//! `dsctl init`, `dsctl token …`: who may connect.
+//! The commands that manage access to a cluster: `dsctl init`, `token` and `ca`.
 
 pub(crate) mod args;
 pub(crate) mod ca;

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::output::{Cell, Table, View};
 
-/// The result of `init`.
+/// Builds the output of `dsctl init`.
 pub(crate) fn init(secret: &Path, authority: Fingerprint, context: Option<&str>) -> View {
     let file = secret.display().to_string();
     let authority = authority.to_string();
@@ -20,7 +20,7 @@ pub(crate) fn init(secret: &Path, authority: Fingerprint, context: Option<&str>)
         .note(format!("each node needs CLUSTER_SECRET_FILE={file}, or a copy of that file"))
 }
 
-/// A new token.
+/// Builds the output of `token create` and `token show`, which includes the token's value.
 pub(crate) fn token(name: &str, right: Right, token: &Token, ends_s: Option<u64>) -> View {
     let role = right.as_str();
     let token = token.expose();

@@ -1,4 +1,5 @@
-//! Commands that people type from habit, as in etcdctl, kubectl or redis-cli, and the ones that they mean.
+//! Aliases for commands and flags that users know from tools such as etcdctl, kubectl and
+//! redis-cli.
 
 use std::ffi::OsString;
 
@@ -8,8 +9,9 @@ use clap::{Arg, ArgMatches, CommandFactory as _};
 use super::Cli;
 use super::words::{Words, value_name};
 
-/// What is typed, and what is meant. They are in no help, which so has each command once.
-const HABITS: [(&str, &str); 18] = [
+/// Pairs of an alias and the command it stands for. The help omits aliases, so that it lists each
+/// command only once.
+const COMMAND_ALIASES: [(&str, &str); 18] = [
     ("status", "cluster status"),
     ("health", "doctor cluster health"),
     ("cluster health", "doctor cluster health"),
@@ -62,12 +64,12 @@ pub(crate) fn parse(raw: &[OsString]) -> (Vec<OsString>, Result<ArgMatches, clap
     best
 }
 
-/// Replaces a command alias from [`HABITS`] with the real command. Only aliases that contain the
-/// word that clap rejected as an unknown subcommand are tried.
+/// Replaces a command alias from [`COMMAND_ALIASES`] with the real command. Only aliases that
+/// contain the word that clap rejected as an unknown subcommand are tried.
 fn expand_command_alias(raw: &[OsString], error: &clap::Error) -> Option<Vec<OsString>> {
     let unknown = error.get(ContextKind::InvalidSubcommand)?.to_string();
-    // The longest first: `endpoint status` is not `status`.
-    let mut habits = HABITS.map(|(typed, meant)| (typed.split(' ').collect::<Vec<_>>(), meant));
+    // Try longer aliases first, so that `endpoint status` is not matched as `status`.
+    let mut habits = COMMAND_ALIASES.map(|(typed, meant)| (typed.split(' ').collect::<Vec<_>>(), meant));
     habits.sort_by_key(|(typed, _)| std::cmp::Reverse(typed.len()));
     habits.iter().filter(|(typed, _)| typed.contains(&unknown.as_str())).find_map(
         |(typed, meant)| {
@@ -177,8 +179,8 @@ mod tests {
     }
 
     #[test]
-    fn a_habit_is_the_command_that_it_means() {
-        for (typed, meant) in HABITS {
+    fn command_aliases_parse_like_their_canonical_commands() {
+        for (typed, meant) in COMMAND_ALIASES {
             let rest = if meant == "cache set" { " status health" } else { "" };
             let line = |command| parsed(&format!("dsctl -e status:1 {command}{rest} -o json"));
             assert_eq!(line(typed), line(meant), "{typed}");
@@ -188,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_of_another_command_is_the_one_of_this() {
+    fn flag_synonyms_parse_like_the_commands_own_flag() {
         for (typed, meant) in [
             ("lock acquire a --lease 10s", "lock acquire a --ttl 10s"),
             ("lock run a --lease=10s -- b --lease", "lock run a --ttl 10s -- b --lease"),
@@ -208,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_command_prints_is_taken_also_with_a_dash_and_a_mistyped_flag_is_not() {
+    fn values_with_a_leading_dash_are_accepted_but_mistyped_flags_are_not() {
         for (typed, meant) in [
             ("queue ack q -100123:7", "queue ack q -- -100123:7"),
             (

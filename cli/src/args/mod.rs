@@ -144,9 +144,9 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    /// Whether the command supports this format: only the doctor has formats for monitoring, and
-    /// only a grant has a token.
-    pub(crate) fn takes(&self, format: Format) -> bool {
+    /// Returns whether the command supports an output format. Only `doctor` has the monitoring
+    /// formats, and only `lock acquire` and `lock convert` have `-o token`.
+    pub(crate) fn supports_format(&self, format: Format) -> bool {
         if format == Format::Token {
             return matches!(self, Self::Lock(lock::Verb::Acquire(_) | lock::Verb::Convert(_)));
         }
@@ -158,8 +158,8 @@ impl Command {
             )
     }
 
-    /// What the command needs to know to reach the cluster.
-    pub(crate) fn needs(&self) -> SettingsScope {
+    /// Returns which connection settings the command needs.
+    pub(crate) fn settings_scope(&self) -> SettingsScope {
         match self {
             Self::Lock(_)
             | Self::Queue(_)

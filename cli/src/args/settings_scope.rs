@@ -1,15 +1,15 @@
-//! What a command needs to know before it starts.
+//! Which connection settings a command needs.
 
-/// How much a command needs to know about reaching the cluster. What it does not need is not read,
-/// so that a mistake there does not matter.
+/// Which connection settings a command needs. The others are not read, so that an error in them
+/// cannot make the command fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SettingsScope {
-    /// It does not connect to anything.
+    /// The command does not connect to a cluster.
     None,
-    /// It stores endpoints for later: those that a flag or a variable names.
+    /// The command only stores the endpoints given by a flag or an environment variable.
     Named,
-    /// It shows more if it can connect, but works without a connection too.
+    /// The command uses the cluster if it can connect, but also works without it.
     Perhaps,
-    /// It connects to the cluster.
+    /// The command needs a connection to the cluster.
     Cluster,
 }

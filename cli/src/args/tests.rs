@@ -4,11 +4,11 @@ use dsync_ops::policy::Effect;
 
 use super::{Cli, aliases, policy, usage};
 
-/// Every command with its words, parents first.
-fn all(command: &Command, words: &str, found: &mut Vec<(String, Command)>) {
+/// Collects `command` and all its subcommands with their full names, parents first.
+fn collect_commands(command: &Command, words: &str, found: &mut Vec<(String, Command)>) {
     found.push((words.to_owned(), command.clone()));
     for sub in command.get_subcommands() {
-        all(sub, &format!("{words} {}", sub.get_name()), found);
+        collect_commands(sub, &format!("{words} {}", sub.get_name()), found);
     }
 }
 
@@ -16,12 +16,12 @@ fn commands() -> Vec<(String, Command)> {
     let mut root = Cli::command().term_width(100);
     root.build();
     let mut found = Vec::new();
-    all(&root, "dsctl", &mut found);
+    collect_commands(&root, "dsctl", &mut found);
     found
 }
 
 #[test]
-fn the_arguments_are_consistent() {
+fn clap_definitions_are_consistent() {
     Cli::command().debug_assert();
 }
 
@@ -33,9 +33,10 @@ fn every_help_begins_with_an_example() {
     }
 }
 
-/// What scripts rely on: a command and a flag that was there stays, and takes the same kind of value.
+/// Scripts rely on existing commands and flags, so none may disappear or change the kind of value
+/// that it takes.
 #[test]
-fn commands_and_flags_are_as_recorded() {
+fn commands_and_flags_match_snapshot() {
     let commands = commands();
     let mut texts = Vec::new();
     for (words, command) in &commands {
@@ -44,15 +45,16 @@ fn commands_and_flags_are_as_recorded() {
             continue;
         }
         let own = command.get_arguments().filter(|arg| arg.is_global_set() == is_first);
-        texts.push(format!("{words}: {}", flags(own)));
+        texts.push(format!("{words}: {}", format_flags(own)));
     }
     insta::with_settings!({ prepend_module_to_snapshot => false, omit_expression => true }, {
         insta::assert_snapshot!("commands", texts.join("\n"));
     });
 }
 
-/// As `-n <COUNT>|--limit <COUNT>=20`: all names, what is given with them, and the default.
-fn flags<'a>(args: impl Iterator<Item = &'a Arg>) -> String {
+/// Formats the names, value placeholder and default of each argument, as in
+/// `-n <COUNT>|--limit <COUNT>=20`.
+fn format_flags<'a>(args: impl Iterator<Item = &'a Arg>) -> String {
     let one = |arg: &Arg| {
         let short = arg.get_short().map(|short| format!("-{short}|")).unwrap_or_default();
         let default: Vec<_> = arg.get_default_values().iter().filter_map(|v| v.to_str()).collect();
@@ -64,14 +66,14 @@ fn flags<'a>(args: impl Iterator<Item = &'a Arg>) -> String {
 }
 
 #[test]
-fn every_example_is_accepted() {
+fn every_help_example_parses() {
     let mut checked = 0;
     for (words, command) in commands() {
         let text = command.get_before_help().map(ToString::to_string).unwrap_or_default();
         for line in text.lines().map(str::trim).filter(|line| line.starts_with("dsctl ")) {
-            // What a shell would do with the rest of the line is not ours.
+            // Ignore pipes and redirections, which the shell handles.
             let own = line.split(['|', '>']).next().unwrap();
-            let parsed = Cli::try_parse_from(words_of(own));
+            let parsed = Cli::try_parse_from(split_words(own));
             assert!(parsed.is_ok(), "{words}: {own}: {}", parsed.unwrap_err());
             checked += 1;
         }
@@ -79,15 +81,15 @@ fn every_example_is_accepted() {
     assert!(checked >= 30, "only {checked} examples found");
 }
 
-/// The words of a command line; what is between single quotes is one.
-fn words_of(line: &str) -> impl Iterator<Item = &str> {
+/// Splits a command line into words. Text in single quotes counts as one word.
+fn split_words(line: &str) -> impl Iterator<Item = &str> {
     line.split('\'').zip([false, true].into_iter().cycle()).flat_map(|(part, is_quoted)| {
         if is_quoted { vec![part] } else { part.split_whitespace().collect() }
     })
 }
 
 #[test]
-fn a_verb_that_destroys_says_so_in_its_first_line() {
+fn destructive_commands_say_so_in_their_help_summary() {
     let mut destroying = 0;
     for (words, command) in commands() {
         let path: Vec<_> = words.split(' ').skip(1).collect();
@@ -99,15 +101,15 @@ fn a_verb_that_destroys_says_so_in_its_first_line() {
     assert!(destroying >= 8, "only {destroying} were found");
 }
 
-/// Each word of each example in turn is empty, and begins with a dash.
+/// Replaces each word of each example in turn with an empty string, and with a mistyped flag.
 #[test]
-fn no_verb_takes_an_empty_value_or_a_mistyped_flag_in_silence() {
+fn no_command_silently_accepts_an_empty_value_or_a_mistyped_flag() {
     let mut tried = 0;
     for (words, command) in commands() {
         let text = command.get_before_help().map(ToString::to_string).unwrap_or_default();
         for line in text.lines().map(str::trim).filter(|line| line.starts_with(&words)) {
             let own = line.split(['|', '>']).next().unwrap();
-            let example: Vec<_> = words_of(own).collect();
+            let example: Vec<_> = split_words(own).collect();
             let values = example.iter().enumerate().take_while(|(_, word)| **word != "--");
             for (at, _) in values.skip(1).filter(|(_, word)| !word.starts_with('-')) {
                 let with = |value: &str| {
@@ -130,7 +132,7 @@ fn no_verb_takes_an_empty_value_or_a_mistyped_flag_in_silence() {
 }
 
 #[test]
-fn only_the_help_of_the_program_has_the_global_options() {
+fn only_the_top_level_help_lists_global_options() {
     let help = |line: &str| {
         let (line, parsed) = aliases::parse(&line.split(' ').map(Into::into).collect::<Vec<_>>());
         usage::render_help_or_version(&parsed.unwrap_err(), &line).to_string()
@@ -141,7 +143,7 @@ fn only_the_help_of_the_program_has_the_global_options() {
 }
 
 #[test]
-fn global_flags_stand_before_or_after_the_command() {
+fn global_flags_are_accepted_before_or_after_the_subcommand() {
     let before = Cli::try_parse_from(["dsctl", "-o", "json", "--timeout", "2s", "raft", "leader"]);
     let after = Cli::try_parse_from(["dsctl", "raft", "leader", "--timeout", "2s", "-ojson"]);
     for parsed in [before, after] {
@@ -152,7 +154,7 @@ fn global_flags_stand_before_or_after_the_command() {
 }
 
 #[test]
-fn what_follows_the_dashes_belongs_to_the_command() {
+fn arguments_after_double_dash_go_to_the_child_command() {
     let words = ["dsctl", "lock", "run", "a", "b", "--wait", "1s", "--", "sh", "-o", "json", "--"];
     let parsed = Cli::try_parse_from(words).unwrap();
     let super::Command::Lock(crate::lock::Verb::Run(run)) = parsed.command else {
@@ -163,8 +165,8 @@ fn what_follows_the_dashes_belongs_to_the_command() {
     assert_eq!(parsed.global.output, None);
 }
 
-/// Arguments that are refused; the recorded text is what the user reads.
-const BAD: &[&[&str]] = &[
+/// Invalid command lines. The snapshot records the error that the user sees for each.
+const INVALID_ARGUMENTS: &[&[&str]] = &[
     &[],
     &["lock"],
     &["-o", "plain", "queue", "dlq"],
@@ -270,9 +272,9 @@ const BAD: &[&[&str]] = &[
 ];
 
 #[test]
-fn bad_arguments_end_with_64_and_say_what_is_good() {
+fn invalid_arguments_exit_64_with_a_helpful_message() {
     let mut texts = Vec::new();
-    for bad in BAD {
+    for bad in INVALID_ARGUMENTS {
         let words: Vec<_> =
             std::iter::once("dsctl").chain(bad.iter().copied()).map(Into::into).collect();
         let (line, parsed) = aliases::parse(&words);

@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_cut_and_no_changed_byte_of_a_part_goes_unnoticed() {
+    fn truncated_or_corrupted_archives_are_detected() {
         let folder = tempfile::tempdir().unwrap();
         let destination = folder.path().join("backup");
         let mut draft = Draft::create_next_to(&destination).unwrap();
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_has_arrived_damaged_replaces_no_backup() {
+    fn damaged_snapshot_fails_the_backup_and_leaves_no_file() {
         let folder = tempfile::tempdir().unwrap();
         let destination = folder.path().join("backup");
         let mut draft = Draft::create_next_to(&destination).unwrap();

@@ -88,7 +88,7 @@ async fn is_role_absent(role: Role, ctx: &Ctx) -> Result<bool> {
 /// Writes a backup to `file`. If any role cannot be saved, the whole backup fails and an existing
 /// file is left unchanged.
 pub(crate) async fn save(file: &Path, ctx: &Ctx) -> Result<Exit> {
-    let file = &output::replaceable(file)?;
+    let file = &output::resolve_output_file(file)?;
     let mut signals = Signals::ending()?;
     tokio::select! {
         view = write_backup(file, ctx) => ctx.out.show(&view?)?,

@@ -126,7 +126,7 @@ pub(crate) struct BenchLock {
     pub(crate) slo: Vec<Slo>,
 }
 
-/// A limit for a measurement.
+/// A service level objective from `--slo`, which the benchmark result must meet.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Slo {
     /// Maximum median.

@@ -13,18 +13,19 @@ use crate::signals::{Signals, interrupted};
 
 use super::args::BenchCache;
 use super::counters::Report;
-use super::{CLEANUP_TIMEOUT, Ctx, Measured, spread};
+use super::{CLEANUP_TIMEOUT, Ctx, Measured, create_connections};
 
-/// Keys that are set with one request before the measurement.
-const AT_ONCE: u32 = 1_000;
-/// Maximum time to delete the keys: they are deleted one by one, each on a disk or in Redis.
-const CLEAN_UP: Duration = Duration::from_secs(60);
+/// The number of keys written per request when the cache is filled before the measurement.
+const FILL_BATCH_SIZE: u32 = 1_000;
+/// Timeout for deleting the benchmark's keys. It is long because they are deleted one by one, on
+/// disk or in Redis.
+const DELETE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum bytes of the values of one request or one answer, so that both fit into a frame.
 const REQUEST_MAX: u64 = 960 * 1024;
 /// Maximum bytes of a key and its framing in a request.
 const PER_KEY: u64 = 256;
 
-/// What all clients share.
+/// The benchmark parameters, shared by all clients.
 struct Plan {
     prefix: String,
     value: Vec<u8>,
@@ -34,7 +35,7 @@ struct Plan {
     reads: u32,
 }
 
-/// Measures reads and writes.
+/// Runs the cache benchmark.
 pub(super) async fn run(args: &BenchCache, ctx: &Ctx) -> Result<Report> {
     let request = u64::from(args.batch) * (u64::from(args.size) + PER_KEY);
     if request > REQUEST_MAX {
@@ -48,7 +49,7 @@ pub(super) async fn run(args: &BenchCache, ctx: &Ctx) -> Result<Report> {
         ));
     }
     let mut signals = Signals::ending()?;
-    let clients: Vec<_> = spread(args.run.connections, ctx)
+    let clients: Vec<_> = create_connections(args.run.connections, ctx)
         .iter()
         .map(|client| CacheClient::new(client).timeout(ctx.settings.timeout))
         .collect();
@@ -79,7 +80,7 @@ pub(super) async fn run(args: &BenchCache, ctx: &Ctx) -> Result<Report> {
         .collect();
     let (left, elapsed) = measured.drive(loops, "keys", ctx, &mut signals).await;
     let interrupted = signals.ended_by();
-    measured.give_up(left);
+    measured.record_timeouts(left);
     plan.clean_up(first, ctx, &mut signals).await;
     let report =
         measured.counters.borrow().report("cache", args.clients, args.run.connections, elapsed);
@@ -91,7 +92,7 @@ impl Plan {
         format!("{}{number}", self.prefix)
     }
 
-    /// Reads or sets the keys of one request. Returns their number.
+    /// Sends one request that reads or sets a batch of random keys. Returns the number of keys.
     async fn request(&self, client: &CacheClient) -> std::result::Result<usize, CacheError> {
         let keys: Vec<_> =
             (0..self.batch).map(|_| self.key(rand::random_range(0..self.keys))).collect();
@@ -123,7 +124,7 @@ impl Plan {
         let bar = progress::steps(&ctx.out, u64::from(self.keys), "setting keys".to_owned());
         let mut next = 0;
         while next < self.keys {
-            let end = next.saturating_add(AT_ONCE).min(self.keys);
+            let end = next.saturating_add(FILL_BATCH_SIZE).min(self.keys);
             let keys = (next..end).map(|number| self.key(number)).collect();
             let set = self.set(client, keys).await;
             set.map_err(|error| Failure::from(fault_of(error)).once_only())?;
@@ -134,9 +135,9 @@ impl Plan {
         Ok(())
     }
 
-    /// Deletes the keys. Another signal stops it.
+    /// Deletes the benchmark's keys. A signal aborts the cleanup.
     async fn clean_up(&self, client: &CacheClient, ctx: &Ctx, signals: &mut Signals) {
-        let client = client.clone().timeout(CLEAN_UP);
+        let client = client.clone().timeout(DELETE_TIMEOUT);
         let deleted = tokio::select! {
             deleted = client.invalidate_prefix(&self.prefix) => deleted.is_ok(),
             _ = signals.next_ending() => false,

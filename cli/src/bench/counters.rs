@@ -1,4 +1,4 @@
-//! The counts and latencies of each client, and their sum.
+//! Collects the operation counts, latencies and errors of a benchmark.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use rustix::process::Signal;
 
 use crate::output::human;
 
-/// Longest operation that is measured exactly: ten minutes.
+/// The upper bound of the latency histogram: ten minutes.
 const LONGEST_US: u64 = 600_000_000;
 
 /// The result of a measurement.
@@ -28,7 +28,7 @@ pub(crate) struct Report {
     pub(crate) p999_ms: f64,
     pub(crate) max_ms: f64,
     pub(crate) errors: u64,
-    /// The text of one of the errors.
+    /// The message of the first error.
     pub(crate) error: Option<String>,
     /// The signal that ended the measurement early.
     pub(crate) interrupted: Option<Signal>,
@@ -44,7 +44,7 @@ pub(super) struct Counters {
 }
 
 impl Counters {
-    /// An empty count.
+    /// Creates empty counters.
     pub(super) fn new() -> Self {
         Self {
             latencies: Histogram::new_with_bounds(1, LONGEST_US, 3).ok(),
@@ -53,30 +53,30 @@ impl Counters {
         }
     }
 
-    /// Counts one operation.
+    /// Records a successful operation and its latency.
     pub(super) fn operation(&mut self, took: Duration) {
         if let Some(latencies) = &mut self.latencies {
             latencies.saturating_record(human::micros(took).max(1));
         }
     }
 
-    /// Counts one failure.
+    /// Records a failed operation. Only the first error message is kept.
     pub(super) fn error(&mut self, fault: &Fault) {
         self.errors += 1;
         self.error.get_or_insert_with(|| fault.message.clone());
     }
 
-    /// Operations so far.
+    /// Returns the number of successful operations so far.
     pub(super) fn operations(&self) -> u64 {
         self.latencies.as_ref().map_or(0, Histogram::len)
     }
 
-    /// Errors so far.
+    /// Returns the number of failed operations so far.
     pub(super) fn errors(&self) -> u64 {
         self.errors
     }
 
-    /// The figures.
+    /// Computes the throughput and the latency percentiles.
     pub(super) fn report(
         &self,
         what: &'static str,
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_and_rate_come_from_what_was_counted() {
+    fn report_computes_percentiles_and_rate_from_recorded_operations() {
         let mut counters = Counters::new();
         for ms in 1..=100 {
             counters.operation(Duration::from_millis(ms));

@@ -31,9 +31,9 @@ use crate::signals::{Signals, exit_of, interrupted};
 use self::args::{Bench, BenchLock, BenchRun, Slo};
 use self::counters::{Counters, Report};
 
-/// Sessions that are opened or closed at the same time.
-const TOGETHER: usize = 256;
-/// How long the end waits for the answer of a last operation, or for the close of a session.
+/// The maximum number of concurrent setup or cleanup requests, such as opening or closing sessions.
+const SETUP_CONCURRENCY: usize = 256;
+/// How long to wait at the end of a benchmark for outstanding replies, or for a session to close.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs a subcommand.
@@ -46,7 +46,7 @@ pub(super) async fn run(verb: Bench, ctx: &Ctx) -> Result<Exit> {
         Bench::Queue(args) => (queue::run(&args, ctx).await?, args.slo),
         Bench::Cache(args) => (cache::run(&args, ctx).await?, args.slo),
     };
-    let missed = missed(&slo, &report);
+    let missed = missed_limits(&slo, &report);
     ctx.out.show(&view::report(&report, &missed))?;
     for one in &missed {
         ctx.out.note(&format!("missed: {one}"));
@@ -59,26 +59,27 @@ pub(super) async fn run(verb: Bench, ctx: &Ctx) -> Result<Exit> {
     })
 }
 
-/// A measurement.
+/// A benchmark run in progress: its time window and its counters.
 struct Measured {
     run: BenchRun,
     counters: RefCell<Counters>,
     /// Only operations that end between these two times are counted.
     from: Instant,
     until: Instant,
-    /// Maximum wait for the last answers.
+    /// How long to wait for outstanding replies after `until`.
     grace: Duration,
 }
 
 impl Measured {
-    /// One that begins now.
+    /// Starts a run now. Counting begins after the warm-up.
     fn begin(run: BenchRun, grace: Duration) -> Self {
         let from = Instant::now() + run.warmup;
         let until = from + run.duration;
         Self { run, counters: RefCell::new(Counters::new()), from, until, grace }
     }
 
-    /// One client: starts an operation after the other until the time is over. Each returns how often it counts.
+    /// Runs `operation` in a loop until the time is up. Each call returns the number of operations
+    /// that it counts as.
     async fn repeat(&self, mut operation: impl AsyncFnMut() -> std::result::Result<usize, Fault>) {
         loop {
             let begun = Instant::now();
@@ -101,8 +102,8 @@ impl Measured {
         }
     }
 
-    /// Counts clients whose last request was not answered in time.
-    fn give_up(&self, clients: usize) {
+    /// Records a timeout error for each client whose last request was not answered in time.
+    fn record_timeouts(&self, clients: usize) {
         let mut counters = self.counters.borrow_mut();
         for _ in 0..clients {
             counters.error(&Fault::new(Code::Timeout, "no answer when the benchmark ended"));
@@ -144,10 +145,10 @@ impl Measured {
     }
 }
 
-/// The limits that were not met, as text.
-fn missed(slo: &[Slo], report: &Report) -> Vec<String> {
+/// Returns a description of each `--slo` limit that the report misses.
+fn missed_limits(slo: &[Slo], report: &Report) -> Vec<String> {
     let ms = |limit: Duration| limit.as_secs_f64() * 1e3;
-    // Without a successful operation there is no latency. This must not count as a low one.
+    // Without a successful operation the latency is unknown, and must not pass as low.
     let none = |what: &str| Some(format!("{what} is unknown: no operation succeeded"));
     slo.iter()
         .filter_map(|limit| match *limit {
@@ -167,16 +168,16 @@ fn missed(slo: &[Slo], report: &Report) -> Vec<String> {
         .collect()
 }
 
-/// The connections that all clients share.
-fn spread(connections: u32, ctx: &Ctx) -> Vec<Client> {
-    // Each starts with a different endpoint, so that the load is spread over the nodes.
+/// Creates the connections that the benchmark's clients share.
+fn create_connections(connections: u32, ctx: &Ctx) -> Vec<Client> {
+    // Each connection starts with a different endpoint, to spread the load over the nodes.
     let endpoints = &ctx.settings.endpoints;
     (0..connections)
         .map(|at| {
             let mut turned = endpoints.clone();
             let by = usize::try_from(at).unwrap_or(0) % turned.len().max(1);
             turned.rotate_left(by);
-            connect::client(ctx.net(), &turned, connect::GREETING)
+            connect::client(ctx.net(), &turned, connect::HANDSHAKE_TIMEOUT)
         })
         .collect()
 }
@@ -211,7 +212,7 @@ impl Worker {
             LockReply::Outcome(Outcome::SessionOpened { session, .. }) => {
                 Ok(Self { client, session, seq: 0, timeout })
             }
-            other => Err(refused(&other)),
+            other => Err(unexpected_reply_error(&other)),
         }
     }
 
@@ -226,7 +227,7 @@ impl Worker {
         let request = Request { key, first_outstanding: seq, command };
         match call(&self.client, LockRequest::Do(request), self.timeout).await? {
             LockReply::Outcome(outcome) => Ok(outcome),
-            other => Err(refused(&other)),
+            other => Err(unexpected_reply_error(&other)),
         }
     }
 
@@ -235,7 +236,7 @@ impl Worker {
         let request = LockRequest::KeepAlive { session: self.session };
         match call(&self.client, request, self.timeout).await? {
             LockReply::KeptAlive { .. } => Ok(()),
-            other => Err(refused(&other)),
+            other => Err(unexpected_reply_error(&other)),
         }
     }
 
@@ -248,10 +249,11 @@ impl Worker {
     }
 }
 
-/// Larger than the sequence number of every operation.
+/// The sequence number for closing a session. It is larger than that of any benchmark operation.
 const LAST_SEQ: u64 = 0xffff_ffff;
 
-/// One call, without a request id and so without retries: a lost answer counts as an error.
+/// Sends a lock request without a request id, and therefore without retries. A lost reply counts as
+/// an error.
 async fn call(
     client: &Client,
     request: LockRequest,
@@ -261,19 +263,20 @@ async fn call(
     client.lock(request, options).await?.result
 }
 
-fn refused(reply: &LockReply) -> Fault {
+fn unexpected_reply_error(reply: &LockReply) -> Fault {
     Fault::new(Code::Internal, format!("unexpected reply: {reply:?}"))
 }
 
-/// Opens sessions, many at a time. If it is stopped, it closes those that are open.
-async fn open_all(
+/// Opens `count` sessions concurrently. After a failure or a signal, closes those that are already
+/// open.
+async fn open_sessions(
     args: &BenchLock,
     count: u32,
     ctx: &Ctx,
     bar: &indicatif::ProgressBar,
     signals: &mut Signals,
 ) -> Result<Vec<Worker>> {
-    let clients = spread(args.run.connections, ctx);
+    let clients = create_connections(args.run.connections, ctx);
     let owner = ctx.settings.owner(None)?;
     let timeout = ctx.settings.timeout;
     let opening = (0..count).map(|at| {
@@ -285,7 +288,7 @@ async fn open_all(
             Worker::open(client, args.ttl, owner, timeout).await
         }
     });
-    let mut opening = futures::stream::iter(opening).buffer_unordered(TOGETHER);
+    let mut opening = futures::stream::iter(opening).buffer_unordered(SETUP_CONCURRENCY);
     let mut workers = Vec::new();
     let failed = loop {
         let opened = tokio::select! {
@@ -302,16 +305,16 @@ async fn open_all(
     };
     drop(opening);
     bar.finish_and_clear();
-    close_all(workers, ctx, signals).await;
+    close_sessions(workers, ctx, signals).await;
     Err(failed)
 }
 
-/// Closes sessions, many at a time. A session that cannot be closed ends with its lease. The end is
-/// not delayed by a cluster that does not answer, and another signal stops it.
-async fn close_all(workers: Vec<Worker>, ctx: &Ctx, signals: &mut Signals) {
+/// Closes sessions concurrently. Gives up on a signal or if the cluster stops responding, in which
+/// case the remaining sessions end when their leases expire.
+async fn close_sessions(workers: Vec<Worker>, ctx: &Ctx, signals: &mut Signals) {
     let mut left = workers.len();
     let mut closing =
-        futures::stream::iter(workers.into_iter().map(Worker::close)).buffer_unordered(TOGETHER);
+        futures::stream::iter(workers.into_iter().map(Worker::close)).buffer_unordered(SETUP_CONCURRENCY);
     let mut until = Instant::now() + CLEANUP_TIMEOUT;
     loop {
         tokio::select! {
@@ -356,12 +359,12 @@ mod tests {
             Slo::Rate(1_000.0),
             Slo::Errors(0),
         ];
-        insta::assert_snapshot!(missed(&slo, &report).join("\n"), @"
+        insta::assert_snapshot!(missed_limits(&slo, &report).join("\n"), @"
         p99 is 60.000 ms, the limit is 50.000 ms
         the rate is 900.0/s, the minimum is 1000.0/s
         2 errors, the limit is 0
         ");
-        assert!(missed(&[], &report).is_empty());
+        assert!(missed_limits(&[], &report).is_empty());
     }
 
     #[test]
@@ -373,7 +376,7 @@ mod tests {
             Slo::Errors(1_000),
         ];
         let report = Report { errors: 128, ..Report::default() };
-        insta::assert_snapshot!(missed(&slo, &report).join("\n"), @"
+        insta::assert_snapshot!(missed_limits(&slo, &report).join("\n"), @"
         p50 is unknown: no operation succeeded
         p99 is unknown: no operation succeeded
         the rate is 0.0/s, the minimum is 0.1/s

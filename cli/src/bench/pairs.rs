@@ -17,25 +17,25 @@ use crate::signals::Signals;
 
 use super::args::BenchLock;
 use super::counters::Report;
-use super::{CLEANUP_TIMEOUT, Ctx, Measured, Worker, call, close_all, open_all};
+use super::{CLEANUP_TIMEOUT, Ctx, Measured, Worker, call, close_sessions, open_sessions};
 
 /// Maximum wait of one long poll.
-const SLICE: Duration = Duration::from_secs(5);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum wait for a contended lock.
 const WAIT: Duration = Duration::from_secs(60);
 
-/// What all clients share.
+/// The benchmark parameters, shared by all clients.
 struct Plan {
     owner: Name,
     ttl: Duration,
     contended: bool,
 }
 
-/// Measures pairs.
+/// Runs the lock benchmark. One operation is an acquire followed by a release.
 pub(super) async fn run(args: &BenchLock, ctx: &Ctx) -> Result<Report> {
     let mut signals = Signals::ending()?;
     let opening = progress::steps(&ctx.out, u64::from(args.clients), "opening sessions".to_owned());
-    let workers = open_all(args, args.clients, ctx, &opening, &mut signals).await?;
+    let workers = open_sessions(args, args.clients, ctx, &opening, &mut signals).await?;
     opening.finish_and_clear();
 
     let plan = Plan { owner: ctx.settings.owner(None)?, ttl: args.ttl, contended: args.contended };
@@ -45,58 +45,58 @@ pub(super) async fn run(args: &BenchLock, ctx: &Ctx) -> Result<Report> {
     for (at, worker) in workers.iter().cloned().enumerate() {
         let number = if args.contended { 0 } else { at };
         let lock = Name::parse("lock", &format!("bench/{run_id:08x}/{number}"))?;
-        loops.push(work(worker, lock, &plan, &measured));
+        loops.push(run_client(worker, lock, &plan, &measured));
     }
     let (left, elapsed) = measured.drive(loops, "pairs", ctx, &mut signals).await;
     let interrupted = signals.ended_by();
     // With a shared lock, clients wait in its queue, and that is not an error.
-    measured.give_up(if args.contended { 0 } else { left });
-    close_all(workers, ctx, &mut signals).await;
+    measured.record_timeouts(if args.contended { 0 } else { left });
+    close_sessions(workers, ctx, &mut signals).await;
     let what = if args.contended { "lock-contended" } else { "lock" };
     let report =
         measured.counters.borrow().report(what, args.clients, args.run.connections, elapsed);
     Ok(Report { interrupted, ..report })
 }
 
-/// One client: runs one pair after the other, and keeps its session alive.
-async fn work(mut worker: Worker, lock: Name, plan: &Plan, measured: &Measured) {
+/// Runs one client, which acquires and releases its lock in a loop and keeps its session alive.
+async fn run_client(mut worker: Worker, lock: Name, plan: &Plan, measured: &Measured) {
     let mut renewed = Instant::now();
     let each = async || {
         if renewed.elapsed() > plan.ttl / 3 {
             renewed = Instant::now();
-            // It does not count as a pair.
+            // A keep-alive does not count as an operation.
             return worker.keep_alive().await.map(|()| 0);
         }
-        pair(&mut worker, &lock, plan).await.map(|()| 1)
+        acquire_and_release(&mut worker, &lock, plan).await.map(|()| 1)
     };
     measured.repeat(each).await;
 }
 
 /// Acquires the lock and releases it.
-async fn pair(worker: &mut Worker, lock: &Name, plan: &Plan) -> std::result::Result<(), Fault> {
+async fn acquire_and_release(worker: &mut Worker, lock: &Name, plan: &Plan) -> std::result::Result<(), Fault> {
     let wait = if plan.contended { WAIT } else { Duration::ZERO };
     let wants = vec![LockSpec { lock: lock.clone(), mode: Mode::Exclusive }];
     let plain = Acquire::new(wants, Requester::Owner { owner: plan.owner.clone(), age: 0 });
     let command = Acquire { wait_ms: human::millis(wait), ..plain }.into();
     let outcome = match worker.change(command).await? {
-        Outcome::Queued { .. } => decided(worker, plan).await?,
+        Outcome::Queued { .. } => wait_for_outcome(worker, plan).await?,
         outcome => outcome,
     };
     let token = match outcome {
         Outcome::Granted(grants) => grants.first().map(|grant: &Grant| grant.token),
-        other => return Err(unlike("acquire", &other)),
+        other => return Err(unexpected_outcome_error("acquire", &other)),
     };
     let command = Command::Release { lock: lock.clone(), token, owner: None, all: true };
     match worker.change(command).await? {
         Outcome::Released { .. } => Ok(()),
-        other => Err(unlike("release", &other)),
+        other => Err(unexpected_outcome_error("release", &other)),
     }
 }
 
 /// Waits until a queued request is decided, and keeps the session alive meanwhile.
-async fn decided(worker: &Worker, plan: &Plan) -> std::result::Result<Outcome, Fault> {
+async fn wait_for_outcome(worker: &Worker, plan: &Plan) -> std::result::Result<Outcome, Fault> {
     let key = RequestKey::Session { session: worker.session, seq: worker.seq };
-    let slice = SLICE.min(plan.ttl / 3);
+    let slice = LONG_POLL_TIMEOUT.min(plan.ttl / 3);
     let wait_ms = human::millis(slice);
     loop {
         let request = LockRequest::Await { key, wait_ms };
@@ -107,12 +107,12 @@ async fn decided(worker: &Worker, plan: &Plan) -> std::result::Result<Outcome, F
             LockReply::Lookup(Lookup::Unknown) => {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
-            other => return Err(super::refused(&other)),
+            other => return Err(super::unexpected_reply_error(&other)),
         }
     }
 }
 
-fn unlike(what: &str, outcome: &Outcome) -> Fault {
+fn unexpected_outcome_error(what: &str, outcome: &Outcome) -> Fault {
     let fault = crate::lock::refusal::of(outcome, what).fault;
     Fault::new(Code::Conflict, format!("{what}: {}", fault.message))
 }

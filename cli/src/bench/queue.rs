@@ -19,15 +19,15 @@ use crate::signals::Signals;
 use super::args::BenchQueue;
 use super::counters::Report;
 use super::workers::Workers;
-use super::{CLEANUP_TIMEOUT, Ctx, Measured, TOGETHER, spread};
+use super::{CLEANUP_TIMEOUT, Ctx, Measured, SETUP_CONCURRENCY, create_connections};
 
-/// Maximum wait for a job when other clients were faster.
+/// How long a pop waits for a job if other clients have emptied the queue.
 const WAIT: Duration = Duration::from_secs(1);
 
-/// What all clients share.
+/// The benchmark parameters, shared by all clients.
 struct Plan {
     queue: Name,
-    /// With `--queues`: all but the first.
+    /// The additional queues, if `--queues` is greater than 1.
     others: Vec<Name>,
     consumer: Name,
     payload: Vec<u8>,
@@ -35,10 +35,10 @@ struct Plan {
     timeout: Duration,
 }
 
-/// Measures cycles.
+/// Runs the queue benchmark. One operation is the push, pop and ack of a job.
 pub(super) async fn run(args: &BenchQueue, ctx: &Ctx) -> Result<Report> {
     let mut signals = Signals::ending()?;
-    let clients = spread(args.run.connections, ctx);
+    let clients = create_connections(args.run.connections, ctx);
     let first = format!("bench/{:032x}", random_id());
     let others = (1..args.queues).map(|at| Name::parse("queue", &format!("{first}/{at}")));
     let plan = Plan {
@@ -49,10 +49,11 @@ pub(super) async fn run(args: &BenchQueue, ctx: &Ctx) -> Result<Report> {
         queue: Name::parse("queue", &first)?,
         others: others.collect::<std::result::Result<_, _>>()?,
     };
-    check(&plan)?;
-    // The first call finds the node in charge. If there is none, its error is the result.
+    check_push_size(&plan)?;
+    // The first call finds the node that serves the queue. If there is none, the benchmark fails
+    // with that error.
     let Some(first) = clients.first() else { return Err(Failure::usage("no connections")) };
-    plan.change(first, &plan.queue, Command::Resume).await.map_err(Failure::from)?;
+    plan.send_command(first, &plan.queue, Command::Resume).await.map_err(Failure::from)?;
 
     let measured = Measured::begin(args.run, WAIT + CLEANUP_TIMEOUT);
     let driven = if args.plain {
@@ -61,19 +62,19 @@ pub(super) async fn run(args: &BenchQueue, ctx: &Ctx) -> Result<Report> {
             .map(|(_, client)| measured.repeat(async || plan.cycle(client).await));
         Ok(measured.drive(loops.collect(), "jobs", ctx, &mut signals).await)
     } else {
-        with_workers(&plan, &clients, args.clients, &measured, ctx, &mut signals).await
+        run_with_workers(&plan, &clients, args.clients, &measured, ctx, &mut signals).await
     };
     let interrupted = signals.ended_by();
     clean_up(ctx, &plan, first).await;
     let (left, elapsed) = driven?;
-    measured.give_up(left);
+    measured.record_timeouts(left);
     let report =
         measured.counters.borrow().report("queue", args.clients, args.run.connections, elapsed);
     Ok(Report { interrupted, ..report })
 }
 
-/// Drives so many clients that leave the pops and acks to workers.
-async fn with_workers(
+/// Runs `clients` clients that only push jobs, while separate workers pop and acknowledge them.
+async fn run_with_workers(
     plan: &Plan,
     connections: &[Client],
     clients: u32,
@@ -99,15 +100,15 @@ async fn with_workers(
 }
 
 /// Refuses sizes that no node accepts, before the measurement starts.
-fn check(plan: &Plan) -> Result<()> {
+fn check_push_size(plan: &Plan) -> Result<()> {
     Ok(dsync_core::queue::check(&Command::basic_push(plan.jobs()))?)
 }
 
 /// Deletes the queues.
 async fn clean_up(ctx: &Ctx, plan: &Plan, client: &Client) {
-    let delete = |queue| plan.change(client, queue, Command::Delete);
+    let delete = |queue| plan.send_command(client, queue, Command::Delete);
     let all = std::iter::once(&plan.queue).chain(&plan.others).map(delete);
-    let mut all = futures::stream::iter(all).buffer_unordered(TOGETHER);
+    let mut all = futures::stream::iter(all).buffer_unordered(SETUP_CONCURRENCY);
     loop {
         match tokio::time::timeout(2 * CLEANUP_TIMEOUT, all.next()).await {
             Ok(Some(Ok(_))) => {}
@@ -127,30 +128,30 @@ impl Plan {
     async fn cycle(&self, client: &Client) -> std::result::Result<usize, Fault> {
         let queue = self.others.get(rand::random_range(0..=self.others.len()));
         let queue = queue.unwrap_or(&self.queue);
-        match self.change(client, queue, Command::basic_push(self.jobs())).await? {
+        match self.send_command(client, queue, Command::basic_push(self.jobs())).await? {
             Outcome::Pushed(all) if all.iter().all(|one| *one == Pushed::Created) => {}
-            other => return Err(unlike("push", &other)),
+            other => return Err(unexpected_reply_error("push", &other)),
         }
         let mut acked = 0;
         let mut rest = self.batch;
         // The jobs of one batch may not fit into one answer.
         while rest > 0 {
-            let receipts = self.take(client, queue, rest).await?;
+            let receipts = self.pop_receipts(client, queue, rest).await?;
             if receipts.is_empty() {
                 break;
             }
             rest -= rest.min(u32::try_from(receipts.len()).unwrap_or(rest));
-            match self.change(client, queue, Command::ack(receipts)).await? {
+            match self.send_command(client, queue, Command::ack(receipts)).await? {
                 Outcome::Settled(all) if all.iter().all(|one| *one == Settled::Done) => {
                     acked += all.len();
                 }
-                other => return Err(unlike("ack", &other)),
+                other => return Err(unexpected_reply_error("ack", &other)),
             }
         }
         Ok(acked)
     }
 
-    async fn take(
+    async fn pop_receipts(
         &self,
         client: &Client,
         queue: &Name,
@@ -163,9 +164,9 @@ impl Plan {
             ack: false,
             consumer: self.consumer.clone(),
         };
-        match self.change(client, queue, command).await? {
+        match self.send_command(client, queue, command).await? {
             Outcome::Popped(popped) => Ok(popped.jobs.into_iter().map(|job| job.receipt).collect()),
-            other => Err(unlike("pop", &other)),
+            other => Err(unexpected_reply_error("pop", &other)),
         }
     }
 
@@ -183,8 +184,9 @@ impl Plan {
         (0..self.batch).map(job).collect()
     }
 
-    /// One call, without a request id and so without retries: a lost answer counts as an error.
-    async fn change(
+    /// Sends a queue command without a request id, and therefore without retries. A lost reply
+    /// counts as an error.
+    async fn send_command(
         &self,
         client: &Client,
         queue: &Name,
@@ -197,12 +199,12 @@ impl Plan {
         let options = CallOptions { timeout: self.timeout + wait, ..CallOptions::default() };
         match client.queue(request, options).await?.result? {
             QueueReply::Outcome { outcome, .. } => Ok(outcome),
-            other => Err(unlike("call", &other)),
+            other => Err(unexpected_reply_error("call", &other)),
         }
     }
 }
 
-fn unlike(what: &str, said: &impl std::fmt::Debug) -> Fault {
+fn unexpected_reply_error(what: &str, said: &impl std::fmt::Debug) -> Fault {
     let said = format!("{said:?}");
     let short: String = said.chars().take(200).collect();
     Fault::new(Code::Conflict, format!("{what}: unexpected answer: {short}"))

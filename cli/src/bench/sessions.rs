@@ -11,13 +11,13 @@ use crate::signals::Signals;
 
 use super::args::{BenchLock, BenchRun};
 use super::counters::Report;
-use super::{CLEANUP_TIMEOUT, Ctx, Measured, Worker, close_all, open_all};
+use super::{CLEANUP_TIMEOUT, Ctx, Measured, Worker, close_sessions, open_sessions};
 
 /// Keeps sessions alive for a while. An operation is one keep-alive.
 pub(super) async fn run(args: &BenchLock, count: u32, ctx: &Ctx) -> Result<Report> {
     let mut signals = Signals::ending()?;
     let opening = progress::steps(&ctx.out, u64::from(count), "opening sessions".to_owned());
-    let workers = open_all(args, count, ctx, &opening, &mut signals).await?;
+    let workers = open_sessions(args, count, ctx, &opening, &mut signals).await?;
     opening.finish_and_clear();
     ctx.out.detail(&format!("{count} sessions are open"));
 
@@ -26,22 +26,22 @@ pub(super) async fn run(args: &BenchLock, count: u32, ctx: &Ctx) -> Result<Repor
     let period = args.ttl / 3;
     let loops = FuturesUnordered::new();
     for (at, worker) in workers.iter().cloned().enumerate() {
-        // Spread over the period, as with independent clients.
+        // Spread the keep-alives evenly over the period, as independent clients would.
         let share = u32::try_from(at).unwrap_or(0);
         let first = measured.from + period.mul_f64(f64::from(share) / f64::from(count.max(1)));
-        loops.push(live(worker, first, period, &measured));
+        loops.push(keep_session_alive(worker, first, period, &measured));
     }
     let (left, elapsed) = measured.drive(loops, "keep-alives", ctx, &mut signals).await;
     let interrupted = signals.ended_by();
-    measured.give_up(left);
-    close_all(workers, ctx, &mut signals).await;
+    measured.record_timeouts(left);
+    close_sessions(workers, ctx, &mut signals).await;
     let report =
         measured.counters.borrow().report("sessions", count, args.run.connections, elapsed);
     Ok(Report { interrupted, ..report })
 }
 
-/// One session: one keep-alive per period.
-async fn live(worker: Worker, first: Instant, period: Duration, measured: &Measured) {
+/// Sends one keep-alive per period for a session, until the benchmark ends.
+async fn keep_session_alive(worker: Worker, first: Instant, period: Duration, measured: &Measured) {
     let mut next = first;
     loop {
         tokio::time::sleep_until(next.min(measured.until)).await;

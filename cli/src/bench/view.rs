@@ -6,7 +6,7 @@ use crate::output::{Cell, Table, View};
 
 use super::counters::Report;
 
-/// The result of `bench …`.
+/// Builds the output of `dsctl bench`.
 pub(crate) fn report(report: &Report, missed: &[String]) -> View {
     let document = json!({
         "what": report.what,
@@ -37,7 +37,7 @@ pub(crate) fn report(report: &Report, missed: &[String]) -> View {
     }
 }
 
-/// A number with few decimal places.
+/// Rounds `number` to the nearest multiple of `1 / scale`.
 fn rounded(number: f64, scale: f64) -> Value {
     json!((number * scale).round() / scale)
 }

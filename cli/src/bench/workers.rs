@@ -1,4 +1,5 @@
-//! Cycles of jobs as a program makes them with the library: producers, and workers beside them.
+//! The queue benchmark's default mode, which uses the library's producers and consumers as an
+//! application would.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,13 +16,14 @@ use super::CLEANUP_TIMEOUT;
 pub(super) struct Workers {
     pub(super) producers: Vec<Producer>,
     consumers: Vec<Consumer>,
-    /// A permit for each job that a worker has got.
+    /// Gains one permit for each job that a worker receives.
     handled: Arc<Semaphore>,
     timeout: Duration,
 }
 
 impl Workers {
-    /// Together they have a place for each of so many jobs.
+    /// Creates a producer and a worker for each client. Together, the workers can run at least
+    /// `jobs` jobs concurrently.
     pub(super) fn new(
         clients: &[Client],
         queue: &str,
@@ -40,7 +42,7 @@ impl Workers {
         Ok(Self { producers, consumers, handled: Arc::new(Semaphore::new(0)), timeout })
     }
 
-    /// Works until [`Self::stop`].
+    /// Runs the workers until [`Self::stop`] is called.
     pub(super) async fn run(&self) -> Result<(), Fault> {
         let runs = self.consumers.iter().map(|consumer| {
             let handled = Arc::clone(&self.handled);
@@ -56,8 +58,8 @@ impl Workers {
         self.consumers.iter().for_each(Consumer::shutdown);
     }
 
-    /// Pushes jobs, and waits until the workers have got as many. A worker starts no job in a place
-    /// whose last one is not acknowledged, so acknowledgements cannot fall behind.
+    /// Pushes `count` jobs, and waits until the workers have received that many. Acks cannot fall
+    /// behind, because a worker reuses a slot only after its previous job was acknowledged.
     pub(super) async fn cycle(
         &self,
         producer: &Producer,

@@ -1,4 +1,4 @@
-//! `dsctl cache get` and `mget`: with `-o plain`, whole values.
+//! `dsctl cache get` and `mget`. With `-o plain`, they print values in full.
 
 use std::ffi::OsString;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! `dsctl cache invalidate`: here `--all` confirms an empty `--prefix`, which HTTP refuses.
+//! `dsctl cache invalidate`. Unlike the HTTP API, it accepts an empty `--prefix` together with
+//! `--all`.
 
 use clap::Args;
 

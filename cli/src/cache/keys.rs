@@ -10,8 +10,8 @@ use crate::exit::Exit;
 use crate::output::style::Format;
 use crate::verbs::Execute;
 
-/// Keys of one page.
-const PAGE: u64 = 1_000;
+/// The maximum number of keys requested per page.
+const PAGE_SIZE: u64 = 1_000;
 
 /// List keys, sorted by name
 ///
@@ -36,7 +36,7 @@ impl Execute for Keys {
         let more = loop {
             // A long list takes time, so each page gets the full timeout.
             ctx.renew_time();
-            verb.page_size = u32::try_from(left.min(PAGE)).unwrap_or(u32::MAX);
+            verb.page_size = u32::try_from(left.min(PAGE_SIZE)).unwrap_or(u32::MAX);
             let (keys, more) = verb.page(ctx).await?;
             left = left.saturating_sub(u64::try_from(keys.len()).unwrap_or(u64::MAX));
             verb.after = keys.last().map(|one| one.key.clone());

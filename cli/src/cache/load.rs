@@ -1,4 +1,4 @@
-//! `dsctl cache get --or-load`: a command is the loader, and its output the value.
+//! `dsctl cache get --or-load`: on a cache miss, runs a command and stores its output as the value.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -19,7 +19,8 @@ use crate::output::style::Format;
 use crate::signals::{self, Signals};
 use crate::verbs::print;
 
-/// Maximum output of a loader. What is too large for the cache is still printed.
+/// The maximum size of a loader's output. Output that is only too large for the cache is still
+/// printed.
 const OUTPUT_MAX: u64 = 64 * 1024 * 1024;
 /// How long a loader has to end after a signal.
 const GRACE: Duration = Duration::from_secs(2);
@@ -27,7 +28,8 @@ const GRACE: Duration = Duration::from_secs(2);
 /// The time to live and the tags that a loaded value gets.
 type StoredAs = (Option<Duration>, Vec<Tag>);
 
-/// Prints the value of a key, and loads it first if nobody else does.
+/// Prints the value of a key. If the key is missing, runs the loader, unless another client is
+/// already loading it.
 pub(super) async fn run(
     ctx: &Ctx,
     key: &LongKey,
@@ -35,7 +37,7 @@ pub(super) async fn run(
     command: &[OsString],
 ) -> Result<Exit> {
     let cache = CacheClient::new(ctx.client()).timeout(ctx.settings.timeout);
-    let loaded = Box::pin(cache.get_or_load(key.as_str(), options, || output_of(ctx, command)));
+    let loaded = Box::pin(cache.get_or_load(key.as_str(), options, || run_loader(ctx, command)));
     let loaded = loaded.await.map_err(|error| match error {
         LoadError::Cache(error) => service::error(error, Condition::Always, ctx.request_id).into(),
         LoadError::Loader(failure) => failure,
@@ -63,28 +65,30 @@ pub(super) async fn run(
     print(ctx, &document)
 }
 
-/// Runs the loader. If it fails, or `dsctl` is told to end, its output may be a part of the value and is dropped.
-async fn output_of(ctx: &Ctx, command: &[OsString]) -> Result<Vec<u8>> {
+/// Runs the loader and returns its output. If the loader fails or `dsctl` is interrupted, the
+/// output may be incomplete and is discarded.
+async fn run_loader(ctx: &Ctx, command: &[OsString]) -> Result<Vec<u8>> {
     let mut signals = Signals::ending_not_stopping()?;
     let options = SpawnOptions { variables: &[], group: true, deadline: None, out: &ctx.out };
-    let (mut child, stdout) = child::start_read(command, &options)?;
+    let (mut child, stdout) = child::start_with_stdout_pipe(command, &options)?;
     let signal = tokio::select! {
-        output = collect(&mut child, stdout) => return output,
+        output = read_loader_output(&mut child, stdout) => return output,
         signal = signals.next_ending() => signal,
     };
     child.signal(signal);
     drop(tokio::time::timeout(GRACE, child.wait()).await);
     child.kill();
-    Err(not_loaded("interrupted").exit(signals::exit_of(signal)))
+    Err(load_error("interrupted").exit(signals::exit_of(signal)))
 }
 
-/// The whole output, as a shell takes it: until all that have it open have closed it. A failure ends the wait at once.
-async fn collect(child: &mut Child, stdout: ChildStdout) -> Result<Vec<u8>> {
+/// Reads the loader's stdout until every process has closed it, as a shell does. Returns
+/// immediately if the loader fails.
+async fn read_loader_output(child: &mut Child, stdout: ChildStdout) -> Result<Vec<u8>> {
     let reading = async {
         let mut output = Vec::new();
         let read = stdout.take(OUTPUT_MAX + 1).read_to_end(&mut output).await;
         let bytes =
-            read.map_err(|error| not_loaded(&format!("cannot read the output: {error}")))?;
+            read.map_err(|error| load_error(&format!("cannot read the output: {error}")))?;
         if u64::try_from(bytes).is_ok_and(|bytes| bytes > OUTPUT_MAX) {
             return Err(bad_data(format!(
                 "the --or-load command printed more than {OUTPUT_MAX} bytes"
@@ -94,7 +98,7 @@ async fn collect(child: &mut Child, stdout: ChildStdout) -> Result<Vec<u8>> {
     };
     let ending = async {
         let status = child.wait().await?;
-        let failed = || not_loaded(&format!("the loader failed ({status})"));
+        let failed = || load_error(&format!("the loader failed ({status})"));
         if status.success() { Ok(()) } else { Err(failed().exit(child::exit_of(status))) }
     };
     let both = tokio::try_join!(biased; reading, ending);
@@ -104,6 +108,6 @@ async fn collect(child: &mut Child, stdout: ChildStdout) -> Result<Vec<u8>> {
     both.map(|(output, ())| output)
 }
 
-fn not_loaded(why: &str) -> Failure {
+fn load_error(why: &str) -> Failure {
     Failure::new(Code::Internal, format!("{why}; nothing was stored")).named("load_failed")
 }

@@ -12,7 +12,7 @@ use crate::input;
 use crate::verbs::Execute;
 
 /// Hint for a value that is too large.
-const ELSEWHERE: &str = "store the value elsewhere, and cache a reference to it";
+const TOO_LARGE_HINT: &str = "store the value elsewhere, and cache a reference to it";
 
 /// Set a key
 ///
@@ -35,7 +35,7 @@ pub(crate) struct Set {
 
 impl Execute for Set {
     async fn execute(mut self, ctx: &Ctx) -> Result<Exit> {
-        self.verb.value = input::bytes(self.value.as_deref(), "value", VALUE_MAX, ELSEWHERE)?;
+        self.verb.value = input::bytes(self.value.as_deref(), "value", VALUE_MAX, TOO_LARGE_HINT)?;
         if let Some(warning) =
             input::empty_stdin_warning(self.value.as_deref(), &self.verb.value, "value")
         {
@@ -77,9 +77,9 @@ impl Execute for Mset {
             if self.literal || !value.starts_with('@') {
                 return Ok((key, value.into_bytes()));
             }
-            let bytes = input::bytes(Some(&value), "value", VALUE_MAX, ELSEWHERE);
+            let bytes = input::bytes(Some(&value), "value", VALUE_MAX, TOO_LARGE_HINT);
             bytes.map(|bytes| (key, bytes)).map_err(|failure| match failure.fault.hint.as_deref() {
-                Some(ELSEWHERE) => failure,
+                Some(TOO_LARGE_HINT) => failure,
                 _ => failure.hint(
                     "use --literal to treat a value that starts with @ as text; nothing was set",
                 ),

@@ -41,7 +41,7 @@ impl Execute for Stats {
     }
 }
 
-/// The previous sample.
+/// The counters from the previous refresh, from which rates are computed.
 #[derive(Debug, Default)]
 pub(crate) struct PreviousSample {
     at: Option<Instant>,
@@ -50,7 +50,7 @@ pub(crate) struct PreviousSample {
 }
 
 impl PreviousSample {
-    /// The rates per second since the previous sample; then stores this one. Pure.
+    /// Returns the rates per second since the previous sample, and stores `now` as the new sample.
     pub(crate) fn rates(&mut self, now: &[NodeReply<CacheStats>], at: Instant) -> Rates {
         let passed = self.at.map_or(0.0, |before| at.duration_since(before).as_secs_f64());
         let answers = || now.iter().filter_map(|one| one.answer.as_ref().ok());
@@ -85,7 +85,7 @@ mod tests {
 
     use super::*;
 
-    fn said(node: &str, hits: u64, writes: u64) -> NodeReply<CacheStats> {
+    fn stats_reply(node: &str, hits: u64, writes: u64) -> NodeReply<CacheStats> {
         let address = "127.0.0.1:7001".to_owned();
         let known = NodeRef { node: Some(node.to_owned()), role: Some(Role::Cache), address };
         let stats = CacheStats { node: node.to_owned(), hits, writes, ..CacheStats::default() };
@@ -93,15 +93,15 @@ mod tests {
     }
 
     #[test]
-    fn rates_are_what_changed_since_the_look_before() {
+    fn rates_are_computed_from_the_previous_sample() {
         let mut before = PreviousSample::default();
         let start = Instant::now();
-        assert!(before.rates(&[said("a", 10, 5)], start).is_empty(), "nothing to compare with");
+        assert!(before.rates(&[stats_reply("a", 10, 5)], start).is_empty(), "nothing to compare with");
         let later = start + Duration::from_secs(2);
-        let rates = before.rates(&[said("a", 30, 6), said("new", 9, 9)], later);
+        let rates = before.rates(&[stats_reply("a", 30, 6), stats_reply("new", 9, 9)], later);
         let found: Vec<_> = rates.iter().map(|(name, rate)| (name.as_str(), *rate)).collect();
         assert_eq!(found, [("a", Rate { reads: 10.0, writes: 0.5 })]);
-        let rates = before.rates(&[said("a", 0, 0)], later + Duration::from_secs(1));
+        let rates = before.rates(&[stats_reply("a", 0, 0)], later + Duration::from_secs(1));
         let all: Vec<_> = rates.into_values().collect();
         assert_eq!(all, [Rate { reads: 0.0, writes: 0.0 }], "never below 0");
     }

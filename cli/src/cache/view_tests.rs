@@ -21,7 +21,7 @@ use crate::output::style::Format;
 use crate::output::text_for_test;
 use crate::output_snapshots::record;
 
-/// Above 2^53.
+/// A number above 2^53, which a JSON parser that uses floats would round.
 const LARGE: u64 = 9_007_199_254_740_993;
 
 fn key(text: &str) -> Key {
@@ -39,7 +39,7 @@ fn read(value: Option<&[u8]>, source: Source) -> Read {
     }
 }
 
-fn said<T>(number: u16, answer: Result<T, Fault>) -> NodeReply<T> {
+fn node_reply<T>(number: u16, answer: Result<T, Fault>) -> NodeReply<T> {
     let known = NodeRef {
         node: Some(format!("cache-node-{number}")),
         role: Some(Role::Cache),
@@ -48,13 +48,13 @@ fn said<T>(number: u16, answer: Result<T, Fault>) -> NodeReply<T> {
     NodeReply { known, answer }
 }
 
-fn refused<T>(number: u16) -> NodeReply<T> {
+fn connection_refused_reply<T>(number: u16) -> NodeReply<T> {
     let why = format!("127.0.0.1:700{number}: connection refused, nothing listens there");
-    said(number, Err(Fault::unavailable(why)))
+    node_reply(number, Err(Fault::unavailable(why)))
 }
 
 #[test]
-fn values() {
+fn get_and_mget_output_matches_snapshots() {
     record(
         "cache-get",
         &CacheValue::of(&key("user/17"), &read(Some(b"ada"), Source::Shared)).view(),
@@ -73,7 +73,7 @@ fn values() {
 }
 
 #[test]
-fn changes() {
+fn write_command_output_matches_snapshots() {
     let served_by = || "cache-node-2".to_owned();
     let set = CacheSet { key: "user/17".to_owned(), version: Long(LARGE), served_by: served_by() };
     record("cache-set", &set.view());
@@ -105,7 +105,7 @@ fn changes() {
 }
 
 #[test]
-fn lists_of_keys() {
+fn key_list_output_matches_snapshots() {
     let tags: Vec<_> = ["eu", "users"].iter().map(|tag| Tag::parse("tag", tag).unwrap()).collect();
     let one = |text: &str, tags: &[Tag], ttl_ms| KeyView {
         key: key(text),
@@ -124,11 +124,11 @@ fn lists_of_keys() {
     record("cache-keys-none", &CacheKeyList::of(&[], false).view());
 }
 
-fn line(state: &str, version: Option<u64>, lapsed: bool) -> LineView {
+fn line_view(state: &str, version: Option<u64>, lapsed: bool) -> LineView {
     LineView { state: state.to_owned(), version, lease_ms: version.map(|_| 1_400), lapsed }
 }
 
-fn seen() -> Inspected {
+fn sample_inspection() -> Inspected {
     Inspected {
         partition: 85,
         epoch: 4,
@@ -140,17 +140,17 @@ fn seen() -> Inspected {
         ttl_ms: Some(59_000),
         tags: vec!["users".to_owned()],
         lines: vec![
-            ("cache-node-1".to_owned(), Ok(line("S", Some(LARGE), false))),
-            ("cache-node-2".to_owned(), Ok(line("I", None, false))),
-            ("cache-node-3".to_owned(), Ok(line("S", Some(7), true))),
+            ("cache-node-1".to_owned(), Ok(line_view("S", Some(LARGE), false))),
+            ("cache-node-2".to_owned(), Ok(line_view("I", None, false))),
+            ("cache-node-3".to_owned(), Ok(line_view("S", Some(7), true))),
             ("cache-node-4".to_owned(), Err("connection refused".to_owned())),
         ],
     }
 }
 
 #[test]
-fn where_a_key_is() {
-    record("cache-inspect", &CacheInspection::of(&key("user/17"), seen()).view());
+fn inspect_output_matches_snapshots() {
+    record("cache-inspect", &CacheInspection::of(&key("user/17"), sample_inspection()).view());
     let nowhere = Inspected {
         home: None,
         directory: "unknown".to_owned(),
@@ -192,9 +192,9 @@ fn stats(number: u16) -> CacheStats {
 }
 
 #[test]
-fn figures_of_nodes() {
+fn stats_output_matches_snapshots() {
     let idle = CacheStats { hits: 0, misses: 0, stale: 0, memory: None, ..stats(2) };
-    let all = [said(1, Ok(stats(1))), said(2, Ok(idle)), refused(3)];
+    let all = [node_reply(1, Ok(stats(1))), node_reply(2, Ok(idle)), connection_refused_reply(3)];
     record("cache-stats", &CacheStatsList::of(&all, None).view());
     let rate = Rate { reads: 12.34, writes: 0.0 };
     let rates: Rates = [("cache-node-1".to_owned(), rate)].into_iter().collect();
@@ -202,7 +202,7 @@ fn figures_of_nodes() {
 }
 
 #[test]
-fn what_was_lost() {
+fn lost_keys_output_matches_snapshots() {
     let one = |name: &str, at_ms, certain| LostKey {
         key: key(name).shortened(),
         version: LARGE,
@@ -213,13 +213,13 @@ fn what_was_lost() {
     let a = one("user/17", 1_795_580_340_000, true);
     let b = one("user/18", 1_795_580_330_000, false);
     let less = LostKey { version: 7, certain: false, ..a.clone() };
-    let all = [said(1, Ok(vec![a.clone()])), said(2, Ok(vec![less, a, b])), refused(3)];
+    let all = [node_reply(1, Ok(vec![a.clone()])), node_reply(2, Ok(vec![less, a, b])), connection_refused_reply(3)];
     record("cache-lost", &CacheLostList::of(&all, 1_795_580_345_000).view());
-    record("cache-lost-none", &CacheLostList::of(&[said(1, Ok(Vec::new()))], 0).view());
+    record("cache-lost-none", &CacheLostList::of(&[node_reply(1, Ok(Vec::new()))], 0).view());
 }
 
 #[test]
-fn who_takes_part() {
+fn membership_view_output_matches_snapshots() {
     let member = |number: u16, live| ViewMember {
         node: format!("cache-node-{number}"),
         address: format!("127.0.0.1:700{number}"),
@@ -249,7 +249,7 @@ fn who_takes_part() {
 }
 
 #[test]
-fn a_value_cannot_drive_the_terminal() {
+fn control_characters_in_values_are_escaped() {
     let evil = read(Some(b"\x1b[2J\x07"), Source::Shared);
     let one = CacheValue::of(&key("k"), &evil).view();
     for view in [one, CacheValueList::of(&[key("k")], std::slice::from_ref(&evil)).view()] {

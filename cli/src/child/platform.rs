@@ -1,4 +1,4 @@
-//! The calls that exist only on Linux, and what takes their place on other systems.
+//! Linux-only system calls, and their fallbacks on other systems.
 //!
 //! Elsewhere, a command has no guardian and no relay. It runs in a plain process group, which
 //! `dsctl` itself stops and kills.

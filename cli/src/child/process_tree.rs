@@ -12,7 +12,8 @@ use super::GUARDIAN_NAME;
 use super::platform::for_each_process_id;
 use crate::signals::is_ignored;
 
-/// Maximum number of searches for one kill: processes of another user may go on starting others.
+/// The maximum number of scans for processes to kill. It is bounded because processes of another
+/// user cannot be killed, and may keep forking.
 const ROUNDS_MAX: usize = 100;
 
 /// Programs that do not forward TERM to the commands that they run, unless a script tells them to.
@@ -59,7 +60,8 @@ impl Process {
         is_ignored(&self.read_proc_file("status"), signal)
     }
 
-    /// Returns whether the process is a shell. Its name does not tell, because a script has its own.
+    /// Returns whether the process is a shell. Checks the executable, because a script's process is
+    /// named after the script.
     pub(super) fn is_shell(self) -> bool {
         let program = fs::read_link(format!("/proc/{}/exe", self.id)).unwrap_or_default();
         program.file_name().is_some_and(|name| SHELLS.iter().any(|shell| name == *shell))
@@ -118,7 +120,8 @@ pub(super) fn kill_all(find: impl Fn() -> Vec<Process>) {
     }
 }
 
-/// The descendants of these processes, without themselves.
+/// Returns the descendants in `all` of the processes in `seen`, excluding those processes
+/// themselves.
 pub(super) fn descendants_in(all: &[Process], mut seen: BTreeSet<i32>) -> Vec<Process> {
     let mut found = Vec::new();
     loop {
@@ -158,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_groups_below_a_program_that_forwards_signals_are_left_to_it() {
+    fn groups_started_by_a_signal_forwarding_parent_are_not_signalled() {
         // The shell 2 runs 3 in a new group, and 4 in its own. 4 supervises 5, another shell.
         let all = [(2, 1, 2), (3, 2, 3), (4, 2, 2), (5, 4, 5), (6, 5, 6), (7, 1, 7)];
         let all = all.map(|(id, parent, group)| Process { id, parent, group, started: 0 });
@@ -167,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_is_read_whatever_its_name() {
+    fn stat_parsing_handles_parentheses_and_spaces_in_the_process_name() {
         let stat = b"71 (a) (b 1 2) S 70 71 9 0 -1 4194304 105 0 0 0 0 0 0 0 20 0 1 0 777 5";
         assert_eq!(
             Process::parse(71, stat),

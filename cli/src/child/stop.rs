@@ -20,7 +20,8 @@ use crate::output::human;
 /// Time between TERM and KILL once another client may have the lock or job. It is shorter than the
 /// default lock delay.
 pub(crate) const SHORT_GRACE: Duration = Duration::from_millis(500);
-/// How long before the deadline `dsctl` sends KILL. The guardian would not tell the user.
+/// How long before the deadline `dsctl` sends KILL. It acts ahead of the guardian, which would kill
+/// the command without telling the user.
 const KILL_LEAD: Duration = Duration::from_millis(40);
 /// How often to check whether the processes have exited.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -159,7 +160,7 @@ impl Child {
                 } else {
                     "the grace period has ended"
                 };
-                self.out.note_aside(format!("{why}; killing {}", self.label));
+                self.out.note_in_background(format!("{why}; killing {}", self.label));
             }
             self.kill();
             self.stop.killed_at = Some(now);
@@ -177,7 +178,7 @@ impl Child {
         if elapsed >= WAIT_NOTICE_DELAY
             && !std::mem::replace(&mut self.stop.has_reported_wait, true)
         {
-            self.out.note_aside(format!(
+            self.out.note_in_background(format!(
                 "waiting for the command's remaining processes to exit, for up to {} if the lease lasts",
                 human::ms(human::millis(grace.length))
             ));
@@ -231,14 +232,14 @@ impl Child {
         }
     }
 
-    /// Kills the command and all that it has started, however deep. Without a group of its own,
+    /// Kills the command and all its descendants. If the command has no process group of its own,
     /// only the command is killed, as `--foreground` promises.
     pub(crate) fn kill(&mut self) {
         self.signal(Signal::KILL);
         let Some(guardian) = &self.guardian else { return };
-        if self.test() == Err(rustix::io::Errno::PERM) {
+        if self.check_signalable() == Err(rustix::io::Errno::PERM) {
             let group = self.pid.as_raw_pid();
-            self.out.note_aside(format!(
+            self.out.note_in_background(format!(
                 "processes of another user are still running without the lease: stop them with \
                  `sudo kill -KILL -- -{group}`"
             ));
@@ -258,7 +259,7 @@ impl Child {
 
     /// Returns whether any process is left in the command's process group.
     pub(crate) fn has_group_members(&self) -> bool {
-        self.test().is_ok()
+        self.check_signalable().is_ok()
     }
 
     /// Waits briefly for helper processes that exit together with the command.
@@ -277,7 +278,7 @@ impl Child {
         }
         self.wait_briefly_for_leftovers_to_exit().await;
         if let Some(leftovers) = self.running_processes() {
-            self.out.note_aside(format!(
+            self.out.note_in_background(format!(
                 "{} failed and left {} running without the {lease}; use --stop-leftovers to stop them",
                 self.label,
                 describe_processes(&leftovers)
@@ -291,7 +292,7 @@ impl Child {
         let label = &self.label;
         let why = why.unwrap_or_default();
         let leftovers = describe_processes(leftovers);
-        self.out.note_aside(format!(
+        self.out.note_in_background(format!(
             "{label} has ended{why}; {verb} its remaining processes: {leftovers}"
         ));
     }

@@ -1,5 +1,5 @@
-//! Calls to the system that have no safe library: what runs between fork and exec, the terminal,
-//! and the end by a signal.
+//! System calls that have no safe wrapper: hooks between fork and exec, terminal control, and
+//! exiting by a signal.
 #![expect(unsafe_code, reason = "these calls prepare and supervise child processes")]
 
 use std::io;
@@ -14,7 +14,7 @@ use tokio::process::Command;
 
 use super::platform::{BOOT_CLOCK, die_with_parent};
 
-/// The error of a command whose lease was over before it could start.
+/// The OS error code that spawning returns if the lease expired before the command could start.
 pub(super) const TOO_LATE: i32 = libc::ETIME;
 
 /// Reads the clock of leases, which continues while the machine is suspended.
@@ -105,7 +105,7 @@ pub(super) fn give_terminal(tty: impl AsFd, group: Pid) -> rustix::io::Result<()
     }
 }
 
-/// A child process that has ended, and still has to be fetched.
+/// Returns a child process that has exited but has not been reaped, without reaping it.
 pub(super) fn ended_child() -> Option<Pid> {
     let how = libc::WEXITED | libc::WNOHANG | libc::WNOWAIT;
     // SAFETY: waitid fills `found`, which outlives the call; without a child it stays zero.

@@ -12,7 +12,7 @@ use super::platform::Relay;
 use super::process_tree::Process;
 use super::system::give_terminal;
 
-/// The terminal while a command has it. It comes back when this is dropped.
+/// Lends the terminal to a command, and takes it back on drop.
 #[derive(Debug)]
 pub(super) struct TerminalGuard {
     tty: File,
@@ -21,22 +21,23 @@ pub(super) struct TerminalGuard {
 }
 
 /// Opens the controlling terminal, if there is one.
-fn open() -> Option<File> {
+fn open_controlling_terminal() -> Option<File> {
     File::open("/dev/tty").ok()
 }
 
 /// Returns whether this process has a controlling terminal.
 pub(crate) fn has_terminal() -> bool {
-    open().is_some()
+    open_controlling_terminal().is_some()
 }
 
-/// Whether the terminal sends its signals to this process group.
-pub(super) fn is_own() -> bool {
+/// Returns whether `dsctl` is in the terminal's foreground process group, and so receives its
+/// signals.
+pub(super) fn is_in_foreground() -> bool {
     TerminalGuard::if_in_foreground().is_some()
 }
 
-/// Asks the `dsctl` whose command this process belongs to for the terminal. Returns false if there
-/// is none.
+/// Requests the terminal from the outer `dsctl` that supervises this process. Returns false if
+/// there is none.
 fn request_from_outer_dsctl() -> bool {
     let command = Process::read(getpid().as_raw_pid()).and_then(|me| Process::read(me.group));
     let parent = command.and_then(|command| Process::read(command.parent));
@@ -46,7 +47,7 @@ fn request_from_outer_dsctl() -> bool {
 impl TerminalGuard {
     /// Returns a guard if the terminal belongs to the process group of `dsctl`.
     pub(super) fn if_in_foreground() -> Option<Self> {
-        let tty = open()?;
+        let tty = open_controlling_terminal()?;
         tcgetpgrp(&tty).is_ok_and(|now| now == getpgrp()).then(|| Self { tty, to: None })
     }
 
@@ -71,7 +72,7 @@ impl TerminalGuard {
 
 impl Drop for TerminalGuard {
     fn drop(&mut self) {
-        // A shell may have taken it meanwhile.
+        // Take the terminal back only if a shell has not taken it in the meantime.
         let now = tcgetpgrp(&self.tty);
         if now.is_ok_and(|now| Some(now) == self.to || test_kill_process_group(now).is_err()) {
             give_terminal(&self.tty, getpgrp()).unwrap_or_default();
@@ -80,14 +81,14 @@ impl Drop for TerminalGuard {
 }
 
 impl Child {
-    /// Continues a command that the kernel stopped because of the terminal. Nobody else would: a
-    /// shell sees only dsctl, which runs on and renews the lease.
+    /// Resumes a command that the kernel stopped because of the terminal. The shell will not do so,
+    /// because it sees only dsctl, which keeps running and renewing the lease.
     pub(super) fn continue_if_stopped(&mut self) {
         if !self.has_group {
             return;
         }
-        if self.test() == Err(Errno::PERM) {
-            self.tell_out_of_reach();
+        if self.check_signalable() == Err(Errno::PERM) {
+            self.warn_cannot_signal();
         }
         let goes_on = match self.stopped {
             Some(Signal::TTIN | Signal::TTOU) => self.lend_terminal(),
@@ -101,14 +102,15 @@ impl Child {
         }
     }
 
-    /// Starts the relay, unless it is running. The command works without one, if that fails.
+    /// Starts the relay unless it is already running. Errors are ignored, because the command also
+    /// works without a relay.
     pub(super) fn start_relay(&mut self) {
         if let (None, Some(guardian)) = (&self.relay, &self.guardian) {
             self.relay = Relay::start(self.pid, guardian.pid).ok();
         }
     }
 
-    /// Returns whether the command has the terminal now.
+    /// Tries to lend the terminal to the command, and returns whether the command has it now.
     pub(super) fn lend_terminal(&mut self) -> bool {
         self.start_relay();
         if self.terminal.is_none() {
@@ -118,7 +120,7 @@ impl Child {
         let has_asked = std::mem::replace(&mut self.warned.wants_terminal, !is_lent);
         if !is_lent && !has_asked && !request_from_outer_dsctl() {
             let text = "the command waits for the terminal: bring dsctl to the foreground (fg)";
-            self.out.note_aside(text.to_owned());
+            self.out.note_in_background(text.to_owned());
         }
         is_lent
     }

@@ -1,4 +1,4 @@
-//! `dsctl cluster add` and `cluster remove`: they wait for the end of the change.
+//! `dsctl cluster add` and `cluster remove`, which wait until the membership change is complete.
 
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ use crate::settings::Settings;
 use crate::verbs::Execute;
 
 /// Time between two requests.
-const PAUSE: Duration = Duration::from_millis(200);
-/// A node that was just started has greeted the others after this time.
-const GREETED: Duration = Duration::from_secs(5);
-const GOES_ON: &str = "the membership change is in the Raft log, and continues automatically: see \
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a newly started node may take to be discovered by the others.
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
+const IN_PROGRESS_HINT: &str = "the membership change is in the Raft log, and continues automatically: see \
                        `dsctl cluster members`";
 
 /// Add nodes to a Raft group, and wait until they vote
@@ -37,7 +37,7 @@ pub(crate) struct Add {
 
 impl Execute for Add {
     async fn execute(self, ctx: &Ctx) -> Result<Exit> {
-        finish(begin(self.verb, GREETED, ctx).await?, ctx).await
+        wait_for_membership_change(request_membership_change(self.verb, DISCOVERY_TIMEOUT, ctx).await?, ctx).await
     }
 }
 
@@ -56,12 +56,13 @@ pub(crate) struct Remove {
 
 impl Execute for Remove {
     async fn execute(self, ctx: &Ctx) -> Result<Exit> {
-        finish(begin(self.verb, Duration::ZERO, ctx).await?, ctx).await
+        wait_for_membership_change(request_membership_change(self.verb, Duration::ZERO, ctx).await?, ctx).await
     }
 }
 
-/// Sends the request until a leader has it; a repetition does no harm. An unknown node is waited for so long.
-async fn begin<V>(verb: V, unknown_for: Duration, ctx: &Ctx) -> Result<ClusterMembers>
+/// Retries the membership request, which is idempotent, until a leader accepts it. If a node is not
+/// found, keeps retrying for up to `unknown_for`.
+async fn request_membership_change<V>(verb: V, unknown_for: Duration, ctx: &Ctx) -> Result<ClusterMembers>
 where
     V: Operation<Answer = ClusterMembers> + Clone,
 {
@@ -74,22 +75,23 @@ where
         };
         is_in_doubt |= error.fault.effect == Effect::Unknown;
         let is_early = error.fault.code == Code::NotFound && begun.elapsed() < unknown_for;
-        if !(is_passing(&error) || is_early) || ctx.left() <= PAUSE * 5 {
+        if !(is_transient(&error) || is_early) || ctx.left() <= POLL_INTERVAL * 5 {
             if is_in_doubt {
                 error.fault.effect = Effect::Unknown;
             }
             return Err(error.into());
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-fn is_passing(error: &Error) -> bool {
+fn is_transient(error: &Error) -> bool {
     matches!(error.fault.code, Code::Unavailable | Code::Timeout)
 }
 
-/// Waits for as long as the change goes on: a large state takes its time.
-async fn finish(mut members: ClusterMembers, ctx: &Ctx) -> Result<Exit> {
+/// Waits for the membership change to complete. Progress restarts the timeout, because copying a
+/// large state takes a long time.
+async fn wait_for_membership_change(mut members: ClusterMembers, ctx: &Ctx) -> Result<Exit> {
     let advice = std::mem::take(&mut members.advice);
     let mut said = String::new();
     let bar = progress::steps(&ctx.out, members.last_index, String::new());
@@ -107,10 +109,10 @@ async fn finish(mut members: ClusterMembers, ctx: &Ctx) -> Result<Exit> {
             bar.set_message(what.clone());
             said = what;
         }
-        if ctx.left() <= PAUSE * 5 {
+        if ctx.left() <= POLL_INTERVAL * 5 {
             bar.finish_and_clear();
             let hint =
-                members.stuck.map_or_else(|| GOES_ON.to_owned(), |fix| format!("{fix}; {GOES_ON}"));
+                members.stuck.map_or_else(|| IN_PROGRESS_HINT.to_owned(), |fix| format!("{fix}; {IN_PROGRESS_HINT}"));
             let mut failure = Failure::new(
                 Code::Timeout,
                 format!("the membership change is not finished: {said}"),
@@ -119,8 +121,8 @@ async fn finish(mut members: ClusterMembers, ctx: &Ctx) -> Result<Exit> {
             failure.fault.effect = Effect::Done;
             return Err(failure);
         }
-        tokio::time::sleep(PAUSE).await;
-        // An error is an election, or a node that has just left.
+        tokio::time::sleep(POLL_INTERVAL).await;
+        // An error is expected during an election, or from a node that has just left.
         let mut now = ClusterMembers::of(members.role, ctx).await;
         if now.is_err() {
             others.renew_time();

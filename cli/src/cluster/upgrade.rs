@@ -1,4 +1,4 @@
-//! `dsctl cluster upgrade`: an exit code for nodes that an upgrade has left behind.
+//! `dsctl cluster upgrade`, which exits with code 73 if an upgrade has left nodes behind.
 
 use clap::Args;
 use dsync_ops::{Answer as _, Operation as _};

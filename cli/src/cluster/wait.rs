@@ -20,10 +20,11 @@ use crate::output::{View, human, progress};
 use crate::verbs::Execute;
 
 /// Time between two checks.
-const PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A check that ends with less time left may have been cut short by the time limit.
-const CUT: Duration = Duration::from_millis(300);
+/// If less time than this remains after a check, the command's timeout may have cut the check
+/// short.
+const DEADLINE_MARGIN: Duration = Duration::from_millis(300);
 
 /// Wait until the cluster has a leader, or until all or N nodes are up; exit code 75 after
 /// --timeout
@@ -37,14 +38,14 @@ pub(crate) struct Wait {
     of: OfRole,
 }
 
-/// What to wait for.
+/// The condition that `cluster wait` waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Goal {
     /// A leader with a quorum.
     Leader,
     /// Every known or expected node serves.
     AllUp,
-    /// This many nodes serve.
+    /// At least this many nodes are serving.
     Nodes(usize),
 }
 
@@ -66,7 +67,7 @@ impl Execute for Wait {
     }
 }
 
-/// The result of `cluster wait`.
+/// Builds the output of `cluster wait`.
 pub(crate) fn waited(goal: Goal, met: &str, waited_ms: u64) -> View {
     let goal = match goal {
         Goal::Leader => "leader".to_owned(),
@@ -85,19 +86,19 @@ async fn run(args: &Wait, ctx: &Ctx) -> Result<Exit> {
     let mut last = String::new();
     let mut advice = None;
     loop {
-        match look(args, ctx).await {
+        match check_goal(args, ctx).await {
             Ok(met) => {
                 spinner.finish_and_clear();
                 let elapsed = given.saturating_sub(ctx.left());
                 ctx.out.show(&waited(args.goal, &met, human::millis(elapsed)))?;
                 return Ok(Exit::Done);
             }
-            // It blames nodes that had no time to answer.
-            Err(_) if ctx.left() <= CUT && !last.is_empty() => {}
+            // Keep the previous error, because this one may blame nodes that had no time to answer.
+            Err(_) if ctx.left() <= DEADLINE_MARGIN && !last.is_empty() => {}
             Err(missing) if missing.message != last => {
                 spinner.set_message(missing.message.clone());
                 ctx.out.detail(&missing.message);
-                // Waiting does not help a client that is not let in.
+                // Waiting longer will not help if the client's credentials are rejected.
                 advice = (missing.code == Code::Denied).then(|| {
                     missing
                         .hint
@@ -107,7 +108,7 @@ async fn run(args: &Wait, ctx: &Ctx) -> Result<Exit> {
             }
             Err(_) => {}
         }
-        if ctx.left() <= PAUSE {
+        if ctx.left() <= POLL_INTERVAL {
             spinner.finish_and_clear();
             let given = human::ms(human::millis(given));
             let hint = advice.as_deref().unwrap_or(
@@ -116,26 +117,28 @@ async fn run(args: &Wait, ctx: &Ctx) -> Result<Exit> {
             let text = format!("the goal was not reached within {given}: {last}");
             return Err(Failure::new(Code::Timeout, text).hint(hint));
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// What was found, or what is missing.
-async fn look(args: &Wait, ctx: &Ctx) -> std::result::Result<String, Fault> {
+/// Checks the goal once. Returns a description of the cluster if the goal is met, or an error that
+/// says what is missing.
+async fn check_goal(args: &Wait, ctx: &Ctx) -> std::result::Result<String, Fault> {
     if args.goal == Goal::Leader {
         let groups = group::groups(ctx, args.of.role()).await;
-        return leaders(&groups.map_err(dsync_ops::Error::into_fault)?).map_err(Fault::unavailable);
+        return check_leaders(&groups.map_err(dsync_ops::Error::into_fault)?).map_err(Fault::unavailable);
     }
     let replies = survey::node_infos(ctx).await.map_err(dsync_ops::Error::into_fault)?;
     let met =
-        judge(args.goal, &of_role(replies.clone(), args.of.role())).map_err(Fault::unavailable)?;
+        check_serving_nodes(args.goal, &filter_by_role(replies.clone(), args.of.role())).map_err(Fault::unavailable)?;
     if args.goal != Goal::AllUp {
         return Ok(met);
     }
     let groups = group::groups(ctx, args.of.role()).await.map_err(dsync_ops::Error::into_fault)?;
     check_no_voter_missing(&groups, &replies)
         .map_err(|why| Fault::unavailable(format!("{met}, but {why}")))?;
-    // They may not exist yet, or no longer, so they are not waited for.
+    // Report addresses that have never answered, but do not wait for them: those nodes may not
+    // exist yet, or may be gone.
     let mut unheard = if args.of.role().is_none() { survey::unheard(&replies) } else { Vec::new() };
     // If a node runs all roles, no nodes are expected on the default ports of the other roles.
     let has_all_roles = replies.iter().flat_map(|one| &one.answer).any(NodeInfo::has_all_roles);
@@ -178,14 +181,15 @@ fn check_no_voter_missing(
     Ok(())
 }
 
-/// The nodes of a role. Nodes that have never answered are included, because their role is unknown.
-fn of_role(mut replies: Vec<NodeReply<NodeInfo>>, role: Option<Role>) -> Vec<NodeReply<NodeInfo>> {
+/// Keeps only the nodes with `role`, and those whose role is unknown because they have never
+/// answered.
+fn filter_by_role(mut replies: Vec<NodeReply<NodeInfo>>, role: Option<Role>) -> Vec<NodeReply<NodeInfo>> {
     replies.retain(|one| role.is_none() || one.known.role.is_none() || one.known.role == role);
     replies
 }
 
-/// Whether every Raft group has a leader. Pure.
-fn leaders(groups: &[Group]) -> std::result::Result<String, String> {
+/// Checks that every Raft group has a leader, and returns a description of the result.
+fn check_leaders(groups: &[Group]) -> std::result::Result<String, String> {
     let with_raft: Vec<&Group> = groups.iter().filter(|group| !group.elsewhere).collect();
     let (first, more) = match with_raft.as_slice() {
         [] => {
@@ -206,8 +210,8 @@ fn leaders(groups: &[Group]) -> std::result::Result<String, String> {
     if all.iter().all(|(_, led)| led.is_ok()) { Ok(replies) } else { Err(replies) }
 }
 
-/// Whether the nodes have reached the goal. Pure.
-fn judge(goal: Goal, replies: &[NodeReply<NodeInfo>]) -> std::result::Result<String, String> {
+/// Checks that enough nodes are serving to meet the goal, and returns a description of the result.
+fn check_serving_nodes(goal: Goal, replies: &[NodeReply<NodeInfo>]) -> std::result::Result<String, String> {
     let serves =
         |one: &NodeReply<NodeInfo>| one.answer.as_ref().is_ok_and(|i| i.state == "serving");
     let all = count_nodes(replies.iter().map(|one| &one.known));
@@ -245,14 +249,14 @@ mod tests {
     #[test]
     fn all_up_means_that_every_known_node_serves() {
         let replies = sample::replies();
-        let missing = judge(Goal::AllUp, &replies).unwrap_err();
+        let missing = check_serving_nodes(Goal::AllUp, &replies).unwrap_err();
         assert_eq!(missing, "2 of 3 nodes serve; node-lock-3: connection refused");
-        assert_eq!(judge(Goal::AllUp, &replies[..2]).unwrap(), "2 of 2 nodes serve");
-        assert!(judge(Goal::AllUp, &[]).is_err());
+        assert_eq!(check_serving_nodes(Goal::AllUp, &replies[..2]).unwrap(), "2 of 2 nodes serve");
+        assert!(check_serving_nodes(Goal::AllUp, &[]).is_err());
     }
 
     #[test]
-    fn all_are_up_only_if_each_group_has_named_its_voters() {
+    fn all_up_requires_every_raft_voter_to_be_accounted_for() {
         let replies = sample::replies();
         let group = |answer| Group {
             role: Role::Lock,
@@ -291,35 +295,35 @@ mod tests {
         let mut queue = replies[2].clone();
         (queue.known.role, queue.known.node) = (Some(Role::Queue), Some("node-queue-1".to_owned()));
         replies[2] = queue;
-        assert!(judge(Goal::AllUp, &replies).is_err());
-        let locks = of_role(replies.clone(), Some(Role::Lock));
-        assert_eq!(judge(Goal::AllUp, &locks).unwrap(), "2 of 2 nodes serve");
-        let queues = of_role(replies.clone(), Some(Role::Queue));
-        assert!(judge(Goal::Nodes(1), &queues).unwrap_err().starts_with("0 of 1 nodes serve"));
-        assert_eq!(of_role(replies, None).len(), 3);
+        assert!(check_serving_nodes(Goal::AllUp, &replies).is_err());
+        let locks = filter_by_role(replies.clone(), Some(Role::Lock));
+        assert_eq!(check_serving_nodes(Goal::AllUp, &locks).unwrap(), "2 of 2 nodes serve");
+        let queues = filter_by_role(replies.clone(), Some(Role::Queue));
+        assert!(check_serving_nodes(Goal::Nodes(1), &queues).unwrap_err().starts_with("0 of 1 nodes serve"));
+        assert_eq!(filter_by_role(replies, None).len(), 3);
     }
 
     #[test]
-    fn a_number_of_nodes_is_enough_when_they_serve() {
+    fn node_count_goal_is_met_once_enough_nodes_are_serving() {
         let replies = sample::replies();
-        assert!(judge(Goal::Nodes(2), &replies).is_ok());
+        assert!(check_serving_nodes(Goal::Nodes(2), &replies).is_ok());
         assert_eq!(
-            judge(Goal::Nodes(3), &replies).unwrap_err(),
+            check_serving_nodes(Goal::Nodes(3), &replies).unwrap_err(),
             "2 of 3 nodes serve, expected 3; node-lock-3: connection refused"
         );
         assert_eq!(
-            judge(Goal::Nodes(9), &replies[..2]).unwrap_err(),
+            check_serving_nodes(Goal::Nodes(9), &replies[..2]).unwrap_err(),
             "2 of 2 nodes serve, expected 9"
         );
     }
 
     #[test]
-    fn every_raft_must_have_a_leader_and_a_queue_in_redis_has_none() {
+    fn leader_goal_fails_for_leaderless_groups_and_queues_in_redis_only() {
         let empty = |role| Group { role, replies: Vec::new(), elsewhere: false };
         let redis = Group { elsewhere: true, ..empty(Role::Queue) };
-        let missing = leaders(&[empty(Role::Lock), empty(Role::Queue)]).unwrap_err();
+        let missing = check_leaders(&[empty(Role::Lock), empty(Role::Queue)]).unwrap_err();
         assert!(missing.starts_with("lock: no leader") && missing.contains("queue: no leader"));
-        assert!(leaders(&[empty(Role::Lock)]).unwrap_err().starts_with("no leader"));
-        assert!(leaders(&[redis]).unwrap_err().contains("jobs in Redis"));
+        assert!(check_leaders(&[empty(Role::Lock)]).unwrap_err().starts_with("no leader"));
+        assert!(check_leaders(&[redis]).unwrap_err().contains("jobs in Redis"));
     }
 }

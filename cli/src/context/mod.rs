@@ -137,11 +137,12 @@ fn import(ctx: &Ctx, from: Option<&str>, name: Option<String>, file: &Path) -> R
     })?;
     let name = String::from(Name::parse("context", &name.unwrap_or(imported.name))?);
     let mut context = imported.context;
-    // They may be on the other machine only, and every command would fail to read them.
+    // Drop node files that exist only on the exporting machine, because every command would fail to
+    // read them.
     context.node_files.retain(|file| Path::new(file).exists());
     let view = Contexts::change(file, |contexts| {
-        // A node does not know its addresses as seen from this machine, and those of a context may
-        // lead nowhere from here.
+        // Prefer the endpoints given here: a node does not know how this machine reaches it, and
+        // the exported addresses may be unreachable from here.
         if context.endpoints.is_empty() || ctx.settings.endpoints_by_flag {
             context.endpoints.clone_from(&ctx.settings.named_endpoints);
         }
@@ -171,7 +172,7 @@ fn add(ctx: &Ctx, args: ContextAdd, file: &Path) -> Result<()> {
         node_files.push(full.to_string_lossy().into_owned());
     }
     crate::settings::env_file::read_all(&node_files)?;
-    // With node files, the endpoints of the variable may belong to another cluster.
+    // If node files are given, ignore `DSCTL_ENDPOINTS`, which may point to another cluster.
     let by_variable = !node_files.is_empty() && !ctx.settings.endpoints_by_flag;
     let endpoints = if by_variable { Vec::new() } else { ctx.settings.named_endpoints.clone() };
     if endpoints.is_empty() && node_files.is_empty() {
@@ -181,7 +182,7 @@ fn add(ctx: &Ctx, args: ContextAdd, file: &Path) -> Result<()> {
     let timeout_ms = args.default_timeout.map(human::millis);
     let view = Contexts::change(file, |contexts| {
         let access = contexts.contexts.get(&name).and_then(|known| known.access.clone());
-        // The id of the cluster is learned again.
+        // Clear the stored cluster id, so that it is learned again.
         let context = Context { endpoints, node_files, timeout_ms, access, locks: None };
         if args.use_it || contexts.contexts.is_empty() {
             contexts.current = Some(name.clone());

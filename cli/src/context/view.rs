@@ -1,35 +1,35 @@
-//! Results about contexts.
+//! The output of the `dsctl context` commands.
 
 use serde_json::{Value, json};
 
 use crate::output::{Cell, Table, View};
 use crate::settings::context::{Context, Contexts};
 
-/// All contexts.
+/// Builds the output of `context list`.
 pub(crate) fn list(contexts: &Contexts) -> View {
     let in_use = |name: &String| contexts.current.as_ref() == Some(name);
     let items = contexts.contexts.iter().map(|(name, one)| fields(name, one, in_use(name)));
     let view = View::list("ContextList", "Context", items);
     let table = Table::of(view.document.records(), "NAME:name,IN USE,ENDPOINTS")
-        .fill("IN USE", contexts.contexts.keys().map(|name| star(in_use(name))))
-        .fill("ENDPOINTS", contexts.contexts.values().map(places));
+        .fill("IN USE", contexts.contexts.keys().map(|name| in_use_marker(in_use(name))))
+        .fill("ENDPOINTS", contexts.contexts.values().map(endpoints_cell));
     view.table(table).named("name")
 }
 
-/// One context.
+/// Builds the output that describes a single context.
 pub(crate) fn one(name: &str, context: &Context, in_use: bool) -> View {
     let view = View::document("Context", fields(name, context, in_use));
     let table = Table::of(view.document.records(), "NAME:name,IN USE,ENDPOINTS,TIMEOUT:timeout_ms")
-        .fill("IN USE", [star(in_use)])
-        .fill("ENDPOINTS", [places(context)]);
+        .fill("IN USE", [in_use_marker(in_use)])
+        .fill("ENDPOINTS", [endpoints_cell(context)]);
     view.table(table).named("name")
 }
 
-fn star(in_use: bool) -> Cell {
+fn in_use_marker(in_use: bool) -> Cell {
     Cell::text(if in_use { "*" } else { "" })
 }
 
-fn places(context: &Context) -> Cell {
+fn endpoints_cell(context: &Context) -> Cell {
     let all: Vec<_> =
         context.endpoints.iter().chain(&context.node_files).map(String::as_str).collect();
     Cell::text(all.join(","))

@@ -10,13 +10,13 @@ use flate2::write::GzEncoder;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 
-/// Refuses a file name that already exists, before anything else is done.
+/// Fails if `file` already exists. Called before any data is collected.
 pub(super) fn check_is_free(file: &Path) -> Result<()> {
     // A broken symbolic link counts too.
-    if file.symlink_metadata().is_ok() { Err(taken(file)) } else { Ok(()) }
+    if file.symlink_metadata().is_ok() { Err(already_exists_error(file)) } else { Ok(()) }
 }
 
-/// Packs files into a compressed tar archive with this folder.
+/// Packs `files` into a compressed tar archive, under the directory `folder`.
 pub(super) fn pack(folder: &str, at_s: u64, files: &[(String, Vec<u8>)]) -> Result<Vec<u8>> {
     let packed = || -> io::Result<Vec<u8>> {
         let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
@@ -33,7 +33,7 @@ pub(super) fn pack(folder: &str, at_s: u64, files: &[(String, Vec<u8>)]) -> Resu
         .map_err(|error| Failure::new(Code::Internal, format!("cannot pack the files: {error}")))
 }
 
-/// Writes a file that only its owner may read. An existing file is kept.
+/// Writes a file that only its owner may read. Fails if the file already exists.
 pub(super) fn write(file: &Path, bytes: &[u8]) -> Result<()> {
     let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty());
     let cannot = |error: &io::Error| {
@@ -41,7 +41,7 @@ pub(super) fn write(file: &Path, bytes: &[u8]) -> Result<()> {
         let failure = Failure::new(Code::Internal, text);
         if error.kind() == ErrorKind::NotFound { failure.exit(Exit::NotFound) } else { failure }
     };
-    // Its mode is 0600, and it is removed after an error.
+    // The temporary file has mode 0600, and is removed on error.
     let mut draft = tempfile::Builder::new()
         .prefix(".dsync-debug-")
         .tempfile_in(folder.unwrap_or(Path::new(".")))
@@ -50,12 +50,12 @@ pub(super) fn write(file: &Path, bytes: &[u8]) -> Result<()> {
     written.map_err(|error| cannot(&error))?;
     match draft.persist_noclobber(file) {
         Ok(_) => Ok(()),
-        Err(refused) if refused.error.kind() == ErrorKind::AlreadyExists => Err(taken(file)),
+        Err(refused) if refused.error.kind() == ErrorKind::AlreadyExists => Err(already_exists_error(file)),
         Err(refused) => Err(cannot(&refused.error)),
     }
 }
 
-fn taken(file: &Path) -> Failure {
+fn already_exists_error(file: &Path) -> Failure {
     Failure::new(Code::Conflict, format!("{} already exists", file.display()))
         .hint("remove it, or choose another file with --file")
 }
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_archive_holds_what_was_packed() {
+    fn packed_archive_contains_all_files() {
         let files = [("a/b.txt".to_owned(), b"text".to_vec()), ("c".to_owned(), Vec::new())];
         let bytes = pack("folder", 7, &files).unwrap();
         let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(bytes.as_slice()));
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_overwritten_and_only_the_owner_reads() {
+    fn bundle_is_private_and_never_overwrites_a_file() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("x.tar.gz");
         check_is_free(&file).unwrap();

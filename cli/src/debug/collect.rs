@@ -1,4 +1,5 @@
-//! Collects data from all nodes in parallel. What does not answer in time is listed as missing.
+//! Collects data from all nodes in parallel. Anything that does not arrive in time is listed as
+//! missing.
 
 use std::time::Duration;
 
@@ -30,20 +31,20 @@ use crate::survey::client;
 use super::masked::masked;
 
 /// Timeout of one request. A node may need up to a second to ask another one.
-const EACH: Duration = Duration::from_millis(1_300);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_300);
 /// Maximum number of queues whose counts are collected.
-const QUEUES: u32 = 1_000;
+const QUEUES_MAX: u32 = 1_000;
 
 type Answer<T> = std::result::Result<T, Fault>;
 
 /// The collected data.
 #[derive(Debug, Default)]
 pub(super) struct Collected {
-    /// Names and contents.
+    /// The name and contents of each file in the bundle.
     pub(super) files: Vec<(String, Vec<u8>)>,
     /// Nodes that answered.
     pub(super) nodes: Vec<String>,
-    /// What is missing, with the reason.
+    /// The items that could not be collected, each with the reason.
     pub(super) missing: Vec<(String, String)>,
 }
 
@@ -62,7 +63,7 @@ impl Collected {
     fn answer<T>(&mut self, name: &str, answer: Answer<T>, of: impl FnOnce(T) -> Value) {
         match answer {
             Ok(answer) => self.document(name, of(answer)),
-            // Its store is Redis, so it has no Raft status.
+            // The node stores its data in Redis, so it has no Raft status.
             Err(fault) if fault.code == Code::WrongRole => {}
             Err(fault) => self.missing.push((name.to_owned(), fault.message)),
         }
@@ -82,15 +83,15 @@ impl Collected {
 /// Collects the doctor's report, the data of every node, and that of the services.
 ///
 /// # Errors
-/// No node answers.
+/// Fails if no node responds.
 pub(super) async fn all(ctx: &Ctx) -> Result<Collected> {
-    let (report, of_nodes) = tokio::join!(doctor::report(ctx), nodes(ctx));
+    let (report, of_nodes) = tokio::join!(doctor::report(ctx), collect_from_all_nodes(ctx));
     let mut collected = of_nodes?;
     collected.document("doctor.json", DoctorReport::of(&report).document().whole());
     Ok(collected)
 }
 
-async fn nodes(ctx: &Ctx) -> Result<Collected> {
+async fn collect_from_all_nodes(ctx: &Ctx) -> Result<Collected> {
     let mut collected = Collected::default();
     let mut met: Vec<(NodeRef, NodeInfo)> = Vec::new();
     let mut last = None;
@@ -117,8 +118,8 @@ async fn nodes(ctx: &Ctx) -> Result<Collected> {
     let own = crate::version::VERSION;
     collected.document("versions.json", json!({"dsctl": own, "nodes": versions}));
     let (each, ()) = tokio::join!(
-        join_all(met.iter().map(|(known, info)| node(ctx, known, info))),
-        services(ctx, &met, &mut collected),
+        join_all(met.iter().map(|(known, info)| collect_from_node(ctx, known, info))),
+        collect_service_data(ctx, &met, &mut collected),
     );
     for one in each {
         collected.files.extend(one.files);
@@ -127,14 +128,14 @@ async fn nodes(ctx: &Ctx) -> Result<Collected> {
     Ok(collected)
 }
 
-/// One node.
-async fn node(ctx: &Ctx, known: &NodeRef, info: &NodeInfo) -> Collected {
+/// Collects the information, Raft status, environment, log and events of one node.
+async fn collect_from_node(ctx: &Ctx, known: &NodeRef, info: &NodeInfo) -> Collected {
     let way = ctx.route_to(known);
     let (mut log, mut events) = (Source::of(known, ctx), Source::of(known, ctx));
     let wanted = |kind| LogFilter { level: LogLevel::Trace, kind };
     let (raft, around, log, events) = tokio::join!(
-        ask(ctx, &way, AdminRequest::RaftStatus),
-        ask(ctx, &way, AdminRequest::Surroundings { writes: false }),
+        send_admin_request(ctx, &way, AdminRequest::RaftStatus),
+        send_admin_request(ctx, &way, AdminRequest::Surroundings { writes: false }),
         log.lines(wanted(Kind::Lines), Duration::ZERO, ctx),
         events.lines(wanted(Kind::Events), Duration::ZERO, ctx),
     );
@@ -142,18 +143,18 @@ async fn node(ctx: &Ctx, known: &NodeRef, info: &NodeInfo) -> Collected {
     let folder = format!("nodes/{}{role}", file_name(&info.node));
     let mut one = Collected::default();
     one.document(&format!("{folder}/info.json"), NodeDetails::of(info).document().whole());
-    one.answer(&format!("{folder}/raft.json"), raft, of_reply);
-    one.answer(&format!("{folder}/around.json"), around, of_reply);
+    one.answer(&format!("{folder}/raft.json"), raft, admin_reply_to_json);
+    one.answer(&format!("{folder}/around.json"), around, admin_reply_to_json);
     one.lines(&format!("{folder}/log.jsonl"), log);
     one.lines(&format!("{folder}/events.jsonl"), events);
     one
 }
 
-async fn ask(ctx: &Ctx, way: &NodeRoute, request: AdminRequest) -> Answer<AdminReply> {
-    ctx.admin_within(way, request, EACH).await.map(|served| served.reply).map_err(Error::into_fault)
+async fn send_admin_request(ctx: &Ctx, way: &NodeRoute, request: AdminRequest) -> Answer<AdminReply> {
+    ctx.admin_within(way, request, REQUEST_TIMEOUT).await.map(|served| served.reply).map_err(Error::into_fault)
 }
 
-fn of_reply(reply: AdminReply) -> Value {
+fn admin_reply_to_json(reply: AdminReply) -> Value {
     match reply {
         AdminReply::Raft(status) => RaftDetails::of(*status).document().whole(),
         AdminReply::Surroundings(around) => serde_json::to_value(around).unwrap_or_default(),
@@ -161,21 +162,21 @@ fn of_reply(reply: AdminReply) -> Value {
     }
 }
 
-/// A NODE_ID as part of a file name.
+/// Converts a NODE_ID into a safe file name.
 fn file_name(node: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
     let name: String = node.chars().map(|c| if plain(c) { c } else { '_' }).collect();
     if name.starts_with('.') { format!("_{name}") } else { name }
 }
 
-/// Data of the queue service and the cache, if the cluster has them.
-async fn services(ctx: &Ctx, met: &[(NodeRef, NodeInfo)], to: &mut Collected) {
+/// Collects data about the queues and the cache, if the cluster has those roles.
+async fn collect_service_data(ctx: &Ctx, met: &[(NodeRef, NodeInfo)], to: &mut Collected) {
     let has = |role| met.iter().any(|(_, info)| info.role == role);
     if has(Role::Queue) {
-        let query = Query::Queues { prefix: String::new(), after: None, limit: QUEUES };
+        let query = Query::Queues { prefix: String::new(), after: None, limit: QUEUES_MAX };
         let (queues, ring) = tokio::join!(
-            queue(ctx, QueueRequest::Read(query)),
-            queue(ctx, QueueRequest::Ring { queue: None })
+            fetch_queue_document(ctx, QueueRequest::Read(query)),
+            fetch_queue_document(ctx, QueueRequest::Ring { queue: None })
         );
         to.answer("queues.json", queues, |document| document.whole());
         to.answer("ring.json", ring, |document| document.whole());
@@ -193,8 +194,8 @@ async fn services(ctx: &Ctx, met: &[(NodeRef, NodeInfo)], to: &mut Collected) {
     }
 }
 
-async fn queue(ctx: &Ctx, request: QueueRequest) -> Answer<Document> {
-    let answer = ctx.client().queue(request, ctx.options(EACH, None)).await?;
+async fn fetch_queue_document(ctx: &Ctx, request: QueueRequest) -> Answer<Document> {
+    let answer = ctx.client().queue(request, ctx.options(REQUEST_TIMEOUT, None)).await?;
     match answer.result? {
         QueueReply::Seen { seen: QueryResult::Queues { items, more }, .. } => {
             Ok(QueueList::of(&items, more, None).document())
@@ -205,7 +206,7 @@ async fn queue(ctx: &Ctx, request: QueueRequest) -> Answer<Document> {
 }
 
 async fn cache_view(ctx: &Ctx) -> Answer<Document> {
-    let answer = ctx.client().cache(CacheRequest::View, ctx.options(EACH, None)).await?;
+    let answer = ctx.client().cache(CacheRequest::View, ctx.options(REQUEST_TIMEOUT, None)).await?;
     match answer.result? {
         CacheReply::View(view) => Ok(CacheView::of(view).document()),
         _ => Err(unexpected(&answer.served_by).fault),
@@ -215,7 +216,7 @@ async fn cache_view(ctx: &Ctx) -> Answer<Document> {
 async fn cache_stats(ctx: &Ctx, known: &NodeRef) -> NodeReply<CacheStats> {
     let way = ctx.route_to(known);
     let asked = async {
-        let options = ctx.options(EACH, way.target.clone());
+        let options = ctx.options(REQUEST_TIMEOUT, way.target.clone());
         let answer = client(ctx, &way).cache(CacheRequest::Stats, options).await?;
         match answer.result? {
             CacheReply::Stats(stats) => Ok(*stats),
@@ -228,7 +229,7 @@ async fn cache_stats(ctx: &Ctx, known: &NodeRef) -> NodeReply<CacheStats> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_node_names_no_other_folder() {
+    fn node_ids_cannot_escape_the_bundle_directory() {
         let name = super::file_name;
         assert_eq!(name("node-lock_1.a"), "node-lock_1.a");
         assert_eq!((name("../x"), name("..")), ("_.._x".to_owned(), "_..".to_owned()));

@@ -3,7 +3,7 @@
 use dsync_core::logs::{MASKED, is_secret, mask};
 use serde_json::Value;
 
-/// The document with every secret masked, by the names of fields and within texts.
+/// Masks every secret in a document, both in fields with secret names and inside strings.
 pub(super) fn masked(value: Value) -> Value {
     match value {
         Value::String(text) => Value::String(mask(&text)),
@@ -13,7 +13,7 @@ pub(super) fn masked(value: Value) -> Value {
             let of_secret = fields.get("key").and_then(Value::as_str).is_some_and(is_secret);
             let fields = fields.into_iter().map(|(name, value)| {
                 let secret = is_secret(&name) || (of_secret && name == "value");
-                let value = if secret { hidden(value) } else { masked(value) };
+                let value = if secret { mask_secret_value(value) } else { masked(value) };
                 (name, value)
             });
             Value::Object(fields.collect())
@@ -22,8 +22,8 @@ pub(super) fn masked(value: Value) -> Value {
     }
 }
 
-/// Masks a value. Whether there is one stays visible.
-fn hidden(value: Value) -> Value {
+/// Masks a secret value. Null and empty values are kept, to show that the secret is not set.
+fn mask_secret_value(value: Value) -> Value {
     match value {
         Value::Null => Value::Null,
         Value::String(text) if text.is_empty() => Value::String(text),
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_go_and_names_stay() {
+    fn secrets_are_masked_and_other_fields_are_kept() {
         let document = json!({
             "node": "node-queue-1", "queue": "password-mails", "term": "3", "peers": [1, null],
             "settings": [

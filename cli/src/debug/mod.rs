@@ -15,8 +15,9 @@ use crate::exit::Exit;
 use crate::logs::args::{Bundle, DebugVerb};
 use crate::output::{human, progress};
 
-/// Additional time for the command. The whole collection takes no longer, even if nodes hang.
-const MORE: Duration = Duration::from_secs(5);
+/// Extra time added to the command's timeout for the collection, which ends by then even if nodes
+/// hang.
+const EXTRA_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs a subcommand.
 pub(super) async fn run(verb: DebugVerb, ctx: &Ctx) -> Result<Exit> {
@@ -28,10 +29,10 @@ pub(super) async fn run(verb: DebugVerb, ctx: &Ctx) -> Result<Exit> {
 /// Collects the data, then writes the file.
 async fn bundle(args: Bundle, ctx: &Ctx) -> Result<Exit> {
     let now_ms = human::millis(human::since_1970());
-    let name = format!("dsync-debug-{}", stamp(&human::utc(now_ms)));
+    let name = format!("dsync-debug-{}", compact_timestamp(&human::utc(now_ms)));
     let file = args.file.unwrap_or_else(|| PathBuf::from(format!("{name}.tar.gz")));
     archive::check_is_free(&file)?;
-    ctx.extend(MORE);
+    ctx.extend(EXTRA_TIMEOUT);
     let spinner = progress::spinner(&ctx.out, "asking all nodes".to_owned());
     // Boxed, because it contains the answers of all nodes.
     let collected = Box::pin(collect::all(ctx)).await;
@@ -46,7 +47,7 @@ async fn bundle(args: Bundle, ctx: &Ctx) -> Result<Exit> {
 }
 
 /// Turns `2026-01-31T17:05:09.250Z` into `20260131T170509Z`, for a file name.
-fn stamp(utc: &str) -> String {
+fn compact_timestamp(utc: &str) -> String {
     let seconds = utc.split('.').next().unwrap_or_default();
     let digits = seconds.chars().filter(|c| !matches!(c, '-' | ':'));
     digits.chain(['Z']).collect()
@@ -55,7 +56,7 @@ fn stamp(utc: &str) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_stamp_is_a_name() {
-        assert_eq!(super::stamp("2026-01-31T17:05:09.250Z"), "20260131T170509Z");
+    fn timestamp_is_formatted_for_use_in_file_names() {
+        assert_eq!(super::compact_timestamp("2026-01-31T17:05:09.250Z"), "20260131T170509Z");
     }
 }

@@ -19,7 +19,7 @@ cache.json                  the nodes that form the cache
 cache-stats.json            the statistics of every cache node
 ";
 
-/// The text; `at` is when the collection started.
+/// Returns the README of a bundle. `at` is the time at which the collection started.
 pub(super) fn text(collected: &Collected, at: &str) -> String {
     let mut text = format!(
         "`dsctl debug bundle` collected these files from a dsync cluster at {at}, for \

@@ -6,8 +6,8 @@ use serde_json::json;
 
 use crate::output::{Cell, Table, View, human};
 
-/// The result of `debug bundle`: the file, its size, the nodes in it, and what is missing, with the
-/// reason.
+/// Builds the output of `debug bundle`: the file, its size, the nodes it covers, and each missing
+/// item with the reason.
 pub(crate) fn bundle(
     file: &Path,
     bytes: u64,
@@ -35,7 +35,7 @@ mod tests {
     use crate::output_snapshots::record;
 
     #[test]
-    fn a_bundle_in_every_format() {
+    fn bundle_output_matches_snapshot() {
         let nodes = ["node-lock-1".to_owned()];
         let missing = [("node-lock-2".to_owned(), "connection refused".to_owned())];
         record("debug-bundle", &bundle(Path::new("a.tar.gz"), 20_480, &nodes, &missing));

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use dsync_core::doctor::{Build, Compose, Port, Service, expanded};
 use serde_norway::{Mapping, Value};
 
-/// Maximum depth of anchors that are merged into each other.
+/// The maximum nesting depth of YAML merge keys (`<<`) that is resolved.
 const MERGES: usize = 4;
 
 /// Returns the value of a variable, if it has one.
 pub(super) type NodeRef<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// Parses the text with these variables.
+/// Parses a compose file, and substitutes variables with their values from `known`.
 ///
 /// # Errors
-/// Why it is not a valid compose file, with the line.
+/// Returns the reason why the text is not a valid compose file, with the line for a syntax error.
 pub(super) fn parse(text: &str, known: NodeRef<'_>) -> Result<Compose, String> {
     let mut whole: Value = serde_norway::from_str(text).map_err(|error| error.to_string())?;
     // A merged mapping may contain another merge.
@@ -27,13 +27,13 @@ pub(super) fn parse(text: &str, known: NodeRef<'_>) -> Result<Compose, String> {
     };
     let names = |key: &str| {
         let below = top.get(key).and_then(Value::as_mapping);
-        below.into_iter().flat_map(Mapping::keys).filter_map(word).collect()
+        below.into_iter().flat_map(Mapping::keys).filter_map(scalar_to_string).collect()
     };
     let services = match top.get("services") {
         None | Some(Value::Null) => Vec::new(),
         Some(Value::Mapping(all)) => all
             .iter()
-            .filter_map(|(name, body)| Some(service(word(name)?, body)))
+            .filter_map(|(name, body)| Some(service(scalar_to_string(name)?, body)))
             .collect::<Result<_, _>>()?,
         Some(_) => return Err("services: is not a mapping".to_owned()),
     };
@@ -51,8 +51,8 @@ fn expand(value: &mut Value, known: NodeRef<'_>) {
     }
 }
 
-/// A scalar as a text.
-fn word(value: &Value) -> Option<String> {
+/// Converts a YAML scalar to a string.
+fn scalar_to_string(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
         Value::Number(number) => Some(number.to_string()),
@@ -61,12 +61,12 @@ fn word(value: &Value) -> Option<String> {
     }
 }
 
-/// A list of texts, or the keys of a mapping.
-fn words(value: Option<&Value>) -> Vec<String> {
+/// Returns the items of a list, the keys of a mapping, or a single scalar, as strings.
+fn string_list(value: Option<&Value>) -> Vec<String> {
     match value {
-        Some(Value::Sequence(all)) => all.iter().filter_map(word).collect(),
-        Some(Value::Mapping(all)) => all.keys().filter_map(word).collect(),
-        Some(other) => word(other).into_iter().collect(),
+        Some(Value::Sequence(all)) => all.iter().filter_map(scalar_to_string).collect(),
+        Some(Value::Mapping(all)) => all.keys().filter_map(scalar_to_string).collect(),
+        Some(other) => scalar_to_string(other).into_iter().collect(),
         None => Vec::new(),
     }
 }
@@ -79,23 +79,23 @@ fn service(name: String, body: &Value) -> Result<Service, String> {
     let replicas = body.get("scale").or(deploy).and_then(Value::as_u64).unwrap_or(0);
     Ok(Service {
         build: build(body.get("build")),
-        image: body.get("image").and_then(word),
+        image: body.get("image").and_then(scalar_to_string),
         environment: environment(body.get("environment")),
         env_files: env_files(body.get("env_file")),
-        optional_files: optional(body.get("env_file")),
+        optional_files: optional_env_files(body.get("env_file")),
         file_problems: Vec::new(),
-        command: body.get("command").map(|command| words(Some(command)).join(" ")),
+        command: body.get("command").map(|command| string_list(Some(command)).join(" ")),
         extends: body.contains_key("extends"),
-        networks: words(body.get("networks")),
-        network_mode: body.get("network_mode").and_then(word),
+        networks: string_list(body.get("networks")),
+        network_mode: body.get("network_mode").and_then(scalar_to_string),
         aliases: aliases(body.get("networks")),
         volumes: volumes(body.get("volumes")),
         ports: ports(body.get("ports")),
         depends_on: depends_on(body.get("depends_on")),
         health: health(body.get("healthcheck")),
-        container_name: body.get("container_name").and_then(word),
+        container_name: body.get("container_name").and_then(scalar_to_string),
         replicas,
-        profiles: words(body.get("profiles")),
+        profiles: string_list(body.get("profiles")),
         name,
     })
 }
@@ -104,10 +104,10 @@ fn build(value: Option<&Value>) -> Option<Build> {
     let dockerfile = || "Dockerfile".to_owned();
     match value? {
         Value::Mapping(fields) => Some(Build {
-            context: fields.get("context").and_then(word).unwrap_or_else(|| ".".to_owned()),
-            dockerfile: fields.get("dockerfile").and_then(word).unwrap_or_else(dockerfile),
+            context: fields.get("context").and_then(scalar_to_string).unwrap_or_else(|| ".".to_owned()),
+            dockerfile: fields.get("dockerfile").and_then(scalar_to_string).unwrap_or_else(dockerfile),
         }),
-        other => word(other).map(|context| Build { context, dockerfile: dockerfile() }),
+        other => scalar_to_string(other).map(|context| Build { context, dockerfile: dockerfile() }),
     }
 }
 
@@ -116,60 +116,62 @@ fn environment(value: Option<&Value>) -> BTreeMap<String, String> {
         Some(Value::Mapping(all)) => all
             .iter()
             .filter_map(|(key, value)| {
-                let key = word(key)?;
-                let value = word(value).unwrap_or_else(|| of_the_shell(&key));
+                let key = scalar_to_string(key)?;
+                let value = scalar_to_string(value).unwrap_or_else(|| shell_variable_reference(&key));
                 Some((key, value))
             })
             .collect(),
         Some(Value::Sequence(all)) => all
             .iter()
-            .filter_map(word)
+            .filter_map(scalar_to_string)
             .map(|line| match line.split_once('=') {
                 Some((key, value)) => (key.to_owned(), value.to_owned()),
-                None => (line.clone(), of_the_shell(&line)),
+                None => (line.clone(), shell_variable_reference(&line)),
             })
             .collect(),
         _ => BTreeMap::new(),
     }
 }
 
-/// A variable without a value gets the one in the shell that runs compose.
-fn of_the_shell(key: &str) -> String {
+/// Returns a reference to the shell variable `key`, because Compose takes a variable without a
+/// value from the shell that runs it.
+fn shell_variable_reference(key: &str) -> String {
     format!("${key}")
 }
 
-/// Aliases of a service on its networks.
+/// Returns the aliases of a service on all its networks.
 fn aliases(networks: Option<&Value>) -> Vec<String> {
     let Some(Value::Mapping(all)) = networks else { return Vec::new() };
-    all.values().flat_map(|network| words(network.get("aliases"))).collect()
+    all.values().flat_map(|network| string_list(network.get("aliases"))).collect()
 }
 
-/// Files with variables that may be missing.
-fn optional(value: Option<&Value>) -> Vec<String> {
+/// Returns the `env_file` paths that are marked `required: false`.
+fn optional_env_files(value: Option<&Value>) -> Vec<String> {
     let Some(Value::Sequence(all)) = value else { return Vec::new() };
     let is_optional = |one: &&Value| one.get("required").and_then(Value::as_bool) == Some(false);
-    all.iter().filter(is_optional).filter_map(|one| one.get("path").and_then(word)).collect()
+    all.iter().filter(is_optional).filter_map(|one| one.get("path").and_then(scalar_to_string)).collect()
 }
 
-/// The files with variables: one or several, each as a path or as a mapping.
+/// Returns the `env_file` paths. The value may be a single path, or a list of paths and mappings.
 fn env_files(value: Option<&Value>) -> Vec<String> {
     match value {
         Some(Value::Sequence(all)) => {
-            all.iter().filter_map(|one| word(one.get("path").unwrap_or(one))).collect()
+            all.iter().filter_map(|one| scalar_to_string(one.get("path").unwrap_or(one))).collect()
         }
-        other => words(other),
+        other => string_list(other),
     }
 }
 
-/// Named volumes. Folders of the host need no definition.
+/// Returns the named volumes of a service. Bind mounts are skipped, because they need no
+/// definition.
 fn volumes(value: Option<&Value>) -> Vec<String> {
     let Some(Value::Sequence(all)) = value else { return Vec::new() };
     let named = all.iter().filter_map(|one| match one {
         Value::Mapping(fields) => {
-            let kind = fields.get("type").and_then(word);
-            fields.get("source").and_then(word).filter(|_| kind.is_none_or(|kind| kind == "volume"))
+            let kind = fields.get("type").and_then(scalar_to_string);
+            fields.get("source").and_then(scalar_to_string).filter(|_| kind.is_none_or(|kind| kind == "volume"))
         }
-        other => word(other)?.split_once(':').map(|(source, _)| source.to_owned()),
+        other => scalar_to_string(other)?.split_once(':').map(|(source, _)| source.to_owned()),
     });
     named.filter(|source| !source.starts_with(['.', '/', '~', '$'])).collect()
 }
@@ -178,18 +180,18 @@ fn ports(value: Option<&Value>) -> Vec<Port> {
     let Some(Value::Sequence(all)) = value else { return Vec::new() };
     let one = |value: &Value| match value {
         Value::Mapping(fields) => Some(Port {
-            published: fields.get("published").and_then(word).map(|published| {
-                match fields.get("host_ip").and_then(word) {
+            published: fields.get("published").and_then(scalar_to_string).map(|published| {
+                match fields.get("host_ip").and_then(scalar_to_string) {
                     Some(ip) if ip.contains(':') => format!("[{ip}]:{published}"),
                     Some(ip) => format!("{ip}:{published}"),
                     None => published,
                 }
             }),
-            target: fields.get("target").and_then(word)?,
-            protocol: fields.get("protocol").and_then(word).unwrap_or_else(|| "tcp".to_owned()),
+            target: fields.get("target").and_then(scalar_to_string)?,
+            protocol: fields.get("protocol").and_then(scalar_to_string).unwrap_or_else(|| "tcp".to_owned()),
         }),
         other => {
-            let text = word(other)?;
+            let text = scalar_to_string(other)?;
             let (ports, protocol) = text.split_once('/').unwrap_or((&text, "tcp"));
             let (published, target) = match ports.rsplit_once(':') {
                 Some((published, target)) => (Some(published.to_owned()), target),
@@ -206,10 +208,10 @@ fn depends_on(value: Option<&Value>) -> Vec<(String, String)> {
         Some(Value::Mapping(all)) => all
             .iter()
             .filter_map(|(name, body)| {
-                Some((word(name)?, body.get("condition").and_then(word).unwrap_or_default()))
+                Some((scalar_to_string(name)?, body.get("condition").and_then(scalar_to_string).unwrap_or_default()))
             })
             .collect(),
-        other => words(other).into_iter().map(|name| (name, String::new())).collect(),
+        other => string_list(other).into_iter().map(|name| (name, String::new())).collect(),
     }
 }
 
@@ -218,7 +220,7 @@ fn health(value: Option<&Value>) -> Option<String> {
     if body.get("disable").and_then(Value::as_bool) == Some(true) {
         return None;
     }
-    Some(words(body.get("test")).join(" "))
+    Some(string_list(body.get("test")).join(" "))
 }
 
 #[cfg(test)]
@@ -226,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_form_is_read() {
+    fn short_and_long_compose_syntax_are_both_parsed() {
         let text = "x-a: &a\n  networks: [n]\nservices:\n  one:\n    <<: *a\n    build: .\n    env_file: a.env\n    environment: [A=1, B]\n    \
                     ports: ['8001:8001', '127.0.0.1:${P:-5}:6/udp', 7]\n    volumes: ['v:/x', './y:/y']\n    depends_on: [two]\n  \
                     two:\n    env_file: [b.env, {path: c.env, required: false}]\n    networks:\n      n: {aliases: [z]}\n    build: {context: .., dockerfile: d/F}\n    environment: {A: 1, B: yes}\n    \
@@ -266,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_compose_file_is_told_with_its_line() {
+    fn invalid_compose_files_are_rejected_with_a_reason() {
         let of = |text: &str| parse(text, &|_| None);
         let why = of("services:\n  a: [\n").unwrap_err();
         assert!(why.contains("line"), "{why}");

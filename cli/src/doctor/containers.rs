@@ -11,25 +11,26 @@ use tokio::time::Instant;
 
 use super::docker::{DockerOutput, log_of, read_compose, run_docker};
 
-/// A label of the containers of services. How a command of `run` has ended says nothing of them.
-const SERVICE: &str = "label=com.docker.compose.oneoff=False";
+/// A Docker filter for service containers. It excludes one-off `compose run` containers, whose exit
+/// status says nothing about the service.
+const SERVICE_FILTER: &str = "label=com.docker.compose.oneoff=False";
 /// The variables of a container that the checks use. The others may be secrets.
-const KEPT: [Key; 4] = [Key::NodeId, Key::NodeHost, Key::NodePort, Key::NodeAdvertise];
+const KEPT_VARIABLES: [Key; 4] = [Key::NodeId, Key::NodeHost, Key::NodePort, Key::NodeAdvertise];
 
 /// A container, and the files that it was created from.
 #[derive(Debug)]
 pub(super) struct ContainerInfo {
-    /// Its compose files, separated by commas.
+    /// The container's compose files, separated by commas.
     pub(super) files: String,
-    /// The folder of the first one.
+    /// The directory of the first compose file.
     folder: String,
-    /// It has the image of a node.
+    /// Whether the container runs the dsync node image.
     is_node: bool,
     pub(super) seen: ContainerObservation,
 }
 
-/// The containers of the projects that have a node at one of these addresses, if Docker answers in time.
-/// Containers of other programs may use the same ports.
+/// Returns the containers of the Compose projects that have a node at one of these addresses, or
+/// nothing if Docker is too slow. Containers of other programs may use the same ports.
 pub(super) async fn examine(reach: &[DialResult], until: Instant) -> Vec<ContainerInfo> {
     let examined = async {
         let mut all = all().await;
@@ -39,7 +40,8 @@ pub(super) async fn examine(reach: &[DialResult], until: Instant) -> Vec<Contain
             one.is_node && (reach.iter().any(is_at) || one.seen.is_failed_init())
         };
         let meant: Vec<&ContainerInfo> = all.iter().filter(is_meant).collect();
-        // A project that was left stopped may have the ports of the one that runs, or of local nodes.
+        // Ignore a stopped project if another project or local nodes are running, because it may
+        // list the same ports.
         let runs = meant.iter().any(|one| one.seen.state == "running");
         let has_local_nodes = !runs && reach.iter().any(|dialed| dialed.dial.node.is_some());
         let is_live =
@@ -53,13 +55,13 @@ pub(super) async fn examine(reach: &[DialResult], until: Instant) -> Vec<Contain
     tokio::time::timeout_at(until, examined).await.unwrap_or_default()
 }
 
-/// Reads the end of the log of those that have ended at least once.
+/// Adds the end of the log to each container that has failed or restarted.
 pub(super) async fn add_logs(all: impl Iterator<Item = &mut ContainerObservation>) {
     let ended = all.filter(|one| one.exit_code != 0 || one.restarts > 0);
     join_all(ended.map(async |one| one.log = log_of(&one.name).await)).await;
 }
 
-/// The checks of the containers of a project.
+/// Runs the checks on the containers of a project.
 pub(super) fn checks(all: &[ContainerInfo]) -> Vec<Check> {
     // Version 1 of Compose stores the path as it was typed.
     let file = all.first().and_then(|one| {
@@ -70,69 +72,69 @@ pub(super) fn checks(all: &[ContainerInfo]) -> Vec<Check> {
     check_containers(compose.as_ref(), &seen)
 }
 
-/// The containers of all services.
+/// Returns the containers of all Compose services on this machine.
 pub(super) async fn all() -> Vec<ContainerInfo> {
-    let list = ["ps", "-aq", "--no-trunc", "--filter", SERVICE];
-    let DockerOutput::Well(ids) = run_docker(&list).await else { return Vec::new() };
+    let list = ["ps", "-aq", "--no-trunc", "--filter", SERVICE_FILTER];
+    let DockerOutput::Success(ids) = run_docker(&list).await else { return Vec::new() };
     if ids.is_empty() {
         return Vec::new();
     }
     let mut inspect = vec!["inspect", "--type", "container"];
     inspect.extend(ids.lines());
     match run_docker(&inspect).await {
-        DockerOutput::Well(text) => {
-            serde_json::from_str::<Vec<Value>>(&text).unwrap_or_default().iter().map(read).collect()
+        DockerOutput::Success(text) => {
+            serde_json::from_str::<Vec<Value>>(&text).unwrap_or_default().iter().map(parse_container).collect()
         }
-        DockerOutput::Badly(_) | DockerOutput::TimedOut(_) | DockerOutput::Missing => Vec::new(),
+        DockerOutput::Failed(_) | DockerOutput::TimedOut(_) | DockerOutput::Missing => Vec::new(),
     }
 }
 
-fn text(value: &Value, pointer: &str) -> String {
+fn string_at(value: &Value, pointer: &str) -> String {
     value.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned()
 }
 
-fn items<'a>(value: &'a Value, pointer: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+fn array_items_at<'a>(value: &'a Value, pointer: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
     value.pointer(pointer).and_then(Value::as_array).into_iter().flatten()
 }
 
-fn entries<'a>(
+fn object_entries_at<'a>(
     value: &'a Value,
     pointer: &str,
 ) -> impl Iterator<Item = (&'a String, &'a Value)> + use<'a> {
     value.pointer(pointer).and_then(Value::as_object).into_iter().flatten()
 }
 
-/// Reads what `docker inspect` prints of a container.
-fn read(all: &Value) -> ContainerInfo {
-    let label = |name: &str| text(all, &format!("/Config/Labels/com.docker.compose.{name}"));
+/// Parses the output of `docker inspect` for one container.
+fn parse_container(all: &Value) -> ContainerInfo {
+    let label = |name: &str| string_at(all, &format!("/Config/Labels/com.docker.compose.{name}"));
     let number = |pointer: &str| all.pointer(pointer).and_then(Value::as_u64).unwrap_or_default();
-    let networks = || entries(all, "/NetworkSettings/Networks");
-    let aliases = networks().flat_map(|(_, network)| items(network, "/Aliases"));
-    let bindings = entries(all, "/HostConfig/PortBindings").flat_map(|(_, port)| items(port, ""));
-    let variables = items(all, "/Config/Env").filter_map(|one| one.as_str()?.split_once('='));
-    let variables = variables.filter(|(name, _)| KEPT.iter().any(|key| key.name() == *name));
+    let networks = || object_entries_at(all, "/NetworkSettings/Networks");
+    let aliases = networks().flat_map(|(_, network)| array_items_at(network, "/Aliases"));
+    let bindings = object_entries_at(all, "/HostConfig/PortBindings").flat_map(|(_, port)| array_items_at(port, ""));
+    let variables = array_items_at(all, "/Config/Env").filter_map(|one| one.as_str()?.split_once('='));
+    let variables = variables.filter(|(name, _)| KEPT_VARIABLES.iter().any(|key| key.name() == *name));
     let mount = |one: &Value| {
-        let source = if text(one, "/Type") == "volume" { "/Name" } else { "/Source" };
-        (text(one, "/Destination"), text(one, source))
+        let source = if string_at(one, "/Type") == "volume" { "/Name" } else { "/Source" };
+        (string_at(one, "/Destination"), string_at(one, source))
     };
     let seen = ContainerObservation {
         project: label("project"),
         service: label("service"),
-        name: text(all, "/Name").trim_start_matches('/').to_owned(),
-        state: text(all, "/State/Status"),
+        name: string_at(all, "/Name").trim_start_matches('/').to_owned(),
+        state: string_at(all, "/State/Status"),
         exit_code: all.pointer("/State/ExitCode").and_then(Value::as_i64).unwrap_or_default(),
         out_of_memory: all.pointer("/State/OOMKilled") == Some(&Value::Bool(true)),
         restarts: number("/RestartCount"),
         networks: networks().map(|(name, _)| name.clone()).collect(),
-        published: bindings.map(|binding| text(binding, "/HostPort")).collect(),
-        aliases: Some(aliases.map(|alias| text(alias, "")).collect()),
+        published: bindings.map(|binding| string_at(binding, "/HostPort")).collect(),
+        aliases: Some(aliases.map(|alias| string_at(alias, "")).collect()),
         log: String::new(),
         variables: variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
-        mounts: items(all, "/Mounts").map(mount).collect(),
-        user: text(all, "/Config/User"),
+        mounts: array_items_at(all, "/Mounts").map(mount).collect(),
+        user: string_at(all, "/Config/User"),
         memory_limit: number("/HostConfig/Memory"),
     };
-    let is_node = text(all, "/Config/Labels/dsync.stage") == "node";
+    let is_node = string_at(all, "/Config/Labels/dsync.stage") == "node";
     ContainerInfo {
         files: label("project.config_files"),
         folder: label("project.working_dir"),
@@ -148,8 +150,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_docker_tells_is_read_without_secrets() {
-        let made = read(&json!({
+    fn docker_inspect_output_is_parsed_without_secret_variables() {
+        let made = parse_container(&json!({
             "Name": "/p_a_1",
             "RestartCount": 2,
             "State": {"Status": "exited", "ExitCode": 137, "OOMKilled": true},

@@ -16,20 +16,20 @@ use crate::settings::{node_file, process_vars};
 
 use super::{compose, containers, host};
 
-/// Timeout of one command.
-const EACH: Duration = Duration::from_secs(3);
+/// Timeout for one Docker command.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Runs all checks.
+/// Collects the observations for `dsctl doctor docker`.
 pub(super) async fn examine(file: &str) -> DockerObservation {
     let compose = read_compose(file);
     let dockerfiles =
         compose.as_ref().map(|compose| dockerfiles(file, compose)).unwrap_or_default();
     let client = match run_docker(&["--version"]).await {
-        DockerOutput::Well(text) => {
+        DockerOutput::Success(text) => {
             Tool::There(text.trim_start_matches("Docker version ").to_owned())
         }
         DockerOutput::Missing => Tool::Missing,
-        DockerOutput::Badly(why) | DockerOutput::TimedOut(why) => Tool::Down(why),
+        DockerOutput::Failed(why) | DockerOutput::TimedOut(why) => Tool::Down(why),
     };
     let mut observed = DockerObservation {
         client,
@@ -47,12 +47,12 @@ pub(super) async fn examine(file: &str) -> DockerObservation {
         volumes: Vec::new(),
     };
     if matches!(observed.client, Tool::There(_)) {
-        ask(&mut observed, file).await;
+        query_docker(&mut observed, file).await;
     }
     observed
 }
 
-/// A compose file, with its variables.
+/// Reads and parses a compose file, resolving variables from the environment and from `.env`.
 pub(super) fn read_compose(file: &str) -> Result<Compose, String> {
     read(file).and_then(|text| {
         let beside = node_file::read(&folder(file).join(".env").to_string_lossy()).file.lines;
@@ -64,13 +64,13 @@ pub(super) fn read_compose(file: &str) -> Result<Compose, String> {
     })
 }
 
-/// The text of a compose file, in any encoding.
+/// Reads a compose file and decodes it as text.
 fn read(file: &str) -> Result<String, String> {
     let bytes = fs::read(file).map_err(|error| format!("{file}: {error}"))?;
     text::decode(&bytes).map_err(|why| format!("{file} {why}"))
 }
 
-/// The directory of a compose file, which its relative paths start from.
+/// Returns the directory of a compose file, which its relative paths start from.
 fn folder(file: &str) -> PathBuf {
     Path::new(file).parent().map_or_else(|| PathBuf::from("."), Path::to_owned)
 }
@@ -95,8 +95,8 @@ fn with_env_files(file: &str, mut compose: Compose) -> Compose {
 
 /// The output of a docker command.
 pub(super) enum DockerOutput {
-    Well(String),
-    Badly(String),
+    Success(String),
+    Failed(String),
     /// The command timed out.
     TimedOut(String),
     Missing,
@@ -107,11 +107,11 @@ pub(super) async fn run_docker(arguments: &[&str]) -> DockerOutput {
     run("docker", arguments).await
 }
 
-/// The last lines of a container's log; empty if they cannot be read.
+/// Returns the last lines of a container's log; empty if they cannot be read.
 pub(super) async fn log_of(container: &str) -> String {
     let mut command = Command::new("docker");
     command.args(["logs", "--tail", "30", container]).stdin(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(EACH, command.output()).await.ok().and_then(Result::ok);
+    let output = tokio::time::timeout(COMMAND_TIMEOUT, command.output()).await.ok().and_then(Result::ok);
     let output = output.filter(|output| output.status.success());
     // A node writes to stderr, Redis to stdout.
     let both = output.map(|output| [output.stdout, output.stderr].concat()).unwrap_or_default();
@@ -121,17 +121,17 @@ pub(super) async fn log_of(container: &str) -> String {
 async fn run(program: &str, arguments: &[&str]) -> DockerOutput {
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
-    match tokio::time::timeout(EACH, command.output()).await {
-        Err(_) => DockerOutput::TimedOut(format!("no answer within {} s", EACH.as_secs())),
+    match tokio::time::timeout(COMMAND_TIMEOUT, command.output()).await {
+        Err(_) => DockerOutput::TimedOut(format!("no answer within {} s", COMMAND_TIMEOUT.as_secs())),
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::NotFound => DockerOutput::Missing,
-        Ok(Err(error)) => DockerOutput::Badly(error.to_string()),
+        Ok(Err(error)) => DockerOutput::Failed(error.to_string()),
         Ok(Ok(output)) => {
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
             if output.status.success() {
-                DockerOutput::Well(text(&output.stdout))
+                DockerOutput::Success(text(&output.stdout))
             } else {
                 let why = text(&output.stderr);
-                DockerOutput::Badly(
+                DockerOutput::Failed(
                     why.lines()
                         .next()
                         .unwrap_or("the docker command failed without an error message")
@@ -142,7 +142,7 @@ async fn run(program: &str, arguments: &[&str]) -> DockerOutput {
     }
 }
 
-async fn ask(observed: &mut DockerObservation, file: &str) {
+async fn query_docker(observed: &mut DockerObservation, file: &str) {
     const INFO: &str = "{{.ServerVersion}}\t{{.NCPU}}\t{{.MemTotal}}\t{{.DockerRootDir}}";
     // If the engine is down, `info` prints zeros and succeeds with some clients, and reports only a
     // wrong format with others. A list of containers always comes from the engine.
@@ -153,40 +153,40 @@ async fn ask(observed: &mut DockerObservation, file: &str) {
         run("docker-compose", &["version", "--short"]),
         run_docker(&["buildx", "version"]),
     );
-    if let DockerOutput::Well(version) = buildx {
+    if let DockerOutput::Success(version) = buildx {
         observed.buildx = Tool::There(version);
     }
     (observed.compose_command, observed.compose_tool) = match (second, first) {
-        (DockerOutput::Well(version), _) => ("docker compose", Tool::There(version)),
-        (_, DockerOutput::Well(version)) => ("docker-compose", Tool::There(version)),
+        (DockerOutput::Success(version), _) => ("docker compose", Tool::There(version)),
+        (_, DockerOutput::Success(version)) => ("docker-compose", Tool::There(version)),
         _ => ("docker compose", Tool::Missing),
     };
-    if let Some(why) = refused(observed, file).await {
+    if let Some(why) = compose_config_error(observed, file).await {
         observed.compose = Err(why);
     }
     match list {
-        DockerOutput::Well(_) => {
-            let text = if let DockerOutput::Well(text) = info { text } else { String::new() };
+        DockerOutput::Success(_) => {
+            let text = if let DockerOutput::Success(text) = info { text } else { String::new() };
             let fields: Vec<&str> = text.split('\t').collect();
             let field = |at: usize| fields.get(at).copied().unwrap_or_default();
             observed.engine = Tool::There(field(0).to_owned());
             observed.machine = field(1).parse().ok().zip(field(2).parse().ok());
             // The engine may run on another machine. Then its disk is not visible here.
-            (observed.disk_free, observed.inodes_free) = host::room(Path::new(field(3)));
+            (observed.disk_free, observed.inodes_free) = host::free_disk_space(Path::new(field(3)));
         }
-        DockerOutput::Badly(why) if why.contains("permission denied") => {
+        DockerOutput::Failed(why) if why.contains("permission denied") => {
             observed.engine = Tool::Denied(why);
         }
-        DockerOutput::Badly(why) | DockerOutput::TimedOut(why) => observed.engine = Tool::Down(why),
+        DockerOutput::Failed(why) | DockerOutput::TimedOut(why) => observed.engine = Tool::Down(why),
         DockerOutput::Missing => return,
     }
     if matches!(observed.engine, Tool::There(_)) {
-        made_from(observed, file).await;
+        add_containers_and_volumes(observed, file).await;
     }
 }
 
-/// Why compose itself refuses the file, if compose is installed.
-async fn refused(observed: &DockerObservation, file: &str) -> Option<String> {
+/// Returns the error with which Compose rejects the file, if Compose is installed.
+async fn compose_config_error(observed: &DockerObservation, file: &str) -> Option<String> {
     let Tool::There(_) = observed.compose_tool else { return None };
     let question = ["-f", file, "config", "-q"];
     let answer = if observed.compose_command == "docker-compose" {
@@ -195,13 +195,13 @@ async fn refused(observed: &DockerObservation, file: &str) -> Option<String> {
         run_docker(&[&["compose"], &question[..]].concat()).await
     };
     match answer {
-        DockerOutput::Badly(why) => Some(format!("{}: {why}", observed.compose_command)),
-        DockerOutput::Well(_) | DockerOutput::TimedOut(_) | DockerOutput::Missing => None,
+        DockerOutput::Failed(why) => Some(format!("{}: {why}", observed.compose_command)),
+        DockerOutput::Success(_) | DockerOutput::TimedOut(_) | DockerOutput::Missing => None,
     }
 }
 
-/// Containers and volumes of the projects that were created from this file.
-async fn made_from(observed: &mut DockerObservation, file: &str) {
+/// Adds the containers and volumes of the projects that were created from this compose file.
+async fn add_containers_and_volumes(observed: &mut DockerObservation, file: &str) {
     let whole = fs::canonicalize(file).unwrap_or_else(|_| PathBuf::from(file));
     // Version 1 of compose stores the paths as they were typed.
     let is_ours = |one: &str| {
@@ -221,13 +221,13 @@ async fn made_from(observed: &mut DockerObservation, file: &str) {
     for project in projects {
         let filter = format!("label=com.docker.compose.project={project}");
         let list = ["volume", "ls", "--filter", &filter, "--format", "{{.Name}}"];
-        if let DockerOutput::Well(names) = run_docker(&list).await {
+        if let DockerOutput::Success(names) = run_docker(&list).await {
             observed.volumes.extend(names.lines().map(str::to_owned));
         }
     }
 }
 
-/// The Dockerfiles of all services with a build section.
+/// Inspects the Dockerfile of each service that has a build section.
 fn dockerfiles(file: &str, compose: &Compose) -> BTreeMap<String, DockerfileObservation> {
     let folder = folder(file);
     let built =
@@ -242,7 +242,7 @@ fn dockerfiles(file: &str, compose: &Compose) -> BTreeMap<String, DockerfileObse
             let ignore = fs::read_to_string(context.join(".dockerignore")).unwrap_or_default();
             let copied = text.as_deref().map(copies).unwrap_or_default();
             let sources = copied.into_iter().map(|copy| {
-                let there = is_there(&context, &copy.source);
+                let there = copy_source_exists(&context, &copy.source);
                 let ignored = is_ignored(&ignore, &copy.source);
                 (copy.source, (there, ignored))
             });
@@ -260,9 +260,9 @@ fn dockerfiles(file: &str, compose: &Compose) -> BTreeMap<String, DockerfileObse
         .collect()
 }
 
-/// Whether a source exists. One with wildcards counts as existing, because the engine evaluates
-/// them.
-fn is_there(context: &Path, source: &str) -> bool {
+/// Returns whether the source of a `COPY` exists. Sources with wildcards or variables are assumed
+/// to exist, because only the engine evaluates them.
+fn copy_source_exists(context: &Path, source: &str) -> bool {
     source.contains(['*', '?', '[', '$']) || context.join(source.trim_start_matches('/')).exists()
 }
 

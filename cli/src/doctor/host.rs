@@ -15,7 +15,7 @@ use crate::settings::env_file::Expected;
 
 use super::observe;
 
-/// Runs the checks.
+/// Collects the observations for `dsctl doctor host`.
 pub(super) async fn examine(expected: &[Expected], access: Option<&Access>) -> HostObservation {
     let read = |file: &str| std::fs::read_to_string(file).unwrap_or_default();
     let own = addresses(&read("/proc/net/fib_trie"), &read("/proc/net/if_inet6"));
@@ -24,13 +24,13 @@ pub(super) async fn examine(expected: &[Expected], access: Option<&Access>) -> H
         resolved.any(|at| at.ip().is_loopback() || own.contains(&at.ip()))
     };
     let ports =
-        join_all(places(expected, is_here).into_iter().map(|(address, nodes)| async move {
+        join_all(local_listen_addresses(expected, is_here).into_iter().map(|(address, nodes)| async move {
             let dial = dial(address, access).await;
-            let (node, occupied) = occupied(dial, &nodes);
+            let (node, occupied) = classify_port(dial, &nodes);
             (address.to_owned(), node, occupied)
         }))
         .await;
-    let (disk_free, inodes_free) = room(Path::new("."));
+    let (disk_free, inodes_free) = free_disk_space(Path::new("."));
     HostObservation {
         ports,
         open_files: Some(getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX)),
@@ -40,14 +40,15 @@ pub(super) async fn examine(expected: &[Expected], access: Option<&Access>) -> H
     }
 }
 
-/// Free bytes and files. A file system without a limit for files reports 0 of 0.
-pub(super) fn room(folder: &Path) -> (Option<u64>, Option<u64>) {
+/// Returns the free bytes and inodes of the file system that contains `folder`. The inodes are
+/// `None` if the file system does not limit them.
+pub(super) fn free_disk_space(folder: &Path) -> (Option<u64>, Option<u64>) {
     let Ok(stat) = rustix::fs::statvfs(folder) else { return (None, None) };
     let files = (stat.f_files > 0).then_some(stat.f_favail);
     (Some(stat.f_bavail.saturating_mul(stat.f_frsize)), files)
 }
 
-/// The addresses of this machine, from the kernel's routes and its IPv6 interfaces.
+/// Returns the addresses of this machine, from the kernel's routes and its IPv6 interfaces.
 fn addresses(routes: &str, interfaces: &str) -> Vec<IpAddr> {
     let mut found = Vec::new();
     let mut last: Option<IpAddr> = None;
@@ -64,10 +65,10 @@ fn addresses(routes: &str, interfaces: &str) -> Vec<IpAddr> {
     found
 }
 
-/// The places on this machine that node files need, each with the nodes that it may be for.
-fn places(expected: &[Expected], is_here: impl Fn(&str) -> bool) -> BTreeMap<&str, Vec<&String>> {
-    // The address for others tells for which machine a file is, unless a router translates it: then
-    // no file seems to be for this one.
+/// Returns the local addresses that the node files need, each with the nodes that may listen there.
+fn local_listen_addresses(expected: &[Expected], is_here: impl Fn(&str) -> bool) -> BTreeMap<&str, Vec<&String>> {
+    // The advertised address shows which machine a node file is for. Behind NAT no file matches
+    // this machine, so the listen addresses of all files are considered.
     let mut own = expected.iter().filter(|one| one.listen.is_some());
     let is_told = own.any(|one| is_here(&one.address));
     let mut found: BTreeMap<&str, Vec<&String>> = BTreeMap::new();
@@ -81,20 +82,21 @@ fn places(expected: &[Expected], is_here: impl Fn(&str) -> bool) -> BTreeMap<&st
     found
 }
 
-/// Connects to a port. A closed node identifies itself only to authorised clients; what others are,
-/// they tell only without TLS.
+/// Probes a port, first with credentials and then without. A node with a secret identifies itself
+/// only to authorised clients, but other programs can be identified only without TLS.
 async fn dial(address: &str, access: Option<&Access>) -> Option<Dial> {
-    let hail = observe::hail();
-    let found = dsync::dial::check(&connect::network(access), address, &hail, observe::EACH).await;
+    let client_hello = observe::client_hello();
+    let found = dsync::dial::check(&connect::network(access), address, &client_hello, observe::EACH).await;
     if access.is_none() || found.node.is_some() {
         return observations::dial(found);
     }
     let plain = connect::network(None);
-    observations::dial(dsync::dial::check(&plain, address, &hail, observe::EACH).await)
+    observations::dial(dsync::dial::check(&plain, address, &client_hello, observe::EACH).await)
 }
 
-/// What uses a port that is for one of these nodes, and for which one.
-fn occupied(dial: Option<Dial>, nodes: &[&String]) -> (Option<String>, Occupied) {
+/// Classifies what is listening on a port that one of `nodes` needs. Also returns the node to
+/// report the result for.
+fn classify_port(dial: Option<Dial>, nodes: &[&String]) -> (Option<String>, Occupied) {
     let first = nodes.first().map(|node| (*node).clone());
     let Some(Dial { class, detail, node }) = dial else {
         return (first, Occupied::Other("it sent an unknown reply".to_owned()));
@@ -131,39 +133,40 @@ mod tests {
         Expected { node: None, role: None, address: address.to_owned(), listen: None }
     }
 
-    /// The places that are looked at on a machine with these addresses, and for which nodes.
-    fn looked_at(expected: &[Expected], own: &[&str]) -> Vec<(String, String)> {
+    /// Returns the addresses that are checked on a machine with the hosts `own`, each with its
+    /// nodes.
+    fn checked_addresses(expected: &[Expected], own: &[&str]) -> Vec<(String, String)> {
         let is_here = |address: &str| {
             let (host, _) = address.rsplit_once(':').unwrap();
             host == "127.0.0.1" || own.contains(&host)
         };
         let names = |nodes: Vec<&String>| nodes.into_iter().cloned().collect::<Vec<_>>().join(" ");
-        let found = places(expected, is_here).into_iter();
+        let found = local_listen_addresses(expected, is_here).into_iter();
         found.map(|(place, nodes)| (place.to_owned(), names(nodes))).collect()
     }
 
     #[test]
-    fn a_port_is_looked_at_wherever_others_reach_the_node() {
+    fn listen_ports_are_checked_for_nodes_that_may_run_on_this_machine() {
         let here = |place: &str, nodes: &str| (place.to_owned(), nodes.to_owned());
         let first = file("l1", "10.0.0.1:8001", "127.0.0.1:8001");
         let second = file("l2", "10.0.0.2:8002", "127.0.0.1:8002");
         let all = [first.clone(), second, peer("10.0.0.3:8001")];
-        assert_eq!(looked_at(&all, &["10.0.0.1"]), [here("127.0.0.1:8001", "l1")]);
-        // Behind a router, nothing tells whose machine it is.
+        assert_eq!(checked_addresses(&all, &["10.0.0.1"]), [here("127.0.0.1:8001", "l1")]);
+        // Behind NAT, it is unknown which node file belongs to this machine.
         let third = file("l3", "10.0.0.3:8001", "127.0.0.1:8001");
-        assert_eq!(looked_at(&[first, third], &[]), [here("127.0.0.1:8001", "l1 l3")]);
+        assert_eq!(checked_addresses(&[first, third], &[]), [here("127.0.0.1:8001", "l1 l3")]);
         let local = [file("l1", "127.0.0.1:8001", "127.0.0.1:8001"), peer("127.0.0.1:8002")];
         let both = [here("127.0.0.1:8001", "l1"), here("127.0.0.1:8002", "")];
-        assert_eq!(looked_at(&local, &[]), both);
+        assert_eq!(checked_addresses(&local, &[]), both);
     }
 
     #[test]
-    fn a_node_that_lets_nobody_in_is_no_other_program() {
+    fn node_that_rejects_the_handshake_is_not_reported_as_another_program() {
         let one = "l1".to_owned();
         let other = "l3".to_owned();
         let of = |class, node: Option<&str>| {
             let dial = Dial { class, detail: "said".to_owned(), node: node.map(str::to_owned) };
-            occupied(Some(dial), &[&one, &other])
+            classify_port(Some(dial), &[&one, &other])
         };
         let node = |name: &str| Occupied::Node(name.to_owned());
         for class in [DialClass::Denied, DialClass::Busy, DialClass::Version] {
@@ -178,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_addresses_of_this_machine_are_in_its_routes() {
+    fn local_addresses_are_parsed_from_routes_and_ipv6_interfaces() {
         let routes = "Main:\n  +-- 10.0.0.0/24 2 0 2\n     |-- 10.0.0.0\n        /24 link UNICAST\n     \
                       |-- 10.0.0.1\n        /32 host LOCAL\n     |-- 10.0.0.255\n        /32 link BROADCAST\n";
         let interfaces = "fd000000000000000000000000000002 04 40 00 82     eth0\n";

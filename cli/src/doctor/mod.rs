@@ -26,10 +26,10 @@ use crate::verbs::Execute as _;
 
 use self::args::{Doctor, DoctorArgs, DoctorCluster, DoctorOptions, FailOn};
 use self::observe::Plan;
-pub(crate) use self::observe::hail;
+pub(crate) use self::observe::client_hello;
 
 /// Time between two checks with `--wait`.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs a subcommand.
 pub(super) async fn run(args: DoctorArgs, ctx: &Ctx) -> Result<Exit> {
@@ -66,32 +66,33 @@ pub(super) async fn run(args: DoctorArgs, ctx: &Ctx) -> Result<Exit> {
                 &host,
             );
             view::show(&report, &ctx.out)?;
-            Ok(exit(&report, fail_on, ctx.out.format()))
+            Ok(exit_code_for_report(&report, fail_on, ctx.out.format()))
         }
         Doctor::Docker { file, fail_on } => {
             let report = doctor::check_docker(&docker::examine(&file).await);
             view::show(&report, &ctx.out)?;
-            Ok(exit(&report, fail_on, ctx.out.format()))
+            Ok(exit_code_for_report(&report, fail_on, ctx.out.format()))
         }
         Doctor::Host { fail_on } => {
             let report = doctor::check_host(
                 &host::examine(&ctx.settings.expected, ctx.settings.access.as_ref()).await,
             );
             view::show(&report, &ctx.out)?;
-            Ok(exit(&report, fail_on, ctx.out.format()))
+            Ok(exit_code_for_report(&report, fail_on, ctx.out.format()))
         }
         Doctor::List(verb) => verb.execute(ctx).await,
         Doctor::Explain(verb) => verb.execute(ctx).await,
     }
 }
 
-/// The report on the cluster, without test writes.
+/// Diagnoses the cluster without test writes, and returns the report.
 pub(super) async fn report(ctx: &Ctx) -> Report {
     let plan = Plan { scope: Scope::Cluster, writes: false, containers: false };
     doctor::diagnose(&Box::pin(observe::observe(ctx, plan)).await, plan.scope)
 }
 
-/// Checks once, or until nothing is found that `--fail-on` counts, and prints the report.
+/// Runs the checks and prints the report. With `--wait`, repeats them until no finding reaches the
+/// `--fail-on` level, or the time is up.
 async fn check_and_report(options: &DoctorOptions, plan: Plan, ctx: &Ctx) -> Result<Exit> {
     let spinner = progress::spinner(&ctx.out, "looking".to_owned());
     let until = tokio::time::Instant::now() + options.wait.unwrap_or_default();
@@ -107,23 +108,25 @@ async fn check_and_report(options: &DoctorOptions, plan: Plan, ctx: &Ctx) -> Res
         } else {
             report.without_checks(&seen, &options.skip)
         };
-        // Nagios has a code for warnings of its own, whatever --fail-on says.
-        let is_good = exit(&report, options.fail_on, Format::Json) == Exit::Done;
-        if is_good || tokio::time::Instant::now() + PAUSE >= until {
+        // Ignore the output format here, because Nagios has a nonzero code for warnings regardless
+        // of `--fail-on`.
+        let is_good = exit_code_for_report(&report, options.fail_on, Format::Json) == Exit::Done;
+        if is_good || tokio::time::Instant::now() + RETRY_INTERVAL >= until {
             break report;
         }
         if let Some(root) = &report.root_cause {
             spinner.set_message(root.summary.clone());
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     };
     spinner.finish_and_clear();
     view::show(&report, &ctx.out)?;
-    Ok(exit(&report, options.fail_on, ctx.out.format()))
+    Ok(exit_code_for_report(&report, options.fail_on, ctx.out.format()))
 }
 
-/// The exit code: for monitoring formats that of a plugin, whatever `--fail-on` says.
-fn exit(report: &Report, fail_on: FailOn, format: Format) -> Exit {
+/// Returns the exit code for a report. With `-o nagios`, this is the plugin status, regardless of
+/// `--fail-on`.
+fn exit_code_for_report(report: &Report, fail_on: FailOn, format: Format) -> Exit {
     match (report.verdict, fail_on) {
         (Verdict::Degraded, _) if format == Format::Nagios => Exit::Child(1),
         (Verdict::Failed, _) if format == Format::Nagios => Exit::Child(2),

@@ -3,7 +3,7 @@
 use dsync_core::doctor::{Check, Report, Status, Verdict};
 use dsync_ops::doctor::DoctorReport;
 
-/// A test suite with a case for each check.
+/// Formats the report as a JUnit test suite, with one test case per check.
 pub(crate) fn junit(report: &Report) -> String {
     let count =
         |status: Status| report.checks.iter().filter(|check| check.status == status).count();
@@ -16,18 +16,18 @@ pub(crate) fn junit(report: &Report) -> String {
             count(Status::Skip) + count(Status::Unknown),
         ),
     ];
-    lines.extend(report.checks.iter().map(case));
+    lines.extend(report.checks.iter().map(junit_test_case));
     lines.push("</testsuite>\n".to_owned());
     lines.join("\n")
 }
 
-fn case(check: &Check) -> String {
+fn junit_test_case(check: &Check) -> String {
     let node = check.node.as_deref().unwrap_or("cluster");
-    let head = format!("  <testcase classname=\"{}\" name=\"{}\"", xml(check.id), xml(node));
-    let summary = xml(&check.summary);
+    let head = format!("  <testcase classname=\"{}\" name=\"{}\"", escape_xml(check.id), escape_xml(node));
+    let summary = escape_xml(&check.summary);
     let fix = check.fix.as_ref().map(ToString::to_string);
     let body = check.evidence.iter().chain(&fix).map(String::as_str).collect::<Vec<_>>();
-    let body = xml(&body.join("\n"));
+    let body = escape_xml(&body.join("\n"));
     match check.status {
         Status::Pass => format!("{head}/>"),
         Status::Skip | Status::Unknown => {
@@ -42,7 +42,7 @@ fn case(check: &Check) -> String {
     }
 }
 
-fn xml(text: &str) -> String {
+fn escape_xml(text: &str) -> String {
     let mut safe = String::new();
     for c in text.chars() {
         match c {
@@ -59,7 +59,7 @@ fn xml(text: &str) -> String {
     safe
 }
 
-/// One line with performance data, for Nagios and Icinga.
+/// Formats the report as one line with performance data, for Nagios and Icinga.
 pub(crate) fn nagios(report: &Report) -> String {
     let word = match report.verdict {
         Verdict::Healthy => "OK",
@@ -82,7 +82,7 @@ pub(crate) fn nagios(report: &Report) -> String {
     format!("{line} | pass={pass} warn={warn} fail={fail}\n")
 }
 
-/// A metric for each check, for the textfile collector of the node exporter.
+/// Formats the report as one metric per check, for the textfile collector of the node exporter.
 pub(crate) fn prometheus(report: &Report) -> String {
     let mut lines = vec![
         "# HELP dsync_doctor_check 1 if the check has that status.".to_owned(),

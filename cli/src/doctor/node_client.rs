@@ -1,5 +1,5 @@
-//! Requests to one node. Each has its own time limit: that of the command is the one of the user's
-//! clients, and a node that had less time is not a node that hangs.
+//! Sends the doctor's requests to one node. Each has its own timeout, independent of the command's,
+//! so that a node is not reported as hung only because little time was left.
 
 use std::time::Duration;
 
@@ -33,17 +33,17 @@ pub(super) struct Route {
     pub(super) role: Option<Role>,
 }
 
-/// Options of a call that may take this long.
+/// Returns call options with the timeout `within`, regardless of the command's deadline.
 pub(super) fn options(ctx: &Ctx, within: Duration, target: Option<String>) -> CallOptions {
-    // Zero would mean the default of the library.
+    // A timeout of zero would select the library's default.
     let timeout = within.max(Duration::from_millis(1));
     CallOptions { timeout, request_id: ctx.request_id, target }
 }
 
 impl Route {
-    /// The direct route to an address.
+    /// Returns the direct route to an address.
     pub(super) fn to(ctx: &Ctx, address: &str) -> Self {
-        let client = connect::client(ctx.net(), &[address.to_owned()], connect::GREETING);
+        let client = connect::client(ctx.net(), &[address.to_owned()], connect::HANDSHAKE_TIMEOUT);
         Self { client, target: None, role: None }
     }
 
@@ -75,7 +75,7 @@ impl Route {
         }
     }
 
-    /// Every node that it knows.
+    /// Returns every node that this node knows, or nothing if the request fails.
     pub(super) async fn directory(&self, ctx: &Ctx) -> Vec<DirectoryEntry> {
         let route = Self { role: Some(Role::Lock), ..self.clone() };
         match route.ask(ctx, AdminRequest::Directory, EACH).await {
@@ -85,7 +85,7 @@ impl Route {
     }
 }
 
-/// A reached node, as the shared collector uses it.
+/// Adapts a reached node to the `Examinee` trait of the shared collector.
 pub(super) struct RemoteNode<'a>(pub(super) &'a Ctx, pub(super) &'a ReachedNode);
 
 #[async_trait]

@@ -28,25 +28,25 @@ use super::{containers, writes};
 
 /// Timeout of one request.
 pub(super) const EACH: Duration = collect::REQUEST_TIMEOUT;
-/// Maximum time for everything before the last test write.
-const WHOLE: Duration = Duration::from_millis(4_500);
+/// The time budget for an observation, up to the last test write.
+const OBSERVATION_TIMEOUT: Duration = Duration::from_millis(4_500);
 
-/// What to look at.
+/// Which checks the doctor runs.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Plan {
     pub(super) scope: Scope,
-    /// Includes tests that write something for a moment.
+    /// Whether to include the checks that write temporary data.
     pub(super) writes: bool,
-    /// Checks the containers of the nodes too, also if nothing points to them.
+    /// Whether to inspect the nodes' containers even if no problem points to them.
     pub(super) containers: bool,
 }
 
 /// Collects everything that the plan needs.
 pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
-    let until = Instant::now() + WHOLE;
+    let until = Instant::now() + OBSERVATION_TIMEOUT;
     let covers = |scope| plan.scope == Scope::Cluster || plan.scope == scope;
-    let (mut reach, mut met) = meet_endpoints(ctx).await;
-    meet_those_told_of(ctx, &mut reach, &mut met).await;
+    let (mut reach, mut met) = contact_endpoints(ctx).await;
+    contact_discovered_nodes(ctx, &mut reach, &mut met).await;
     let met = split_multi_role_nodes(ctx, met).await;
     let examinees: Vec<_> = met.iter().map(|one| RemoteNode(ctx, one)).collect();
     let writes_redis = plan.writes && covers(Scope::Redis);
@@ -59,13 +59,13 @@ pub(super) async fn observe(ctx: &Ctx, plan: Plan) -> Observations {
         |node: &NodeObservation| node.problems.iter().any(|it| it.about == About::Store);
     let is_missed = doctor::is_missed(&reach, nodes) || nodes.iter().any(lacks_redis);
     let (work, write, probes, cache, queues, upgrades, containers, again) = tokio::join!(
-        when(plan.scope == Scope::Cluster, work::observe(ctx, &infos)),
-        when(plan.writes && covers(Scope::Write), writes::try_writes(ctx, &met, nodes, until)),
-        when(probes, writes::probe(ctx, &met, until)),
-        when(covers(Scope::Write), writes::cache_usage(ctx, &met)),
-        when(covers(Scope::Redis), collect::audit_queues(&examinees)),
-        when(covers(Scope::Network), collect::upgrades(&examinees)),
-        when(is_missed || plan.containers, containers::examine(&reach, until)),
+        run_if(plan.scope == Scope::Cluster, work::observe(ctx, &infos)),
+        run_if(plan.writes && covers(Scope::Write), writes::try_writes(ctx, &met, nodes, until)),
+        run_if(probes, writes::probe(ctx, &met, until)),
+        run_if(covers(Scope::Write), writes::cache_usage(ctx, &met)),
+        run_if(covers(Scope::Redis), collect::audit_queues(&examinees)),
+        run_if(covers(Scope::Network), collect::upgrades(&examinees)),
+        run_if(is_missed || plan.containers, containers::examine(&reach, until)),
         samples.second_sample(&examinees),
     );
     samples.add_second_sample(again);
@@ -127,12 +127,12 @@ async fn split_multi_role_nodes(ctx: &Ctx, met: Vec<ReachedNode>) -> Vec<Reached
     nodes
 }
 
-/// The result of `work` if it is wanted, else nothing.
-async fn when<T: Default>(is_wanted: bool, work: impl Future<Output = T>) -> T {
+/// Awaits `work` if `is_wanted` is set, and otherwise returns the default value.
+async fn run_if<T: Default>(is_wanted: bool, work: impl Future<Output = T>) -> T {
     if is_wanted { work.await } else { T::default() }
 }
 
-/// The last words that a node has left on this machine, if nothing listens at its address.
+/// Returns the exit report that a node left on this machine, if nothing listens at its address.
 fn local_exit_report(dialed: &DialResult) -> Option<ExitReport> {
     let (host, port) = dialed.address.rsplit_once(':')?;
     let words =
@@ -141,7 +141,7 @@ fn local_exit_report(dialed: &DialResult) -> Option<ExitReport> {
     is_its.then(|| ExitReport { address: dialed.address.clone(), ..words })
 }
 
-pub(crate) fn hail() -> ClientHello {
+pub(crate) fn client_hello() -> ClientHello {
     ClientHello {
         plane: Plane::Client,
         id: "dsctl".to_owned(),
@@ -151,7 +151,7 @@ pub(crate) fn hail() -> ClientHello {
 }
 
 /// Connects to the endpoints of the command, and asks every node there for its information.
-async fn meet_endpoints(ctx: &Ctx) -> (Vec<DialResult>, Vec<ReachedNode>) {
+async fn contact_endpoints(ctx: &Ctx) -> (Vec<DialResult>, Vec<ReachedNode>) {
     let endpoints = &ctx.settings.endpoints;
     let expected = &ctx.settings.expected;
     let listed = if ctx.settings.has_default_endpoints {
@@ -162,7 +162,7 @@ async fn meet_endpoints(ctx: &Ctx) -> (Vec<DialResult>, Vec<ReachedNode>) {
     let mut all: Vec<(String, AddressSource, Option<String>, Option<Role>)> = expected
         .iter()
         .map(|one| {
-            // A file has no name for the peers that it lists.
+            // A node file gives only the addresses of its peers, not their names.
             let listed = one.node.as_ref().map_or(AddressSource::Endpoint, |_| AddressSource::File);
             (one.address.clone(), listed, one.node.clone(), one.role)
         })
@@ -207,20 +207,20 @@ async fn meet_endpoints(ctx: &Ctx) -> (Vec<DialResult>, Vec<ReachedNode>) {
         }
         reach.push(dialed);
         if let Some(one) = one {
-            add(&mut met, one);
+            add_unless_known(&mut met, one);
         }
     }
     (reach, met)
 }
 
 async fn dial_from_here(ctx: &Ctx, address: &str) -> Dial {
-    let report = dsync::dial::check(ctx.net(), address, &hail(), EACH).await;
+    let report = dsync::dial::check(ctx.net(), address, &client_hello(), EACH).await;
     let other = || Dial { class: DialClass::Foreign, detail: "unknown".to_owned(), node: None };
     seen::dial(report).unwrap_or_else(other)
 }
 
 /// Adds a node, unless it was already reached at another address.
-fn add(met: &mut Vec<ReachedNode>, one: ReachedNode) {
+fn add_unless_known(met: &mut Vec<ReachedNode>, one: ReachedNode) {
     let run = |met: &ReachedNode| {
         (met.info.node.clone(), met.info.incarnation, met.info.pid, met.info.address.clone())
     };
@@ -234,15 +234,15 @@ struct DiscoveredNode {
     address: String,
     node: Option<String>,
     role: Option<Role>,
-    /// It has answered the last greeting of the node that knows it.
-    is_greeted: bool,
-    /// The node that knows it, and the route there.
+    /// Whether this node answered the last hello from the node that reported it.
+    answered_hello: bool,
+    /// The name of the node that reported this one, and the route to it.
     by: (String, Route),
 }
 
-/// The nodes that the reached nodes know, from their configuration and from their directory, which
-/// also has nodes of other roles.
-async fn told_of(ctx: &Ctx, met: &[ReachedNode]) -> Vec<DiscoveredNode> {
+/// Returns the nodes that the reached nodes know, from their configuration and from their
+/// directory, which also has nodes of other roles.
+async fn discover_nodes(ctx: &Ctx, met: &[ReachedNode]) -> Vec<DiscoveredNode> {
     let directories = join_all(met.iter().map(|one| one.route.directory(ctx))).await;
     let mut all: Vec<DiscoveredNode> = Vec::new();
     for (one, directory) in met.iter().zip(directories) {
@@ -256,34 +256,35 @@ async fn told_of(ctx: &Ctx, met: &[ReachedNode]) -> Vec<DiscoveredNode> {
                 old.role = old.role.or(role);
             } else {
                 let by = (one.info.node.clone(), one.route.clone());
-                let is_greeted = one.info.peers.iter().any(|peer| {
+                let answered_hello = one.info.peers.iter().any(|peer| {
                     peer.address == address && peer.node.is_some() && peer.last_error.is_none()
                 });
-                all.push(DiscoveredNode { address, node, role, is_greeted, by });
+                all.push(DiscoveredNode { address, node, role, answered_hello, by });
             }
         }
     }
     all
 }
 
-/// Asks the nodes that others know: directly if they can be reached from here, or else through the
-/// node that knows them. There are two rounds, for the nodes that these know.
-async fn meet_those_told_of(ctx: &Ctx, reach: &mut Vec<DialResult>, met: &mut Vec<ReachedNode>) {
+/// Contacts the discovered nodes, directly if possible, or else through the node that reported
+/// them. A second round covers the nodes that these report in turn.
+async fn contact_discovered_nodes(ctx: &Ctx, reach: &mut Vec<DialResult>, met: &mut Vec<ReachedNode>) {
     for round in 0..2 {
         let (mut unmet, mut shut_off) = (Vec::new(), Vec::new());
-        for discovered in told_of(ctx, met).await {
-            // Not by its name: another node may have the same.
+        for discovered in discover_nodes(ctx, met).await {
+            // Compare addresses, because two nodes may have the same name.
             let is_it = |one: &ReachedNode| one.info.address == discovered.address;
             if let Some(dialed) =
                 reach.iter_mut().find(|dialed| dialed.address == discovered.address)
             {
-                // The name of this address is known now.
+                // Fill in the name and role of an address that was already dialled.
                 dialed.node = dialed.node.take().or_else(|| discovered.node.clone());
                 dialed.role = dialed.role.or(discovered.role);
-                // It is not down if only new connections fail, or only those from here.
+                // The node may be up even though new connections fail, or those from this machine
+                // do.
                 let class = dialed.dial.class;
                 let is_closed = class.is_nobody() || class == DialClass::Timeout;
-                if round == 0 && is_closed && discovered.is_greeted && !met.iter().any(is_it) {
+                if round == 0 && is_closed && discovered.answered_hello && !met.iter().any(is_it) {
                     shut_off.push(discovered);
                 }
             } else if !met.iter().any(is_it) {
@@ -294,33 +295,33 @@ async fn meet_those_told_of(ctx: &Ctx, reach: &mut Vec<DialResult>, met: &mut Ve
             return;
         }
         let (asked, inside) = tokio::join!(
-            join_all(unmet.into_iter().map(|discovered| ask_told(ctx, discovered))),
-            join_all(shut_off.into_iter().map(|discovered| ask_through(ctx, discovered))),
+            join_all(unmet.into_iter().map(|discovered| contact_discovered_node(ctx, discovered))),
+            join_all(shut_off.into_iter().map(|discovered| contact_via_peer(ctx, discovered))),
         );
         for one in inside.into_iter().flatten() {
-            add(met, one);
+            add_unless_known(met, one);
         }
         for (dialed, found) in asked {
             reach.push(dialed);
             let infos: Vec<&NodeInfo> = met.iter().map(|one| &one.info).collect();
             if let Some(one) = found.filter(|one| !seen::is_stranger(&infos, &one.info)) {
-                add(met, one);
+                add_unless_known(met, one);
             }
         }
     }
 }
 
-/// Asks a node through the one that knows it.
-async fn ask_through(ctx: &Ctx, discovered: DiscoveredNode) -> Option<ReachedNode> {
+/// Contacts a discovered node through the node that reported it.
+async fn contact_via_peer(ctx: &Ctx, discovered: DiscoveredNode) -> Option<ReachedNode> {
     let route = discovered.by.1.forwarding_to(&discovered.address);
     let info = route.info(ctx).await.ok()?;
     Some(ReachedNode { route, reached: discovered.address, info })
 }
 
-async fn ask_told(ctx: &Ctx, discovered: DiscoveredNode) -> (DialResult, Option<ReachedNode>) {
+async fn contact_discovered_node(ctx: &Ctx, discovered: DiscoveredNode) -> (DialResult, Option<ReachedNode>) {
     let DiscoveredNode { address, node, role, by: (by, route), .. } = discovered;
     let through = route.forwarding_to(&address);
-    // At the same time, because each may take a second.
+    // Try both routes concurrently, because each may take a second.
     let (dial, inside) = tokio::join!(dial_from_here(ctx, &address), through.info(ctx));
     let node = inside.as_ref().ok().map(|info| info.node.clone()).or(node);
     // The name may resolve to another machine here, so only the expected node is accepted.

@@ -1,4 +1,5 @@
-//! Test writes to the Raft logs, and the probes that do what clients do.
+//! The doctor's test writes to the Raft logs, and its probes, which use each role as a client
+//! would.
 
 use std::time::Duration;
 
@@ -21,17 +22,19 @@ use super::node_client::{ReachedNode, options};
 use super::observe::EACH;
 
 /// Number of test writes.
-const WRITES: usize = 3;
+const TEST_WRITE_COUNT: usize = 3;
 /// Timeout of a test write: on a slow disk, a successful write may take this long.
-const WRITE: Duration = Duration::from_secs(3);
-/// Timeout of a probe: longer than a node waits for Redis, whose error tells more.
-const PROBE: Duration = Duration::from_millis(2_600);
-/// Time for the answer of a probe that has used all its time.
-const WAY_BACK: Duration = Duration::from_millis(300);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout of a probe. It exceeds a node's timeout for Redis, because the Redis error is more
+/// informative.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(2_600);
+/// Extra time for the reply to arrive after a probe has used its whole timeout.
+const REPLY_MARGIN: Duration = Duration::from_millis(300);
 
-/// Uses every role that runs, through every node. A reader's token is refused, and so leaves no result.
+/// Probes every running role through every node. With a read-only token the probes are denied, and
+/// yield no results.
 pub(super) async fn probe(ctx: &Ctx, met: &[ReachedNode], until: Instant) -> Vec<ClientProbe> {
-    let within = PROBE.min(until.saturating_duration_since(Instant::now() + WAY_BACK));
+    let within = PROBE_TIMEOUT.min(until.saturating_duration_since(Instant::now() + REPLY_MARGIN));
     if within < EACH / 2 {
         return Vec::new();
     }
@@ -42,17 +45,17 @@ pub(super) async fn probe(ctx: &Ctx, met: &[ReachedNode], until: Instant) -> Vec
     let probes = all.map(async |(one, role)| {
         let request =
             AdminRequest::RoleProbe(ProbeRequest { role, within_ms: human::millis(within) });
-        let fault = match one.route.ask(ctx, request, within + WAY_BACK).await {
+        let fault = match one.route.ask(ctx, request, within + REPLY_MARGIN).await {
             Ok(AdminReply::RoleProbe(report)) => report.into_fault(),
             Ok(AdminReply::Probed(fault)) => fault.map(released::convert_legacy_probe_fault),
             _ => return None,
         };
-        Some(ClientProbe { by: one.info.node.clone(), role, fault, is_hurried: within < PROBE })
+        Some(ClientProbe { by: one.info.node.clone(), role, fault, is_hurried: within < PROBE_TIMEOUT })
     });
     join_all(probes).await.into_iter().flatten().collect()
 }
 
-/// How full the cache is, if one of its nodes serves.
+/// Returns the cache's usage, if a cache node is serving.
 pub(super) async fn cache_usage(ctx: &Ctx, met: &[ReachedNode]) -> Option<Usage> {
     let serves = |one: &&ReachedNode| one.info.role == Role::Cache && one.info.state == "serving";
     let client = &met.iter().find(serves)?.route.client;
@@ -107,13 +110,13 @@ pub(super) async fn try_writes(
     Some(write)
 }
 
-/// Whether a write took long.
+/// Returns whether a test write took more than half of the request timeout.
 fn is_slow(probe: &ProbeObservation) -> bool {
     probe.trip_us > human::micros(EACH / 2)
 }
 
-/// Measures writes at a leader, until two were slow or there is no time. Also returns the error
-/// of a failed one.
+/// Times test writes at a leader, and stops early after two slow ones or at the deadline. Also
+/// returns the error if a write fails.
 async fn time_writes(
     ctx: &Ctx,
     leader: &ReachedNode,
@@ -121,14 +124,14 @@ async fn time_writes(
 ) -> (Vec<ProbeObservation>, Option<Fault>) {
     let name = &leader.info.node;
     let mut probes: Vec<ProbeObservation> = Vec::new();
-    while probes.len() < WRITES
+    while probes.len() < TEST_WRITE_COUNT
         && probes.iter().filter(|one| is_slow(one)).count() < 2
         && Instant::now() + EACH < until
     {
         let begun = Instant::now();
-        // The configured timeout is ignored, because slow writes are to be found.
+        // Ignore the configured timeout, so that slow writes are measured instead of failing.
         let options = CallOptions {
-            timeout: WRITE.min(until - begun),
+            timeout: WRITE_TIMEOUT.min(until - begun),
             request_id: ctx.request_id,
             target: leader.route.admin_target(),
         };

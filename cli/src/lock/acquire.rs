@@ -15,10 +15,10 @@ use crate::verbs::Execute;
 
 use super::args::Acquire;
 use super::lease::renewer::{LeaseRenewer, MAX_HOLD_IS_OVER};
-use super::lease::take::{AcquireOptions, Acquired, give_back, take};
+use super::lease::take::{AcquireOptions, Acquired, release_locks, take};
 use super::{BY_KEEPALIVE, Ctx, calling_script, owner};
 
-/// Maximum time for the release at the end.
+/// Timeout for releasing the lock before `dsctl` exits.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Execute for Acquire {
@@ -39,7 +39,7 @@ async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
     let around = &ctx.settings.lock_ids;
     let id = args.common.id.as_ref();
     if !around.is_empty() || id.is_some() {
-        ask.line = owner::line(around, id, ctx.request_id);
+        ask.line = owner::owner_chain(around, id, ctx.request_id);
     }
     ask.self_renewing = args.keepalive;
     let options = AcquireOptions {
@@ -57,13 +57,13 @@ async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
         }
         (taken, _) => taken?,
     };
-    if let Err(failure) = print(ctx, &options.ask, &held) {
+    if let Err(failure) = print_grants(ctx, &options.ask, &held) {
         return Err(release_unprinted(ctx, &held, failure, &mut signals).await);
     }
-    if args.keepalive { hold(ctx, &held, &mut signals).await } else { Ok(Exit::Done) }
+    if args.keepalive { hold_until_interrupted(ctx, &held, &mut signals).await } else { Ok(Exit::Done) }
 }
 
-fn print(ctx: &Ctx, ask: &AcquireRequest, held: &Acquired) -> Result<()> {
+fn print_grants(ctx: &Ctx, ask: &AcquireRequest, held: &Acquired) -> Result<()> {
     let now = ctx.net().boot_time();
     if held.lease.left(now).is_zero() {
         let why = "the lease expired before the token could be printed";
@@ -80,9 +80,8 @@ fn print(ctx: &Ctx, ask: &AcquireRequest, held: &Acquired) -> Result<()> {
     Ok(())
 }
 
-/// Releases the lock, because its token could not be printed. Not if the user gave the request id,
-/// because an earlier run may have printed it. In that case, or if the release fails, the token is
-/// printed to stderr.
+/// Releases a lock whose token could not be printed, unless the user gave a request id, since an
+/// earlier run may have printed it. If the lock stays held, the error includes the token.
 async fn release_unprinted(
     ctx: &Ctx,
     held: &Acquired,
@@ -90,7 +89,7 @@ async fn release_unprinted(
     signals: &mut Signals,
 ) -> Failure {
     let named = ctx.settings.request_id.is_some();
-    if !named && give_back(ctx, held.session, CLEANUP_TIMEOUT, signals).await {
+    if !named && release_locks(ctx, held.session, CLEANUP_TIMEOUT, signals).await {
         failure.fault.message.push_str("; the lock was released");
         return failure.on_stderr();
     }
@@ -99,25 +98,25 @@ async fn release_unprinted(
     failure.hint(format!("the lock is held with token {}", tokens.join(", "))).on_stderr()
 }
 
-/// Renews the lease until interrupted, or until an older request gets the lock, and then releases
-/// it. An interruption is a success.
-async fn hold(ctx: &Ctx, held: &Acquired, signals: &mut Signals) -> Result<Exit> {
+/// Renews the lease until a signal arrives or an older request preempts the lock, and then releases
+/// it. A signal counts as success.
+async fn hold_until_interrupted(ctx: &Ctx, held: &Acquired, signals: &mut Signals) -> Result<Exit> {
     let mut renewer =
         LeaseRenewer::start(ctx.client(), ctx.net(), held.session, held.lease, &held.grants);
-    ctx.out.note_aside("held until interrupted".to_owned());
+    ctx.out.note_in_background("held until interrupted".to_owned());
     let end = loop {
         let now = ctx.net().boot_time();
-        let kept = renewer.now().until(held, Duration::ZERO, now);
+        let kept = renewer.state().with_max_hold(held, Duration::ZERO, now);
         let left = kept.lease.left(now);
         if kept.is_at_max_hold && left.is_zero() {
-            return Err(lost(MAX_HOLD_IS_OVER));
+            return Err(lock_lost_error(MAX_HOLD_IS_OVER));
         }
         if let Some(why) = kept.lost {
-            return Err(lost(&why));
+            return Err(lock_lost_error(&why));
         }
         if left.is_zero() {
             let why = kept.trouble.unwrap_or_else(|| "no keep-alive was acknowledged".to_owned());
-            return Err(lost(&why));
+            return Err(lock_lost_error(&why));
         }
         if let Some(revoked) = kept.revoked {
             let why = format!("{} goes to an older request from {}", revoked.lock, revoked.by);
@@ -126,18 +125,18 @@ async fn hold(ctx: &Ctx, held: &Acquired, signals: &mut Signals) -> Result<Exit>
         tokio::select! {
             _ = signals.next_ending() => break Ok(Exit::Done),
             () = renewer.changed() => {}
-            // The pauses are short, because the timer stops while the machine is suspended.
+            // Sleep only briefly, because tokio's timer stops while the machine is suspended.
             () = tokio::time::sleep(left.min(Duration::from_millis(500))) => {}
         }
     };
     drop(renewer);
-    if !give_back(ctx, held.session, CLEANUP_TIMEOUT, signals).await {
+    if !release_locks(ctx, held.session, CLEANUP_TIMEOUT, signals).await {
         ctx.out.note("the release was not confirmed; the lease will expire");
     }
     end
 }
 
-fn lost(why: &str) -> Failure {
+fn lock_lost_error(why: &str) -> Failure {
     Failure::new(Code::SessionExpired, format!("the lock is lost: {why}"))
         .named("lock_lost")
         .exit(Exit::LockLost)

@@ -1,4 +1,4 @@
-//! The rest of `lock run --hold-at-least`, after the command has ended.
+//! Keeps the locks of `lock run --hold-at-least` held after the command has ended.
 
 use std::time::Duration;
 
@@ -10,15 +10,15 @@ use tokio::time::timeout;
 use crate::output::human;
 use crate::signals::Signals;
 
-use super::lease::take::{Acquired, give_back};
+use super::lease::take::{Acquired, release_locks};
 use super::{BY_HOLD, Ctx};
 
-/// By this much a lease outlasts the release that is planned for it.
+/// How much longer than the planned release the lease is made to last.
 const MARGIN: Duration = Duration::from_secs(2);
 
-/// Leaves the locks to the cluster, which releases them after the `rest`. Returns whether it has confirmed
-/// that within `limit`.
-pub(super) async fn leave(
+/// Asks the cluster to release the locks after `rest`. Returns whether the cluster confirmed the
+/// request within `limit`.
+pub(super) async fn release_later(
     ctx: &Ctx,
     held: &Acquired,
     rest: Duration,
@@ -28,24 +28,25 @@ pub(super) async fn leave(
     ctx.renew_time();
     match timeout(limit, close_later(ctx, held.session, rest, BY_HOLD)).await {
         Ok(Err(failure)) if failure.fault.code == Code::Incompatible => {
-            leave_to_lease(ctx, held, rest, limit, signals).await
+            hold_by_renewal(ctx, held, rest, limit, signals).await
         }
         left => matches!(left, Ok(Ok(true))),
     }
 }
 
-/// The same in a cluster that has not finished its upgrade, by a renewal. That never shortens a lease: if
-/// it is longer than the rest, the locks are released here in time.
-async fn leave_to_lease(
+/// Holds the locks for `rest` by renewing the lease, for clusters that have not finished their
+/// upgrade. A renewal cannot shorten a lease, so with a longer lease this waits and releases the
+/// locks itself.
+async fn hold_by_renewal(
     ctx: &Ctx,
     held: &Acquired,
     rest: Duration,
     limit: Duration,
     signals: &mut Signals,
 ) -> bool {
-    // Not one that belongs to a command around this one.
+    // Skip re-entered grants, which belong to an enclosing command.
     let Some(grant) = held.grants.iter().find(|grant| grant.count == 1) else {
-        return give_back(ctx, held.session, limit, signals).await;
+        return release_locks(ctx, held.session, limit, signals).await;
     };
     let self_renewing = rest < held.lease.ttl;
     let least = if self_renewing { rest + MARGIN } else { rest };
@@ -57,8 +58,8 @@ async fn leave_to_lease(
         return renewed;
     }
     tokio::select! {
-        () = tokio::time::sleep(rest) => give_back(ctx, held.session, limit, signals).await,
-        // The lease ends by itself, and not too early.
+        () = tokio::time::sleep(rest) => release_locks(ctx, held.session, limit, signals).await,
+        // The lease will expire on its own, and not before the minimum hold time.
         _ = signals.next_ending() => true,
     }
 }

@@ -1,15 +1,15 @@
-//! Owners that span several commands. Pure.
+//! Lock owners that span several commands.
 //!
-//! Each command has an id, and knows those of the commands around it: `lock run` passes them on in
-//! the environment. It can enter the locks that these hold, and makes them wait while it waits. Two
-//! commands beside each other, as `make -j` starts them, exclude each other as always. `--id` gives
-//! separate commands one id.
+//! Each command has an id, and knows the ids of the enclosing commands, which `lock run` passes on
+//! in the environment. A command can re-enter the locks that they hold, and while it waits, they
+//! count as waiting too. Sibling commands, such as those that `make -j` starts, still exclude each
+//! other. `--id` gives separate commands the same id.
 
 use dsync_core::lock::{LINE_MAX, owner_id};
 use dsync_core::protocol::name::Name;
 
-/// Ids of the commands around this one, from the outermost on, and its own.
-pub(super) fn line(around: &str, id: Option<&Name>, own: u128) -> Vec<u128> {
+/// Returns the ids of the enclosing commands, outermost first, followed by this command's id.
+pub(super) fn owner_chain(around: &str, id: Option<&Name>, own: u128) -> Vec<u128> {
     let own = id.map_or(own, |id| owner_id(id.as_str()));
     let around = around.split(',').filter_map(|id| u128::from_str_radix(id, 16).ok());
     let mut line: Vec<u128> = around.filter(|id| *id != own).collect();
@@ -18,8 +18,8 @@ pub(super) fn line(around: &str, id: Option<&Name>, own: u128) -> Vec<u128> {
     line
 }
 
-/// The same as a variable for the commands inside.
-pub(super) fn text(line: &[u128]) -> String {
+/// Formats a chain of owner ids as the environment variable that nested commands read.
+pub(super) fn format_chain(line: &[u128]) -> String {
     line.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(",")
 }
 
@@ -28,22 +28,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_knows_those_around_it() {
-        let outer = line("", None, 0xa);
-        let inner = line(&text(&outer), None, 0xb);
+    fn owner_chain_includes_enclosing_commands_up_to_the_limit() {
+        let outer = owner_chain("", None, 0xa);
+        let inner = owner_chain(&format_chain(&outer), None, 0xb);
         assert_eq!((&outer[..], &inner[..]), (&[0xa][..], &[0xa, 0xb][..]));
-        assert_eq!(line("no id,-1,", None, 0xa), [0xa]);
+        assert_eq!(owner_chain("no id,-1,", None, 0xa), [0xa]);
         let deep: Vec<u128> = (1..100).collect();
-        let last = line(&text(&deep), None, 0xffff);
+        let last = owner_chain(&format_chain(&deep), None, 0xffff);
         assert_eq!((last.len(), last[LINE_MAX - 2..].to_vec()), (LINE_MAX, vec![99, 0xffff]));
     }
 
     #[test]
-    fn one_name_is_one_id() {
+    fn same_id_flag_gives_the_same_owner_id() {
         let [deploy, other] = ["deploy-17", "deploy-18"].map(|id| Name::parse("id", id).unwrap());
-        let one = line("", Some(&deploy), 1);
-        assert_eq!(one, line("", Some(&deploy), 2));
-        assert_ne!(one, line("", Some(&other), 1));
-        assert_eq!(line(&text(&one), Some(&deploy), 3), one, "inside its own command");
+        let one = owner_chain("", Some(&deploy), 1);
+        assert_eq!(one, owner_chain("", Some(&deploy), 2));
+        assert_ne!(one, owner_chain("", Some(&other), 1));
+        assert_eq!(owner_chain(&format_chain(&one), Some(&deploy), 3), one, "inside its own command");
     }
 }

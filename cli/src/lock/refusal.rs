@@ -1,4 +1,4 @@
-//! The failures of requests for locks.
+//! Converts unsuccessful lock outcomes into failures.
 
 use dsync_core::lock::Outcome;
 use dsync_core::protocol::name::Name;
@@ -6,7 +6,7 @@ use dsync_ops::lock::refusal;
 
 use crate::error::Failure;
 
-/// The failure for an unsuccessful outcome; `what` is the lock, or the locks.
+/// Returns the failure for an unsuccessful outcome. `what` names the lock or locks in the message.
 pub(crate) fn of(outcome: &Outcome, what: &str) -> Failure {
     refusal::of(outcome, what).into()
 }
@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn an_owner_that_blocks_itself_is_told_about_ids() {
+    fn owner_blocked_by_its_own_lock_gets_a_hint_about_the_id_flag() {
         let outcome = Outcome::WouldBlock { holders: vec![holder(4711)], delay: None };
         let hint =
             |owner| for_owner(of(&outcome, "deploy"), &outcome, &name(owner)).fault.hint.unwrap();
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn every_refusal_has_its_exit_code_and_says_what_is_in_the_way() {
+    fn refusal_messages_and_exit_codes_match_snapshot() {
         let delay = Delay { remaining_ms: 800, reason: "lease of a@x expired".to_owned() };
         let step = CycleStep {
             waiter: name("a@x"),

@@ -1,4 +1,4 @@
-//! `dsctl lock release`: without a token, what this owner holds.
+//! `dsctl lock release`. Without `--token`, it releases the grant that this owner holds.
 
 use clap::Args;
 use dsync_core::Code;
@@ -44,7 +44,8 @@ pub(crate) struct Release {
 
 impl Execute for Release {
     async fn execute(mut self, ctx: &Ctx) -> Result<Exit> {
-        // The lock may be free by now, or have another holder.
+        // On a retry, replay the earlier outcome, because the lock may be free or have another
+        // holder by now.
         if let Some(id) = ctx.settings.request_id
             && let Some(outcome) = decided(ctx, RequestKey::Detached(id)).await?
         {
@@ -58,16 +59,17 @@ impl Execute for Release {
 }
 
 impl Release {
-    /// The token of what this owner holds.
+    /// Returns the token of this owner's grant.
     async fn own_token(&self, ctx: &Ctx) -> Result<Token> {
         let name = &self.verb.name;
         let owner = ctx.settings.owner(self.owner.as_ref())?;
         let holders = find(ctx, name).await?.map(|lock| lock.holders).unwrap_or_default();
         let grant = only_grant(name, &owner, &holders)?;
-        // Inside `lock run`, a lock that was entered once more is left once.
+        // Inside `lock run`, a re-entered lock may be released, because that removes only one
+        // level.
         let entered = grant.count > 1 && !ctx.settings.lock_ids.is_empty();
         if !entered && let Some(command) = lock::Release::dsctl_command(ctx, grant.session).await? {
-            return Err(kept(name, grant, command));
+            return Err(held_by_dsctl_error(name, grant, command));
         }
         if !entered
             && self.owner.is_none()
@@ -81,9 +83,9 @@ impl Release {
     }
 }
 
-/// The lock may have gone on to another command of the same user, after the lease of the caller
-/// expired.
-fn kept(name: &Name, grant: &Holder, by: &str) -> Failure {
+/// Returns the error for a lock that a `dsctl` command holds. The caller's own lease may have
+/// expired, and the lock passed to another command of the same user.
+fn held_by_dsctl_error(name: &Name, grant: &Holder, by: &str) -> Failure {
     let token = grant.token.0;
     let other_way = if by == BY_HOLD {
         format!(
@@ -109,7 +111,7 @@ fn held_by_other_error(name: &Name, grant: &Holder, other: OtherHolder) -> Failu
         .hint(format!("to release the lock anyway, pass --token {token}"))
 }
 
-/// This owner's grant, if it has exactly one.
+/// Returns this owner's grant, or an error unless it has exactly one.
 fn only_grant<'a>(name: &Name, owner: &Name, holders: &'a [Holder]) -> Result<&'a Holder> {
     let own: Vec<_> = holders.iter().filter(|holder| holder.owner == *owner).collect();
     match (own.as_slice(), holders) {
@@ -157,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_token_the_owners_only_grant_is_meant() {
+    fn release_without_a_token_selects_the_owners_only_grant() {
         let lock = name("deploy");
         let me = name("me@here");
         let holders = [holder("a", 1), holder("me@here", 2)];

@@ -20,14 +20,14 @@ use crate::signals::{Signals, exit_of, interrupted};
 use crate::verbs::Execute;
 
 use super::args::Run;
-use super::lease::take::{AcquireOptions, Acquired, give_back, take, withdraw_until_answered};
+use super::lease::take::{AcquireOptions, Acquired, release_locks, take, withdraw_until_answered};
 use super::supervise::supervise;
 use super::{BY_RUN, Ctx, hold, owner};
 
-/// Minimum time for the release at the end.
+/// The base timeout for releasing the locks after the command.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before the locks are requested again after a loss.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl Execute for Run {
     async fn execute(self, ctx: &Ctx) -> Result<Exit> {
@@ -44,8 +44,8 @@ async fn run(args: Run, ctx: &Ctx) -> Result<Exit> {
     // A service manager sends HUP to the standby instances too, when it reloads the leader.
     signals.is_hup_a_reload = args.again && !child::has_terminal();
     loop {
-        let options = options(&args, ctx)?;
-        let ended = once(&args, &options, ctx, &mut signals).await;
+        let options = acquire_options(&args, ctx)?;
+        let ended = acquire_and_run(&args, &options, ctx, &mut signals).await;
         if signals.ended_by() == Some(Signal::ALARM) {
             return Ok(exit_of(Signal::ALARM));
         }
@@ -54,13 +54,14 @@ async fn run(args: Run, ctx: &Ctx) -> Result<Exit> {
             ctx.out.detail(&failure.fault.message);
             return Ok(Exit::Child(code));
         }
-        // HUP asks many programs to read their settings again; one that it ends is over anyway.
+        // HUP usually means "reload", so it does not prevent a retry. If it terminated the command,
+        // there is no failure to retry anyway.
         let is_told_to_end = signals.ended_by().is_some_and(|signal| signal != Signal::HUP);
         let has_waited_enough = failure.busy && args.wait.is_some();
-        if !args.again || !passes(failure) || is_told_to_end || has_waited_enough {
+        if !args.again || !is_retried_with_again(failure) || is_told_to_end || has_waited_enough {
             return ended;
         }
-        ctx.out.note_aside(format!("{}; waiting for the lock again", failure.fault.message));
+        ctx.out.note_in_background(format!("{}; waiting for the lock again", failure.fault.message));
         tokio::select! {
             signal = signals.next_ending() => return Err(interrupted(signal)),
             () = prepare_next_attempt(ctx, options.unconfirmed.get()) => ctx.renew_time(),
@@ -77,17 +78,17 @@ async fn prepare_next_attempt(ctx: &Ctx, unconfirmed: Option<Withdrawal>) {
                 .await;
         }
     };
-    tokio::join!(withdrawal, tokio::time::sleep(AGAIN));
+    tokio::join!(withdrawal, tokio::time::sleep(RETRY_DELAY));
 }
 
-/// Whether a failure is a reason to try again with --again: a loss, a wait that is over, or a
-/// cluster that does not answer.
-fn passes(failure: &Failure) -> bool {
+/// Returns whether `--again` retries after this failure: a lost lock, an expired wait, or an
+/// unavailable cluster.
+fn is_retried_with_again(failure: &Failure) -> bool {
     matches!(failure.exit, Exit::LockLost | Exit::Conflict | Exit::Timeout | Exit::Unavailable)
         || failure.fault.code == Code::Wounded
 }
 
-async fn once(
+async fn acquire_and_run(
     args: &Run,
     options: &AcquireOptions,
     ctx: &Ctx,
@@ -105,7 +106,7 @@ async fn once(
     let result = match child::start(&args.command, &opts) {
         Ok(child) => supervise(ctx, &held, child, args, signals).await,
         Err(failure) => {
-            give_back(ctx, held.session, CLEANUP_TIMEOUT, signals).await;
+            release_locks(ctx, held.session, CLEANUP_TIMEOUT, signals).await;
             return Err(failure);
         }
     };
@@ -115,11 +116,11 @@ async fn once(
     let limit = if result.is_ok() { patience } else { CLEANUP_TIMEOUT / 4 };
     let ran = ctx.net().boot_time().saturating_sub(began);
     let rest = args.hold_at_least.and_then(|least| least.checked_sub(ran));
-    // A command that was stopped for its maximum hold time has had its turn too.
+    // A command that was stopped at its maximum hold time also counts as having run.
     let has_run = result.is_ok() || held.hold_ends.is_some();
     let settled = match rest.filter(|rest| !rest.is_zero() && has_run) {
-        Some(rest) => hold::leave(ctx, &held, rest, limit, signals).await,
-        None => give_back(ctx, held.session, limit, signals).await,
+        Some(rest) => hold::release_later(ctx, &held, rest, limit, signals).await,
+        None => release_locks(ctx, held.session, limit, signals).await,
     };
     if !settled {
         options.unconfirmed.set(Some(Withdrawal::Close(held.session)));
@@ -130,8 +131,8 @@ async fn once(
     result
 }
 
-/// The request for the locks.
-fn options(args: &Run, ctx: &Ctx) -> Result<AcquireOptions> {
+/// Validates the arguments and builds the lock request.
+fn acquire_options(args: &Run, ctx: &Ctx) -> Result<AcquireOptions> {
     let wants: Vec<LockSpec> = args
         .names
         .iter()
@@ -165,7 +166,7 @@ fn options(args: &Run, ctx: &Ctx) -> Result<AcquireOptions> {
         waiting: args.ttl.min(WAITING),
         wait,
         policy: args.policy.into(),
-        line: owner::line(&ctx.settings.lock_ids, args.common.id.as_ref(), random_id()),
+        line: owner::owner_chain(&ctx.settings.lock_ids, args.common.id.as_ref(), random_id()),
         self_renewing: true,
         note,
         max_hold,
@@ -180,7 +181,8 @@ fn options(args: &Run, ctx: &Ctx) -> Result<AcquireOptions> {
     })
 }
 
-/// The environment variables of the command. With several locks they have one line for each.
+/// Returns the environment variables for the command. With several locks, the name, token and mode
+/// have one line per lock.
 fn variables(held: &Acquired, ask: &AcquireRequest) -> Vec<(&'static str, String)> {
     let lines = |text: fn(&Grant) -> String| -> String {
         held.grants.iter().map(text).collect::<Vec<_>>().join("\n")
@@ -192,7 +194,7 @@ fn variables(held: &Acquired, ask: &AcquireRequest) -> Vec<(&'static str, String
         ("DSYNC_LOCK_SESSION", held.session.0.to_string()),
         ("DSYNC_LOCK_OWNER", ask.owner.to_string()),
         ("DSYNC_LOCK_TTL_MS", human::millis(held.lease.ttl).to_string()),
-        (LOCK_IDS, owner::text(&ask.line)),
+        (LOCK_IDS, owner::format_chain(&ask.line)),
     ]
 }
 
@@ -204,8 +206,8 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    /// The request that these arguments make.
-    fn asked(words: &[&str]) -> Result<AcquireOptions> {
+    /// Parses a `lock run` command line, and returns its lock request.
+    fn parse_request(words: &[&str]) -> Result<AcquireOptions> {
         use clap::Parser as _;
         let parsed = crate::args::Cli::try_parse_from(words).unwrap();
         let crate::args::Command::Lock(crate::lock::Verb::Run(args)) = parsed.command else {
@@ -214,34 +216,34 @@ mod tests {
         let way = crate::args::settings_scope::SettingsScope::Cluster;
         let settings = crate::settings::Settings::resolve(&parsed.global, &|_| None, way).unwrap();
         let out = crate::output::Output::new(settings.output, settings.style);
-        options(&args, &Ctx::new(settings, out))
+        acquire_options(&args, &Ctx::new(settings, out))
     }
 
     #[test]
-    fn all_names_are_one_request_that_waits_a_day_unless_told_otherwise() {
-        let one = asked(&["dsctl", "lock", "run", "b", "a", "--", "true"]).unwrap().ask;
+    fn all_locks_form_one_request_that_waits_a_day_by_default() {
+        let one = parse_request(&["dsctl", "lock", "run", "b", "a", "--", "true"]).unwrap().ask;
         let names: Vec<_> = one.wants.iter().map(|want| want.lock.as_str()).collect();
         assert_eq!(names, ["b", "a"]);
         assert_eq!(one.wait, ms(DAY_MS));
-        let two = asked(&["dsctl", "lock", "run", "a", "--no-wait", "--", "true"]).unwrap().ask;
+        let two = parse_request(&["dsctl", "lock", "run", "a", "--no-wait", "--", "true"]).unwrap().ask;
         assert_eq!(two.wait, ms(0));
     }
 
     #[test]
     fn a_request_id_never_makes_two_commands_share_a_grant() {
         let words = ["dsctl", "lock", "run", "a", "--request-id", "ff", "--", "true"];
-        assert_ne!(asked(&words).unwrap().id, 0xff);
+        assert_ne!(parse_request(&words).unwrap().id, 0xff);
     }
 
     #[test]
     fn a_name_given_twice_or_too_many_names_are_refused() {
-        let twice = asked(&["dsctl", "lock", "run", "a", "b", "a", "--", "true"]).unwrap_err();
+        let twice = parse_request(&["dsctl", "lock", "run", "a", "b", "a", "--", "true"]).unwrap_err();
         assert_eq!((twice.exit, twice.fault.message.as_str()), (Exit::Usage, "a is named twice"));
         let many: Vec<_> = (0..65).map(|n| n.to_string()).collect();
         let words = ["dsctl", "lock", "run"]
             .into_iter()
             .chain(many.iter().map(String::as_str))
             .chain(["--", "true"]);
-        assert_eq!(asked(&words.collect::<Vec<_>>()).unwrap_err().exit, Exit::Usage);
+        assert_eq!(parse_request(&words.collect::<Vec<_>>()).unwrap_err().exit, Exit::Usage);
     }
 }

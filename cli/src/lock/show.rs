@@ -47,7 +47,7 @@ struct LockWithSessions {
 
 impl LockWithSessions {
     /// Records the current holders and waiters.
-    fn see(&mut self, lock: Option<&LockView>) {
+    fn record_sessions(&mut self, lock: Option<&LockView>) {
         let Some(lock) = lock else { return };
         self.sessions.extend(lock.holders.iter().map(|holder| holder.session));
         self.sessions.extend(lock.waiters.iter().map(|waiter| waiter.session));
@@ -87,7 +87,7 @@ impl Watched for LockWithSessions {
 
     /// There is no event for a new waiter, so the lock is read again.
     async fn refresh(&mut self, ctx: &Ctx) -> Result<()> {
-        self.see(find(ctx, &self.name).await?.as_ref());
+        self.record_sessions(find(ctx, &self.name).await?.as_ref());
         Ok(())
     }
 }
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_concerns_the_lock_is_wanted() {
+    fn watch_selects_only_events_about_the_lock_or_its_sessions() {
         let mut concerned =
             LockWithSessions { name: name("x"), sessions: BTreeSet::new(), has_listed: false };
         let expired = |session| {
@@ -131,7 +131,7 @@ mod tests {
             count: 1,
             expires_in_ms: 1,
         };
-        concerned.see(Some(&LockView {
+        concerned.record_sessions(Some(&LockView {
             name: name("x"),
             mode: Some(Mode::Shared),
             holders: vec![holder],

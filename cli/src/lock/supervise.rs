@@ -38,7 +38,7 @@ pub(super) async fn supervise(
     let mut loss = None;
     loop {
         let now = ctx.net().boot_time();
-        let state = renewer.now().until(held, grace, now);
+        let state = renewer.state().with_max_hold(held, grace, now);
         let schedule = deadline::schedule(&state, grace);
         child.set_deadline(schedule.deadline);
         if state.lost.is_some() {
@@ -47,17 +47,17 @@ pub(super) async fn supervise(
         if now >= schedule.stop_at && !child.is_stopping() {
             child.stop(grace);
             loss = Some(if now < schedule.deadline {
-                ctx.out.note_aside(format!("{}; stopping the command (TERM)", why(&state)));
-                lost(&state)
+                ctx.out.note_in_background(format!("{}; stopping the command (TERM)", loss_reason(&state)));
+                lock_lost_error(&state)
             } else {
-                lost_while_suspended(&state, args)
+                lost_while_suspended_error(&state, args)
             });
         }
         let until_stop = schedule.stop_at.checked_sub(now).unwrap_or(POLL_INTERVAL);
         tokio::select! {
             status = child.wait() => {
                 let status = status?;
-                let expiry = || child.has_expired().then(|| lost_while_suspended(&state, args));
+                let expiry = || child.has_expired().then(|| lost_while_suspended_error(&state, args));
                 // Stdout belongs to the command.
                 match loss.take().or_else(expiry).map(Failure::on_stderr) {
                     Some(loss) if child.is_out_of_reach() => {
@@ -104,7 +104,7 @@ async fn must_stop_leftovers(
     args.stop_leftovers
 }
 
-fn why(lease_state: &LeaseState) -> String {
+fn loss_reason(lease_state: &LeaseState) -> String {
     match (&lease_state.revoked, &lease_state.lost, &lease_state.trouble) {
         (Some(revoked), ..) => {
             format!("{} goes to an older request from {}", revoked.lock, revoked.by)
@@ -116,9 +116,9 @@ fn why(lease_state: &LeaseState) -> String {
     }
 }
 
-fn lost(lease_state: &LeaseState) -> Failure {
+fn lock_lost_error(lease_state: &LeaseState) -> Failure {
     if lease_state.revoked.is_some() {
-        return Failure::new(Code::Wounded, why(lease_state))
+        return Failure::new(Code::Wounded, loss_reason(lease_state))
             .hint("the command was stopped before the older request was granted; run it again");
     }
     let hint = if lease_state.lost.is_some() {
@@ -127,15 +127,15 @@ fn lost(lease_state: &LeaseState) -> Failure {
     } else {
         "the command was stopped before anyone else could get the lock"
     };
-    Failure::new(Code::SessionExpired, format!("the lock was lost: {}", why(lease_state)))
+    Failure::new(Code::SessionExpired, format!("the lock was lost: {}", loss_reason(lease_state)))
         .hint(hint)
         .named("lock_lost")
         .exit(Exit::LockLost)
 }
 
-/// The error for a lease that ended before `dsctl` could ask the command to stop.
-fn lost_while_suspended(lease_state: &LeaseState, args: &Run) -> Failure {
-    lost(lease_state).hint(if args.foreground {
+/// Returns the error for a lease that ended before `dsctl` could ask the command to stop.
+fn lost_while_suspended_error(lease_state: &LeaseState, args: &Run) -> Failure {
+    lock_lost_error(lease_state).hint(if args.foreground {
         "dsctl was suspended beyond the end of the lease: the command may have kept running \
          while another client held the lock"
     } else {

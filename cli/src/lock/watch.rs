@@ -14,7 +14,7 @@ use crate::exit::Exit;
 use crate::output::human;
 
 /// Maximum wait of one long poll.
-const SLICE: Duration = Duration::from_secs(5);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause before a retry during an outage.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
@@ -22,9 +22,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 pub(super) trait Watched {
     /// Prints the current state of the watched locks.
     async fn print_state(&mut self, ctx: &Ctx) -> Result<()>;
-    /// Whether to print this event.
+    /// Returns whether to print this event.
     fn wants(&mut self, event: &Event) -> bool;
-    /// Called before each wait.
+    /// Updates the state that `wants` depends on. Called before each long poll for events.
     async fn refresh(&mut self, ctx: &Ctx) -> Result<()>;
 }
 
@@ -36,10 +36,10 @@ pub(super) async fn follow(ctx: &Ctx, mut watched: impl Watched) -> Result<Exit>
     loop {
         // A watch runs until it is stopped, so the time limit applies to each page.
         ctx.renew_time();
-        ctx.extend(SLICE);
+        ctx.extend(LONG_POLL_TIMEOUT);
         let result = tokio::select! {
             result = print_state_or_next_events(ctx, next, &mut watched) => result,
-            () = ctx.out.unread() => return Ok(Exit::Done),
+            () = ctx.out.wait_until_reader_gone() => return Ok(Exit::Done),
         };
         match result {
             Err(failure) if is_outage(&failure) => {
@@ -70,7 +70,7 @@ async fn print_state_or_next_events(
         return watched.print_state(ctx).await.map(|()| Some(next));
     };
     watched.refresh(ctx).await?;
-    let page = fetch_events(ctx, from, SLICE).await?;
+    let page = fetch_events(ctx, from, LONG_POLL_TIMEOUT).await?;
     if page.gap {
         ctx.out.note("some events were missed; listing again");
         return Ok(None);

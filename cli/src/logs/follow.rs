@@ -13,11 +13,11 @@ use crate::error::Result;
 use crate::exit::Exit;
 
 /// Maximum wait of one long poll.
-const SLICE: Duration = Duration::from_secs(5);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time between two requests to a node that does not answer.
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long to wait for the lines of other nodes before sorting and printing them.
-const GATHER: Duration = Duration::from_millis(100);
+const SORT_WINDOW: Duration = Duration::from_millis(100);
 /// Time between two searches for new nodes.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -30,33 +30,33 @@ pub(super) async fn run(
     ctx: &Ctx,
 ) -> Result<Exit> {
     let width = width(&sources);
-    // One page for each node: a reader that is ahead waits until its page is printed.
+    // The channel holds one page per node, so a fast reader waits until earlier pages are printed.
     let (sender, arrived) = mpsc::channel(sources.len().max(1));
     let reading = async {
         let mut known: Vec<String> = sources.iter().map(|one| one.address().to_owned()).collect();
         let mut reading: FuturesUnordered<_> =
-            sources.into_iter().map(|one| read(one, filter, &sender, ctx)).collect();
+            sources.into_iter().map(|one| follow_node_log(one, filter, &sender, ctx)).collect();
         loop {
             let newcomers = tokio::select! {
                 _ = reading.next() => return,
-                newcomers = newcomers(&known, ctx), if all => newcomers,
+                newcomers = discover_new_nodes(&known, ctx), if all => newcomers,
             };
             for one in newcomers {
                 ctx.out.note(&format!("{} has joined", one.label()));
                 known.push(one.address().to_owned());
-                reading.push(read(one, filter, &sender, ctx));
+                reading.push(follow_node_log(one, filter, &sender, ctx));
             }
         }
     };
     tokio::select! {
         () = reading => Ok(Exit::Done),
-        printed = print(arrived, filter, width, ctx) => printed,
-        () = ctx.out.unread() => Ok(Exit::Done),
+        printed = print_sorted_lines(arrived, filter, width, ctx) => printed,
+        () = ctx.out.wait_until_reader_gone() => Ok(Exit::Done),
     }
 }
 
 /// Waits a while, and returns nodes that answer at addresses not in `known`.
-async fn newcomers(known: &[String], ctx: &Ctx) -> Vec<Source> {
+async fn discover_new_nodes(known: &[String], ctx: &Ctx) -> Vec<Source> {
     tokio::time::sleep(DISCOVERY_INTERVAL).await;
     ctx.renew_time();
     // Nodes that did not answer are asked again in the next round.
@@ -66,12 +66,12 @@ async fn newcomers(known: &[String], ctx: &Ctx) -> Vec<Source> {
 }
 
 /// Reads the log of one node, also across restarts.
-async fn read(mut source: Source, filter: LogFilter, to: &mpsc::Sender<Vec<Logged>>, ctx: &Ctx) {
+async fn follow_node_log(mut source: Source, filter: LogFilter, to: &mpsc::Sender<Vec<Logged>>, ctx: &Ctx) {
     loop {
         // This runs until it is stopped, so the time limit applies to each request.
         ctx.renew_time();
-        ctx.extend(SLICE);
-        match source.lines(filter, SLICE, ctx).await {
+        ctx.extend(LONG_POLL_TIMEOUT);
+        match source.lines(filter, LONG_POLL_TIMEOUT, ctx).await {
             Ok(lines) => {
                 if std::mem::take(&mut source.silent) {
                     ctx.out.note(&format!("{} answers again", source.label()));
@@ -85,21 +85,21 @@ async fn read(mut source: Source, filter: LogFilter, to: &mpsc::Sender<Vec<Logge
                     let text = format!("{} does not answer: {}", source.label(), fault.message);
                     ctx.out.note(&text);
                 }
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
 }
 
 /// Prints lines as they arrive, sorted by time within each group.
-async fn print(
+async fn print_sorted_lines(
     mut arrived: mpsc::Receiver<Vec<Logged>>,
     filter: LogFilter,
     width: usize,
     ctx: &Ctx,
 ) -> Result<Exit> {
     while let Some(mut lines) = arrived.recv().await {
-        tokio::time::sleep(GATHER).await;
+        tokio::time::sleep(SORT_WINDOW).await;
         while let Ok(more) = arrived.try_recv() {
             lines.extend(more);
         }

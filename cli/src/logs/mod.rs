@@ -1,4 +1,4 @@
-//! `dsctl logs` and `dsctl events`: what `--follow` adds to the verbs in `dsync_ops`.
+//! `dsctl logs` and `dsctl events`. Adds `--follow` to the verbs in `dsync_ops`.
 
 pub(crate) mod args;
 mod follow;
@@ -16,7 +16,7 @@ use crate::verbs::Execute as _;
 /// Shows log lines.
 pub(super) async fn lines(verb: Logs, ctx: &Ctx) -> Result<Exit> {
     if verb.tail.follow {
-        run(&verb.tail, verb.filter(), ctx).await
+        print_and_follow(&verb.tail, verb.filter(), ctx).await
     } else {
         verb.execute(ctx).await
     }
@@ -25,14 +25,14 @@ pub(super) async fn lines(verb: Logs, ctx: &Ctx) -> Result<Exit> {
 /// Shows events.
 pub(super) async fn events(verb: Events, ctx: &Ctx) -> Result<Exit> {
     if verb.tail.follow {
-        run(&verb.tail, Events::FILTER, ctx).await
+        print_and_follow(&verb.tail, Events::FILTER, ctx).await
     } else {
         verb.execute(ctx).await
     }
 }
 
 /// Prints the last lines one by one, and then new ones.
-async fn run(tail: &Tail, filter: LogFilter, ctx: &Ctx) -> Result<Exit> {
+async fn print_and_follow(tail: &Tail, filter: LogFilter, ctx: &Ctx) -> Result<Exit> {
     let Latest { lines, sources, .. } = tail.latest(filter, ctx).await?;
     let width = source::width(&sources);
     for one in &lines {

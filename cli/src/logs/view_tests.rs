@@ -21,7 +21,7 @@ fn sample(node: &str, at_ms: u64, event: Option<&str>) -> Logged {
 }
 
 #[test]
-fn lines_and_events_in_every_format() {
+fn log_and_event_output_matches_snapshots() {
     let event = sample("node-lock-1", 1_769_879_109_250, Some("leader-changed"));
     let items = vec![event.clone(), sample("n2", 1_769_879_109_251, None)];
     record("logs", &LogLineList { items, unreachable: Vec::new(), width: 11 }.view());

@@ -1,4 +1,5 @@
-//! `dsctl node …`: the verb that streams. The others are in `dsync_ops`.
+//! `dsctl node …`. Only `ping`, which streams its results, is here. The other verbs are in
+//! `dsync_ops`.
 
 pub(crate) mod ping;
 

@@ -16,7 +16,7 @@ use crate::output::{Cell, View, human};
 use crate::verbs::Execute;
 
 /// Time between two pings.
-const PAUSE: Duration = Duration::from_millis(200);
+const PING_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Measure how fast a node answers
 #[derive(Debug, Args)]
@@ -38,12 +38,12 @@ impl Execute for Ping {
 /// Measures some round trips, and prints each as it ends. The first one includes the connection.
 async fn run(addr: &str, count: u32, ctx: &Ctx) -> Result<Exit> {
     let route = ctx.route_to_named(addr)?;
-    // A document has all of them.
+    // JSON and YAML print all results in one document at the end.
     let is_whole = matches!(ctx.out.format(), Format::Json | Format::Yaml);
     let mut all = Vec::new();
     for at in 0..count {
         if at > 0 {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(PING_INTERVAL).await;
         }
         ctx.renew_time();
         let sent = Instant::now();
@@ -69,7 +69,8 @@ async fn run(addr: &str, count: u32, ctx: &Ctx) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// The result of `node ping`: which node answered, and after how many microseconds.
+/// Builds the output of `node ping` from each responding node's name and round-trip time in
+/// microseconds.
 pub(crate) fn pings(addr: &str, pings: &[(String, u64)]) -> View {
     document(addr, pings).columns("NODE:node,ASKED AT:address,ROUND TRIP:rtt_us").named("node")
 }
@@ -79,7 +80,7 @@ fn document(address: &str, pings: &[(String, u64)]) -> View {
     View::list("NodePings", "NodePing", pings.iter().map(ping))
 }
 
-/// One more result, below the table of the first one.
+/// Builds the row for a later ping, aligned with the table that was printed for the first one.
 fn next_ping(addr: &str, ping: (String, u64)) -> View {
     let view = document(addr, std::slice::from_ref(&ping)).named("node");
     let (node, us) = ping;
@@ -98,9 +99,9 @@ mod tests {
     use crate::output::style::Format;
     use crate::output::text_for_test;
 
-    /// Whatever is printed one by one looks as if it had been printed together.
+    /// Rows that are printed one by one must look the same as a table that is printed at once.
     #[test]
-    fn pings_are_below_each_other() {
+    fn streamed_ping_rows_align_with_the_first_table() {
         let all = [("node-lock-1".to_owned(), 850), ("node-lock-1".to_owned(), 12_345)];
         let first = all.get(..1).unwrap();
         let [_, second] = all.clone();

@@ -104,7 +104,7 @@ pub(super) fn wrap_prose(text: &str, mut width: usize) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_hint_breaks_between_words_and_not_inside_a_command() {
+    fn hints_wrap_between_words_but_not_inside_a_command() {
         let hint = "hint: to see it, run `dsctl lock list` again";
         assert_eq!(super::wrap_prose(hint, 30), "hint: to see it, run\n  `dsctl lock list` again");
         assert_eq!(super::wrap_prose(hint, usize::MAX), hint);

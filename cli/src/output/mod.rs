@@ -26,21 +26,22 @@ pub(crate) use dsync_ops::documents::ids;
 pub(crate) use dsync_ops::human;
 pub(crate) use dsync_ops::view::{self, Cell, Table, View};
 
-/// Each note of [`Output::note_aside`] holds a read lock until it is printed.
+/// Each note of [`Output::note_in_background`] holds a read lock until it is printed.
 static PENDING_NOTES: RwLock<()> = RwLock::const_new(());
 
-/// Waits briefly for the notes of [`Output::note_aside`], which would be lost if `dsctl` exited first.
+/// Waits briefly for the notes of [`Output::note_in_background`], which would be lost if `dsctl`
+/// exited first.
 pub(crate) async fn flush_notes() {
     drop(tokio::time::timeout(Duration::from_secs(1), PENDING_NOTES.write()).await);
 }
 
-/// Columns for running text: those of the terminal, within what reads well. Without one, lines are not
-/// broken, so that programs find them whole.
+/// Returns the width for wrapping prose: the terminal's, clamped to a readable range. Without a
+/// terminal, lines are not wrapped, so that scripts can match them.
 pub(crate) fn width() -> usize {
     terminal_width().map_or(usize::MAX, |columns| columns.clamp(40, 120))
 }
 
-/// Whether stdout is a terminal rather than a pipe or a file.
+/// Returns whether stdout is a terminal rather than a pipe or a file.
 pub(crate) fn is_terminal() -> bool {
     io::stdout().is_terminal()
 }
@@ -62,7 +63,7 @@ pub(crate) struct Output {
 }
 
 impl Output {
-    /// An output to stdout and stderr.
+    /// Creates an output that prints to stdout and stderr.
     pub(crate) fn new(format: Format, style: Style) -> Self {
         let color = |tty: bool| match style.color {
             Color::Always => true,
@@ -80,22 +81,22 @@ impl Output {
         }
     }
 
-    /// The requested format.
+    /// Returns the requested output format.
     pub(crate) fn format(&self) -> Format {
         self.format
     }
 
-    /// Whether --verbose was given.
+    /// Returns whether --verbose was given.
     pub(crate) fn is_verbose(&self) -> bool {
         self.verbosity == Verbosity::Details
     }
 
-    /// Whether results have colours.
+    /// Returns whether results have colours.
     pub(crate) fn colored(&self) -> bool {
         self.color_out
     }
 
-    /// Whether output was discarded because stdout has no reader.
+    /// Returns whether output was discarded because stdout has no reader.
     pub(crate) fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Relaxed)
     }
@@ -114,14 +115,15 @@ impl Output {
         self.closed.load(Ordering::Relaxed)
     }
 
-    /// Waits until stdout has no reader any more: while nothing is printed, no write fails and shows it.
-    pub(crate) async fn unread(&self) {
+    /// Waits until the reader of stdout goes away. It polls, because no write can fail while
+    /// nothing is being printed.
+    pub(crate) async fn wait_until_reader_gone(&self) {
         while !self.reader_gone() {
             tokio::time::sleep(Duration::from_millis(250)).await;
         }
     }
 
-    /// Whether progress may be drawn.
+    /// Returns whether progress bars may be drawn.
     pub(crate) fn progress(&self) -> bool {
         self.progress
     }
@@ -130,26 +132,26 @@ impl Output {
         render_view(view, format, self.color_out, terminal_width().unwrap_or(usize::MAX))
     }
 
-    /// Whether --quiet was given.
+    /// Returns whether --quiet was given.
     pub(crate) fn is_quiet(&self) -> bool {
         self.verbosity == Verbosity::Quiet
     }
 
     /// Prints a result.
     pub(crate) fn show(&self, view: &View) -> Result<()> {
-        self.answer(&self.render(view, self.format))
+        self.write_result(&self.render(view, self.format))
     }
 
-    /// Prints a result that somebody must get. Without a reader of stdout, this fails too, and prints it to
-    /// stderr.
+    /// Prints a result that must not be lost. If stdout has no reader, prints the result to stderr
+    /// and fails.
     pub(crate) fn deliver(&self, view: &View) -> Result<()> {
         let text = self.render(view, self.format);
-        self.answer(&text)?;
-        self.delivered().inspect_err(|_| print_unwritten(&text))
+        self.write_result(&text)?;
+        self.check_delivered().inspect_err(|_| print_unwritten(&text))
     }
 
     /// Fails if stdout had no reader for what was printed.
-    pub(crate) fn delivered(&self) -> Result<()> {
+    pub(crate) fn check_delivered(&self) -> Result<()> {
         if self.closed.load(Ordering::Relaxed) {
             return Err(Failure::new(Code::Internal, "stdout was closed by its reader").on_stderr());
         }
@@ -159,17 +161,17 @@ impl Output {
     /// Prints an answer. If stdout cannot be written, for example because the disk is full, prints
     /// it to stderr: the request may have taken effect, and must not be repeated only because its
     /// answer is missing.
-    fn answer(&self, text: &str) -> Result<()> {
+    fn write_result(&self, text: &str) -> Result<()> {
         self.write(text).inspect_err(|_| print_unwritten(text))
     }
 
-    /// Prints one of several results: in machine formats one document each, on one line if the
-    /// format has lines.
+    /// Prints one result of a stream. JSON results take one line each, and YAML results are
+    /// separated by `---`.
     pub(crate) fn show_next(&self, view: &View) -> Result<()> {
         let json = self.format == Format::Json;
         let format = if json { Format::Jsonl } else { self.format };
         let separator = if format == Format::Yaml { "---\n" } else { "" };
-        self.answer(&format!("{separator}{}", self.render(view, format)))
+        self.write_result(&format!("{separator}{}", self.render(view, format)))
     }
 
     /// Prints a text unchanged: help, a completion script, a manual page.
@@ -198,8 +200,8 @@ impl Output {
         }
     }
 
-    /// Reports that something was done if there is no other result: as a note for people, or as a
-    /// document for programs.
+    /// Reports the success of a command that has no other result: as a document in JSON and YAML
+    /// formats, and otherwise as a note.
     pub(crate) fn done(&self, kind: &'static str, fields: Value, text: &str) -> Result<()> {
         match self.format {
             Format::Json | Format::Jsonl | Format::Yaml => self.show(&View::document(kind, fields)),
@@ -216,8 +218,8 @@ impl Output {
         }
     }
 
-    /// Prints a note without waiting for stderr, because it may have no reader.
-    pub(crate) fn note_aside(&self, text: String) {
+    /// Prints a note from a background thread, because a write to stderr blocks if nobody reads it.
+    pub(crate) fn note_in_background(&self, text: String) {
         if self.verbosity != Verbosity::Quiet {
             let pending = PENDING_NOTES.try_read();
             drop(tokio::task::spawn_blocking(move || {
@@ -313,7 +315,8 @@ pub(crate) fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
-/// Asks the user on the terminal. Without a terminal, this fails with a hint to the flag.
+/// Asks the user for confirmation, unless `yes` is set. Without a terminal, fails with a hint to
+/// use `--yes`.
 pub(crate) fn confirm(question: &str, yes: bool) -> Result<()> {
     if yes {
         return Ok(());
@@ -333,16 +336,17 @@ pub(crate) fn confirm(question: &str, yes: bool) -> Result<()> {
     }
 }
 
-/// Whether a path is another name of stdout.
+/// Returns whether a path is another name of stdout.
 pub(crate) fn is_stdout(file: &Path) -> bool {
     ["/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"].iter().any(|name| file == Path::new(name))
 }
 
-/// The file that can be replaced: for a symbolic link, its target.
+/// Checks that `file` can be replaced by a new file, and returns its path with symbolic links
+/// resolved.
 ///
 /// # Errors
-/// The path is something else, such as a device or a pipe, or it is `-`.
-pub(crate) fn replaceable(file: &Path) -> Result<PathBuf> {
+/// Fails if the path is `-`, or is not a regular file, such as a device or a pipe.
+pub(crate) fn resolve_output_file(file: &Path) -> Result<PathBuf> {
     let refused = |what: &str| {
         Failure::usage(format!("{} {what}", file.display()))
             .hint("choose a regular file, or one that does not exist yet")
@@ -360,14 +364,14 @@ pub(crate) fn replaceable(file: &Path) -> Result<PathBuf> {
     match fs::metadata(file) {
         Ok(there) if !there.is_file() => Err(refused("exists and is not a regular file")),
         Ok(_) => Ok(fs::canonicalize(file).unwrap_or_else(|_| file.to_owned())),
-        // Creating it will report the error.
+        // Any error will be reported when the file is created.
         Err(_) => Ok(file.to_owned()),
     }
 }
 
-/// Passes on the stderr of a child process. If nobody reads this program's stderr, only the child
-/// has to wait.
-pub(crate) async fn of_child(said: Vec<u8>) {
+/// Forwards output from a child process to stderr. Writes on another thread, so that a blocked
+/// stderr stalls only the child.
+pub(crate) async fn forward_child_stderr(said: Vec<u8>) {
     let writing = move || io::stderr().lock().write_all(&said).unwrap_or_default();
     tokio::task::spawn_blocking(writing).await.unwrap_or_default();
 }
@@ -377,7 +381,7 @@ fn line_to_stderr(line: &str) {
     writeln!(io::stderr().lock(), "{line}").unwrap_or_default();
 }
 
-/// A view as text in a format.
+/// Renders a view as text in the given format.
 fn render_view(view: &View, format: Format, color: bool, width: usize) -> String {
     match format {
         // The doctor creates the formats for monitoring itself.

@@ -6,9 +6,9 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::Output;
 
-/// A spinner with a text; invisible without a terminal.
+/// Creates a spinner with a message. It is hidden if progress output is disabled.
 pub(crate) fn spinner(out: &Output, text: String) -> ProgressBar {
-    let bar = bar_of(out, ProgressBar::new_spinner());
+    let bar = hide_if_disabled(out, ProgressBar::new_spinner());
     if let Ok(style) = ProgressStyle::with_template("{spinner} {msg} {elapsed}") {
         bar.set_style(style);
     }
@@ -33,7 +33,7 @@ pub(crate) async fn wait_with_spinner<T>(
     let mut wait = std::pin::pin!(wait);
     let end = tokio::time::timeout(NOTE_DELAY, &mut wait).await.ok();
     if end.is_none() && !(is_silent || out.progress() || out.is_verbose()) {
-        out.note_aside(text);
+        out.note_in_background(text);
     }
     let end = match end {
         Some(end) => end,
@@ -43,24 +43,24 @@ pub(crate) async fn wait_with_spinner<T>(
     end
 }
 
-/// A progress bar for this many bytes.
+/// Creates a progress bar that counts up to `total` bytes.
 pub(crate) fn bytes(out: &Output, total: u64, text: String) -> ProgressBar {
-    styled(out, total, "{msg} [{bar:30}] {bytes}/{total_bytes} {binary_bytes_per_sec}", text)
+    styled_bar(out, total, "{msg} [{bar:30}] {bytes}/{total_bytes} {binary_bytes_per_sec}", text)
 }
 
-/// A progress bar for this many steps.
+/// Creates a progress bar that counts up to `total` steps.
 pub(crate) fn steps(out: &Output, total: u64, text: String) -> ProgressBar {
-    styled(out, total, "{msg} [{bar:30}] {pos}/{len}", text)
+    styled_bar(out, total, "{msg} [{bar:30}] {pos}/{len}", text)
 }
 
-/// A progress bar for this duration.
+/// Creates a progress bar that runs for the duration `total`.
 pub(crate) fn time(out: &Output, total: Duration, text: String) -> ProgressBar {
-    styled(out, super::human::millis(total), "{prefix} [{bar:30}] {elapsed} {msg}", String::new())
+    styled_bar(out, super::human::millis(total), "{prefix} [{bar:30}] {elapsed} {msg}", String::new())
         .with_prefix(text)
 }
 
-fn styled(out: &Output, total: u64, template: &str, text: String) -> ProgressBar {
-    let bar = bar_of(out, ProgressBar::new(total));
+fn styled_bar(out: &Output, total: u64, template: &str, text: String) -> ProgressBar {
+    let bar = hide_if_disabled(out, ProgressBar::new(total));
     if let Ok(style) = ProgressStyle::with_template(template) {
         bar.set_style(style.progress_chars("=> "));
     }
@@ -68,7 +68,7 @@ fn styled(out: &Output, total: u64, template: &str, text: String) -> ProgressBar
     bar
 }
 
-fn bar_of(out: &Output, bar: ProgressBar) -> ProgressBar {
+fn hide_if_disabled(out: &Output, bar: ProgressBar) -> ProgressBar {
     if !out.progress() {
         bar.set_draw_target(ProgressDrawTarget::hidden());
     }

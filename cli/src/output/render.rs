@@ -28,7 +28,7 @@ pub(crate) fn table(view: &View, color: bool, width: usize) -> String {
     text
 }
 
-/// Values separated by tabs, without a heading.
+/// Renders a view as tab-separated values, without headings.
 pub(crate) fn plain(view: &View) -> String {
     let mut text = String::new();
     for section in &view.sections {
@@ -59,7 +59,7 @@ pub(crate) fn plain(view: &View) -> String {
     text
 }
 
-/// Adds lines, without spaces at their ends.
+/// Appends `lines` to `text`, without trailing whitespace.
 fn push_lines(text: &mut String, lines: &str) {
     for line in lines.lines() {
         text.push_str(line.trim_end());
@@ -96,36 +96,36 @@ fn draw(table: &Table, color: bool) -> String {
         Some(true) => CellAlignment::Right,
         _ => CellAlignment::Left,
     };
-    let mut drawing = drawing(color);
+    let mut drawing = new_borderless_table(color);
     drawing.set_header(table.columns.iter().enumerate().map(|(at, name)| {
         let cell = Drawn::new(name).set_alignment(side(at));
         if color { cell.add_attribute(comfy_table::Attribute::Bold) } else { cell }
     }));
     for row in &table.rows {
-        drawing.add_row(row.iter().enumerate().map(|(at, cell)| drawn(cell, side(at), color)));
+        drawing.add_row(row.iter().enumerate().map(|(at, cell)| styled_cell(cell, side(at), color)));
     }
-    finish(drawing)
+    render_with_padding(drawing)
 }
 
-/// Which columns contain numbers, which are aligned to the right.
+/// Returns, for each column, whether it is numeric and therefore right-aligned.
 pub(crate) fn right_columns(table: &Table) -> Vec<bool> {
     let is_right = |at: usize| {
         let mut known =
             table.rows.iter().filter_map(|row| row.get(at)).filter(|c| **c != Cell::None);
-        known.clone().count() > 0 && known.all(to_the_right)
+        known.clone().count() > 0 && known.all(is_right_aligned)
     };
     (0..table.columns.len()).map(is_right).collect()
 }
 
 fn draw_fields(fields: &[(&'static str, Cell)], color: bool) -> String {
-    let mut drawing = drawing(color);
+    let mut drawing = new_borderless_table(color);
     for (name, cell) in fields {
-        drawing.add_row([Drawn::new(format!("{name}:")), drawn(cell, CellAlignment::Left, color)]);
+        drawing.add_row([Drawn::new(format!("{name}:")), styled_cell(cell, CellAlignment::Left, color)]);
     }
-    finish(drawing)
+    render_with_padding(drawing)
 }
 
-fn drawing(color: bool) -> Drawing {
+fn new_borderless_table(color: bool) -> Drawing {
     let mut drawing = Drawing::new();
     drawing.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
     if color {
@@ -136,15 +136,15 @@ fn drawing(color: bool) -> Drawing {
     drawing
 }
 
-/// Puts two spaces between columns, and none before the first.
-fn finish(mut drawing: Drawing) -> String {
+/// Renders a table with two spaces between columns, and none before the first.
+fn render_with_padding(mut drawing: Drawing) -> String {
     for column in drawing.column_iter_mut() {
         column.set_padding((0, 2));
     }
     drawing.trim_fmt()
 }
 
-fn drawn(cell: &Cell, side: CellAlignment, color: bool) -> Drawn {
+fn styled_cell(cell: &Cell, side: CellAlignment, color: bool) -> Drawn {
     let drawn = Drawn::new(human_cell(cell)).set_alignment(side);
     match cell {
         Cell::State(_, Severity::Good) if color => drawn.fg(Color::Green),
@@ -160,11 +160,11 @@ fn drawn(cell: &Cell, side: CellAlignment, color: bool) -> Drawn {
     }
 }
 
-const fn to_the_right(cell: &Cell) -> bool {
+const fn is_right_aligned(cell: &Cell) -> bool {
     matches!(cell, Cell::Number(_) | Cell::Decimal(..) | Cell::Ms(_) | Cell::Us(_))
 }
 
-/// A value as text without control characters.
+/// Formats a cell for human readers, with control characters escaped.
 pub(crate) fn human_cell(cell: &Cell) -> String {
     match cell {
         Cell::Text(text) | Cell::State(text, _) => human::printable(text),

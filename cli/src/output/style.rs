@@ -29,7 +29,7 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// Whether it is one of the doctor's formats for monitoring.
+    /// Returns whether this is one of the doctor's monitoring formats.
     pub(crate) const fn is_for_monitoring(self) -> bool {
         matches!(self, Self::Junit | Self::Nagios | Self::Prometheus)
     }

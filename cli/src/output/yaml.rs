@@ -4,38 +4,38 @@
 use dsync_ops::human::printable_json;
 use serde_json::{Map, Value};
 
-/// The document, an object, as YAML.
+/// Formats a JSON object as YAML.
 pub(super) fn text(value: &Value) -> String {
     let mut out = String::new();
     if let Value::Object(map) = value {
-        object(&mut out, map, 0, false);
+        write_object(&mut out, map, 0, false);
     }
     out
 }
 
 /// Writes an object with this indentation; `inline` if the first key follows a dash on the same
 /// line.
-fn object(out: &mut String, map: &Map<String, Value>, indent: usize, inline: bool) {
+fn write_object(out: &mut String, map: &Map<String, Value>, indent: usize, inline: bool) {
     for (at, (key, value)) in map.iter().enumerate() {
         if at > 0 || !inline {
             pad(out, indent);
         }
-        out.push_str(&string(key));
+        out.push_str(&format_string(key));
         out.push(':');
-        child(out, value, indent);
+        write_field_value(out, value, indent);
     }
 }
 
 /// Writes the value after `key:`.
-fn child(out: &mut String, value: &Value, indent: usize) {
+fn write_field_value(out: &mut String, value: &Value, indent: usize) {
     match value {
         Value::Object(map) if !map.is_empty() => {
             out.push('\n');
-            object(out, map, indent + 2, false);
+            write_object(out, map, indent + 2, false);
         }
         Value::Array(items) if !items.is_empty() => {
             out.push('\n');
-            array(out, items, indent);
+            write_array(out, items, indent);
         }
         Value::Null
         | Value::Bool(_)
@@ -51,12 +51,12 @@ fn child(out: &mut String, value: &Value, indent: usize) {
 }
 
 /// Writes items, each with a dash.
-fn array(out: &mut String, items: &[Value], indent: usize) {
+fn write_array(out: &mut String, items: &[Value], indent: usize) {
     for item in items {
         pad(out, indent);
         out.push_str("- ");
         if let Some(map) = item.as_object().filter(|map| !map.is_empty()) {
-            object(out, map, indent + 2, true);
+            write_object(out, map, indent + 2, true);
         } else {
             // Lists in lists do not occur in dsync's documents. JSON is valid YAML.
             out.push_str(&scalar(item));
@@ -66,12 +66,12 @@ fn array(out: &mut String, items: &[Value], indent: usize) {
 }
 
 fn scalar(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), string)
+    value.as_str().map_or_else(|| value.to_string(), format_string)
 }
 
-/// A text without quotes if that is safe: it starts with a letter, and contains nothing that has a
-/// meaning in YAML.
-fn string(text: &str) -> String {
+/// Formats a string, without quotes if that is safe: it starts with a letter, and contains nothing
+/// that has a meaning in YAML.
+fn format_string(text: &str) -> String {
     let first = text.chars().next().is_some_and(|c| c.is_ascii_alphabetic());
     let safe = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '/' | '@');
     let word = matches!(
@@ -82,7 +82,8 @@ fn string(text: &str) -> String {
     if plain { text.to_owned() } else { quoted(text) }
 }
 
-/// A text in JSON quotes. Characters that YAML treats as line breaks or does not allow are escaped.
+/// Quotes a string as JSON, and also escapes the characters that YAML forbids or treats as line
+/// breaks.
 fn quoted(text: &str) -> String {
     let json = Value::from(text).to_string();
     printable_json(&json).replace('\u{fffe}', "\\ufffe").replace('\u{ffff}', "\\uffff")
@@ -98,9 +99,9 @@ mod tests {
 
     use super::*;
 
-    /// Readers of YAML refuse a document that has them, or take them for line ends.
+    /// YAML parsers reject these characters, or treat them as line breaks.
     #[test]
-    fn letters_that_yaml_does_not_know_are_spelled_out() {
+    fn characters_that_yaml_forbids_are_escaped() {
         assert_eq!(
             text(&json!({"a": "x\u{7f}\u{85}\u{2028}é"})),
             "a: \"x\\u007f\\u0085\\u2028é\"\n"

@@ -71,7 +71,8 @@ impl Execute for Add {
             }
             first
         };
-        // A deploy script that forgets it would schedule an empty job, and succeed.
+        // Require a payload. Otherwise a deploy script that omits it would silently schedule empty
+        // jobs.
         let missing = || {
             Error::usage("the payload is missing")
                 .hint("pass the payload as an argument, or - for stdin")

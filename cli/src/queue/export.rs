@@ -29,7 +29,7 @@ use crate::ctx::Ctx;
 use crate::verbs::Execute;
 
 /// Maximum number of skipped jobs that the message names.
-const NAMED: usize = 3;
+const LISTED_JOBS_MAX: usize = 3;
 
 /// Write a queue as JSON lines, without changing it
 ///
@@ -57,17 +57,17 @@ impl Execute for Export {
     }
 }
 
-/// The result of an export to a file.
+/// Builds the output of an export to a file.
 pub(super) fn exported(queue: &Name, file: &str, counts: End, changed: bool) -> View {
     let End { jobs, schedules } = counts;
     let fields = json!({"queue": queue, "file": file, "jobs": jobs, "schedules": schedules, "changed": changed});
     View::document("QueueExport", fields).columns("QUEUE:queue,FILE:file,JOBS:jobs").named("file")
 }
 
-/// Where the lines are written.
+/// The destination of an export.
 enum Sink {
     Stdout,
-    /// A file: the open draft, its path, and the final path.
+    /// A file: the writer of the temporary file, its path, and the final path.
     File(BufWriter<File>, PathBuf, PathBuf),
 }
 
@@ -107,13 +107,14 @@ async fn run(args: Export, ctx: &Ctx) -> Result<Exit> {
             args.queue
         ));
     }
-    if cut.is_empty() { Ok(Exit::Done) } else { Err(left_out(&cut)) }
+    if cut.is_empty() { Ok(Exit::Done) } else { Err(skipped_jobs_error(&cut)) }
 }
 
-/// The failure for jobs of which nodes before format 3 show only the start.
-fn left_out(cut: &[JobId]) -> Failure {
-    let names: Vec<_> = cut.iter().take(NAMED).map(JobId::to_string).collect();
-    let more = if cut.len() > NAMED { ", …" } else { "" };
+/// Returns the error for jobs that were skipped because nodes before format 3 return only the start
+/// of a long payload.
+fn skipped_jobs_error(cut: &[JobId]) -> Failure {
+    let names: Vec<_> = cut.iter().take(LISTED_JOBS_MAX).map(JobId::to_string).collect();
+    let more = if cut.len() > LISTED_JOBS_MAX { ", …" } else { "" };
     let names = names.join(", ");
     let why = match cut.len() {
         1 => format!("{names} was left out: its payload is too long to peek at"),
@@ -124,12 +125,12 @@ fn left_out(cut: &[JobId]) -> Failure {
     bad_data(why).hint("finish the upgrade, or fetch these jobs with `dsctl queue pop`").on_stderr()
 }
 
-/// The file to write; `None`: stdout.
+/// Returns the file to write, or `None` for stdout.
 fn destination(file: Option<&Path>, ctx: &Ctx) -> Result<Option<PathBuf>> {
     let Some(file) = file.filter(|file| *file != Path::new("-") && !output::is_stdout(file)) else {
         return Ok(None);
     };
-    let file = output::replaceable(file)?;
+    let file = output::resolve_output_file(file)?;
     // Prompt only at a terminal, so that a nightly script can overwrite its previous export. An
     // empty file is overwritten without a prompt.
     if output::is_interactive() && fs::metadata(&file).is_ok_and(|there| there.len() > 0) {
@@ -145,7 +146,7 @@ impl Sink {
         let draft = file.with_extension(format!("part.{}", std::process::id()));
         // The file contains payloads, so only its owner may read it.
         let open = File::options().write(true).create(true).truncate(true).mode(0o600).open(&draft);
-        let open = open.map_err(|error| cannot(&draft, &error))?;
+        let open = open.map_err(|error| write_error(&draft, &error))?;
         Ok(Self::File(BufWriter::new(open), draft, file.to_owned()))
     }
 
@@ -159,19 +160,19 @@ impl Sink {
                 if ctx.out.is_closed() { Err(cut().on_stderr()) } else { Ok(()) }
             }
             Self::File(open, draft, _) => {
-                open.write_all(line.as_bytes()).map_err(|error| cannot(draft, &error))
+                open.write_all(line.as_bytes()).map_err(|error| write_error(draft, &error))
             }
         }
     }
 
-    /// Moves the draft to its final path, which is returned.
+    /// Syncs the temporary file, renames it to its final path, and returns that path.
     fn close(self) -> Result<Option<PathBuf>> {
         let Self::File(mut open, draft, file) = self else { return Ok(None) };
         let synced = open.flush().and_then(|()| open.get_ref().sync_all());
         let placed = synced.and_then(|()| fs::rename(&draft, &file));
         if let Err(error) = placed {
             fs::remove_file(&draft).unwrap_or_default();
-            return Err(cannot(&file, &error));
+            return Err(write_error(&file, &error));
         }
         Ok(Some(file))
     }
@@ -183,7 +184,7 @@ impl Sink {
     }
 }
 
-fn cannot(file: &Path, error: &std::io::Error) -> Failure {
+fn write_error(file: &Path, error: &std::io::Error) -> Failure {
     let message = format!("cannot write {}: {error}", file.display());
     let failure = Failure::new(Code::Internal, message);
     match error.kind() {

@@ -51,9 +51,9 @@ impl Execute for Import {
         let are_nodes_old = if_supported(details(ctx, queue).await)?.is_none();
         let left_out = Arc::new(AtomicBool::new(false));
         if are_nodes_old {
-            from = Box::new(Reduced::new(from, Arc::clone(&left_out)));
+            from = Box::new(LegacyExportReader::new(from, Arc::clone(&left_out)));
         }
-        let mut rest = Rest { ctx, queue, are_nodes_old, left_out, limits: None, is_open: false };
+        let mut rest = MetadataImporter { ctx, queue, are_nodes_old, left_out, limits: None, is_open: false };
         let pushed = push_lines(ctx, queue, &self.fields, from, &mut rest).await;
         if let Err(failure) = rest.set_limits().await {
             ctx.out.note(&format!(
@@ -62,24 +62,25 @@ impl Execute for Import {
             ));
         }
         if rest.left_out.load(Ordering::Relaxed) {
-            ctx.out.note(LEFT_OUT);
+            ctx.out.note(UNSUPPORTED_DATA_WARNING);
         }
         let exit = pushed?;
-        // Stdout has the result.
-        if rest.is_open { Err(cut_off().on_stderr()) } else { Ok(exit) }
+        // Report the error on stderr, because the result was already printed to stdout.
+        if rest.is_open { Err(truncated_export_error().on_stderr()) } else { Ok(exit) }
     }
 }
 
-const LEFT_OUT: &str = "warning: the upgrade of these nodes to format 3 is not finished, so these \
+const UNSUPPORTED_DATA_WARNING: &str = "warning: the upgrade of these nodes to format 3 is not finished, so these \
     were left out: defaults, schedules, dead letters, jobs that follow others, and the groups, \
     time limits, retention, attempts and errors of jobs";
 
-fn cut_off() -> Failure {
+fn truncated_export_error() -> Failure {
     bad_data("the export is truncated: its last line is missing".to_owned())
         .hint("import the whole file; the jobs that were imported are not added again")
 }
 
-/// For `push --jsonl`, which takes only the jobs of an export.
+/// Validates and skips the non-job lines of an export, because `push --jsonl` imports only the
+/// jobs.
 pub(super) struct OnlyJobs;
 
 impl OtherLines for OnlyJobs {
@@ -88,41 +89,43 @@ impl OtherLines for OnlyJobs {
     }
 
     async fn take(&mut self, line: &str) -> Result<()> {
-        read(line).map(drop)
+        parse_export_line(line).map(drop)
     }
 }
 
-fn read(line: &str) -> Result<Line> {
+fn parse_export_line(line: &str) -> Result<Line> {
     serde_json::from_str(line).map_err(|error| {
         let text = error.to_string();
-        // Its position would be mistaken for a line of the file.
+        // Drop the position from serde's message, because it would be mistaken for a line number of
+        // the file.
         let why = text.split(" at line ").next().unwrap_or_default();
         bad_data(format!("the line is not in the export format: {why}"))
     })
 }
 
-/// Imports the lines that are no jobs.
-struct Rest<'a> {
+/// Imports the lines of an export that are not jobs: the header, the schedules and the end line.
+struct MetadataImporter<'a> {
     ctx: &'a Ctx,
     queue: &'a Name,
     are_nodes_old: bool,
     left_out: Arc<AtomicBool>,
-    /// The limits to set after the jobs: a queue may have more jobs than they allow.
+    /// The limits to apply after the jobs are imported, because a queue may hold more jobs than its
+    /// limit allows.
     limits: Option<Limits>,
-    /// An export has begun, and not ended.
+    /// Whether an export's header has been read, but not yet its end line.
     is_open: bool,
 }
 
-impl OtherLines for Rest<'_> {
+impl OtherLines for MetadataImporter<'_> {
     fn claims(&self, line: &str) -> bool {
         Line::is_one(line)
     }
 
     async fn take(&mut self, line: &str) -> Result<()> {
-        match read(line)? {
-            Line::Export(_) if self.is_open => Err(cut_off()),
-            Line::Export(head) => self.begin(head).await,
-            Line::Schedule(schedule) => self.add(schedule).await,
+        match parse_export_line(line)? {
+            Line::Export(_) if self.is_open => Err(truncated_export_error()),
+            Line::Export(head) => self.apply_header(head).await,
+            Line::Schedule(schedule) => self.add_schedule(schedule).await,
             Line::End(_) => {
                 self.is_open = false;
                 self.set_limits().await
@@ -131,8 +134,8 @@ impl OtherLines for Rest<'_> {
     }
 }
 
-impl Rest<'_> {
-    async fn begin(&mut self, head: Head) -> Result<()> {
+impl MetadataImporter<'_> {
+    async fn apply_header(&mut self, head: Head) -> Result<()> {
         if head.version > VERSION {
             let why =
                 format!("the export has version {}, and this dsctl reads {VERSION}", head.version);
@@ -164,7 +167,7 @@ impl Rest<'_> {
         Ok(())
     }
 
-    async fn add(&mut self, schedule: ScheduleLine) -> Result<()> {
+    async fn add_schedule(&mut self, schedule: ScheduleLine) -> Result<()> {
         let (name, new) = schedule.read().map_err(bad_data)?;
         if self.are_nodes_old {
             self.left_out.store(true, Ordering::Relaxed);
@@ -192,27 +195,29 @@ impl Rest<'_> {
 
     async fn send(&self, command: Command) -> dsync_ops::Result<()> {
         self.ctx.renew_time();
-        // Under one id, the second `Limit` would be taken for a repetition of the first.
+        // Use a new request id for each command. Otherwise the second `Limit` would be treated as a
+        // retry of the first.
         let call = Call::with_id(random_id());
         execute_as(self.ctx, self.queue, command, call, None).await?.set()
     }
 }
 
-/// An export without what nodes before format 3 would refuse. Other files pass unchanged.
-struct Reduced {
+/// A reader that strips from an export the data that nodes before format 3 would reject. Other
+/// input passes through unchanged.
+struct LegacyExportReader {
     from: BufReader<Box<dyn Read + Send>>,
     line: Cursor<Vec<u8>>,
     is_export: bool,
     left_out: Arc<AtomicBool>,
 }
 
-impl Reduced {
+impl LegacyExportReader {
     fn new(from: Box<dyn Read + Send>, left_out: Arc<AtomicBool>) -> Self {
         Self { from: BufReader::new(from), line: Cursor::default(), is_export: false, left_out }
     }
 }
 
-impl Read for Reduced {
+impl Read for LegacyExportReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         if self.line.fill_buf()?.is_empty() {
             let mut line = Vec::new();

@@ -7,14 +7,14 @@ use tokio::sync::mpsc;
 /// Maximum length of a line: the longest payload with every byte escaped, and the other fields.
 const LINE_MAX: usize = 4 * 1024 * 1024;
 /// Maximum number of lines that are read ahead.
-const AHEAD: usize = 64;
+const READ_AHEAD_LINES: usize = 64;
 
 /// A line without byte order mark and outer white space, or the error that ended the input.
 pub(super) type Line = io::Result<String>;
 
 /// Reads lines on a thread of its own, because a pipe may block for any time.
 pub(super) fn read_in_background(from: Box<dyn Read + Send>) -> mpsc::Receiver<Line> {
-    let (sender, lines) = mpsc::channel(AHEAD);
+    let (sender, lines) = mpsc::channel(READ_AHEAD_LINES);
     // The thread ends with its input, or when nobody receives its lines any more.
     drop(tokio::task::spawn_blocking(move || {
         let mut reader = LineReader { from: BufReader::new(from), encoding: None };
@@ -36,7 +36,7 @@ enum Encoding {
 
 struct LineReader<R> {
     from: R,
-    /// Known after the first byte.
+    /// The encoding, once it has been detected from the first byte.
     encoding: Option<Encoding>,
 }
 
@@ -52,8 +52,8 @@ impl<R: BufRead> LineReader<R> {
         };
         self.encoding = Some(encoding);
         let line = match encoding {
-            Encoding::Utf8 => self.utf8()?,
-            Encoding::Utf16(unit) => self.utf16(unit)?,
+            Encoding::Utf8 => self.read_utf8_line()?,
+            Encoding::Utf16(unit) => self.read_utf16_line(unit)?,
         };
         let line =
             line.ok_or_else(|| io::Error::other("the line is not UTF-8: save the file as UTF-8"))?;
@@ -61,7 +61,7 @@ impl<R: BufRead> LineReader<R> {
         Ok(Some(line.trim_start_matches('\u{feff}').trim_ascii().to_owned()))
     }
 
-    fn utf8(&mut self) -> io::Result<Option<String>> {
+    fn read_utf8_line(&mut self) -> io::Result<Option<String>> {
         let mut line = Vec::new();
         let most = u64::try_from(LINE_MAX + 1).unwrap_or(u64::MAX);
         self.from.by_ref().take(most).read_until(b'\n', &mut line)?;
@@ -69,7 +69,7 @@ impl<R: BufRead> LineReader<R> {
         Ok(String::from_utf8(line).ok())
     }
 
-    fn utf16(&mut self, unit: fn([u8; 2]) -> u16) -> io::Result<Option<String>> {
+    fn read_utf16_line(&mut self, unit: fn([u8; 2]) -> u16) -> io::Result<Option<String>> {
         let mut line = Vec::new();
         while line.last() != Some(&u16::from(b'\n')) && !self.from.fill_buf()?.is_empty() {
             let mut pair = [0; 2];
@@ -98,8 +98,8 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_the_same_however_they_were_saved() {
-        // In UTF-16, the second letter has the byte of a line feed.
+    fn utf8_and_utf16_input_yield_the_same_lines() {
+        // In UTF-16, the second character contains the byte value of a line feed.
         let text = "\u{feff}ü\u{10a}𝄞\r\n\r\nlast";
         let utf16 = |order: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(order).collect();
         for bytes in [text.as_bytes().to_vec(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {

@@ -30,12 +30,12 @@ use crate::ctx::Ctx;
 /// How long a job waits for others, so that they are pushed in one batch.
 const LINGER: Duration = Duration::from_millis(20);
 
-/// Takes the lines that are not jobs.
+/// Handles the input lines that are not jobs.
 pub(super) trait OtherLines {
-    /// Whether this line is one of them.
+    /// Returns whether `line` should be passed to `take` instead of being parsed as a job.
     fn claims(&self, line: &str) -> bool;
 
-    /// Acts on such a line, after all jobs before it were pushed.
+    /// Handles a claimed line. Called after all jobs before it were pushed.
     async fn take(&mut self, line: &str) -> Result<()>;
 }
 
@@ -58,13 +58,13 @@ pub(super) async fn push_lines(
         bytes: 0,
         is_empty: true,
         noted: Vec::new(),
-        under_way: false,
+        is_batch_in_flight: false,
         count: Count::default(),
         bar: progress::spinner(&ctx.out, format!("pushing to {queue}")),
     };
     let mut signals = Signals::ending()?;
     let result = tokio::select! {
-        result = stream.all(&mut lines, &template, others) => result,
+        result = stream.push_all(&mut lines, &template, others) => result,
         signal = signals.next_ending() => Err(interrupted(signal)),
     };
     stream.bar.finish_and_clear();
@@ -85,7 +85,7 @@ pub(super) async fn push_lines(
     let shortfall = |reached| {
         durability_not_reached(stream.durability, reached, "the jobs are", ctx.request_id)
     };
-    // Stdout has the result.
+    // Report the error on stderr, because the result was already printed to stdout.
     count
         .durability
         .and_then(shortfall)
@@ -95,7 +95,7 @@ pub(super) async fn push_lines(
 /// How many jobs were pushed.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Count {
-    /// With those that replace or follow another job.
+    /// The number of new jobs, including those that replace or follow another job.
     pub(super) created: u64,
     pub(super) duplicates: u64,
     /// The weakest durability of all batches.
@@ -103,13 +103,13 @@ pub(super) struct Count {
 }
 
 impl Count {
-    /// All that need not be pushed again.
+    /// Returns the number of created and duplicate jobs, none of which must be pushed again.
     const fn all(&self) -> u64 {
         self.created + self.duplicates
     }
 }
 
-/// The result of pushing many jobs.
+/// Builds the output of a bulk push.
 pub(super) fn pushed_many(queue: &Name, count: &Count) -> View {
     let fields = json!({
         "queue": queue,
@@ -123,8 +123,8 @@ pub(super) fn pushed_many(queue: &Name, count: &Count) -> View {
         .named("queue")
 }
 
-/// The queue's name for a message, with the number of jobs pushed so far.
-fn so_far(queue: &Name, jobs: u64, effect: Effect) -> String {
+/// Describes how many jobs were pushed before a failure, for its error message.
+fn describe_pushed_jobs(queue: &Name, jobs: u64, effect: Effect) -> String {
     match jobs {
         0 if effect == Effect::Unknown => format!("no push to {queue} was confirmed"),
         0 => format!("nothing was pushed to {queue}"),
@@ -140,20 +140,20 @@ struct Stream<'a> {
     durability: Option<Durability>,
     /// The jobs of the next batch, each with the number of its line.
     batch: Vec<(u64, PushItem)>,
-    /// Their size.
+    /// The total size of the jobs in `batch`.
     bytes: usize,
     /// Whether all input lines so far were blank.
     is_empty: bool,
     /// The notes that were printed; each is printed only for its first line.
     noted: Vec<&'static str>,
-    /// A batch was sent and is not answered yet.
-    under_way: bool,
+    /// Whether a batch has been sent and is awaiting its reply.
+    is_batch_in_flight: bool,
     count: Count,
     bar: ProgressBar,
 }
 
 impl Stream<'_> {
-    async fn all(
+    async fn push_all(
         &mut self,
         lines: &mut mpsc::Receiver<Line>,
         template: &Submission,
@@ -178,7 +178,7 @@ impl Stream<'_> {
                 Some(Ok(line)) if others.claims(&line) => {
                     self.flush().await?;
                     self.ctx.renew_time();
-                    others.take(&line).await.map_err(|why| self.stopped_at(&[number], why))?;
+                    others.take(&line).await.map_err(|why| self.with_line_numbers(&[number], why))?;
                     continue;
                 }
                 Some(Ok(line)) => match read_job(&line, template, self.id_bits(&line, number)) {
@@ -194,14 +194,15 @@ impl Stream<'_> {
                 Some(Err(error)) => bad_data(error.to_string()),
             };
             self.flush().await?;
-            return Err(self.stopped_at(&[number], failure));
+            return Err(self.with_line_numbers(&[number], failure));
         }
     }
 
-    /// The id of a line without one follows from the request id, the line number and the content:
-    /// a repetition with the same request id pushes no job twice, but a changed line is a new job.
+    /// Derives the id of a job that has none from the request id, the line number and the content.
+    /// A retry with the same request id then pushes no job twice, but a changed line is a new job.
     fn id_bits(&self, line: &str, number: u64) -> u128 {
-        // The jitter of retries comes from the lowest bits, so those of equal lines must differ.
+        // Retry jitter is derived from the low bits of the id, so these must differ for identical
+        // lines.
         let hash = xxhash_rust::xxh3::xxh3_64_with_seed(line.as_bytes(), number);
         self.ctx.request_id.wrapping_add(u128::from(number) << 64 | u128::from(hash))
     }
@@ -220,7 +221,8 @@ impl Stream<'_> {
         let (numbers, mut jobs): (Vec<_>, Vec<_>) = self.batch.drain(..).unzip();
         self.bytes = 0;
         let Some(first) = numbers.first() else { return Ok(()) };
-        // With one reading of the clock, jobs for one instant keep their order on nodes that know only delays.
+        // Compute each delay only once, so that jobs due at the same instant keep their order on
+        // nodes that support only relative delays.
         let mut delays = BTreeMap::new();
         for PushItem { submission: Submission { job, options }, .. } in &mut jobs {
             if let Some(at_ms) = options.at_ms {
@@ -229,29 +231,30 @@ impl Stream<'_> {
         }
         let sent: Vec<_> = jobs.iter().map(|item| SentJob::of(&item.submission)).collect();
         self.ctx.renew_time();
-        self.under_way = true;
-        // Equal batches are different requests: the ids in them may be free again.
+        self.is_batch_in_flight = true;
+        // Give each batch its own request id. Identical batches are still separate requests,
+        // because their job ids may have become free again.
         let call = Call::with_id(self.ctx.request_id.wrapping_add(u128::from(*first)).max(1));
         let pushed =
             execute_as(self.ctx, self.queue, Command::push_items(jobs), call, self.durability)
                 .await;
-        self.under_way = false;
+        self.is_batch_in_flight = false;
         let done = pushed.map_err(|mut error| {
-            // The id of the whole run is the one to repeat it with.
+            // Show the request id of the whole command, because that is the one to retry with.
             let batch = hex_id(call.id);
             let run = hex_id(self.ctx.request_id);
             error.fault.message = error.fault.message.replace(&batch, &run);
-            self.stopped_at(&numbers, error.into())
+            self.with_line_numbers(&numbers, error.into())
         })?;
         let Outcome::Pushed(states) = &done.outcome else {
-            return Err(self.stopped_at(&numbers, done.unexpected().into()));
+            return Err(self.with_line_numbers(&numbers, done.unexpected().into()));
         };
         self.count.durability = Some(weaker(self.count.durability, done.durability));
-        self.tally(&numbers, &sent, states)
+        self.count_outcomes(&numbers, &sent, states)
     }
 
     /// Counts the outcomes of a batch. A refused job ends the command.
-    fn tally(&mut self, numbers: &[u64], sent: &[SentJob], states: &[Pushed]) -> Result<()> {
+    fn count_outcomes(&mut self, numbers: &[u64], sent: &[SentJob], states: &[Pushed]) -> Result<()> {
         let mut refused = None;
         for ((number, job), state) in numbers.iter().zip(sent).zip(states) {
             match job.refusal(self.queue, state) {
@@ -280,33 +283,34 @@ impl Stream<'_> {
     }
 
     /// Adds the line numbers of the batch to its failure.
-    fn stopped_at(&self, numbers: &[u64], mut failure: Failure) -> Failure {
+    fn with_line_numbers(&self, numbers: &[u64], mut failure: Failure) -> Failure {
         let message = &failure.fault.message;
         failure.fault.message = match numbers {
             [] => message.clone(),
             [one] => format!("line {one}: {message}"),
             [first, .., last] => format!("lines {first} to {last}: {message}"),
         };
-        self.stopped(failure)
+        self.with_pushed_count(failure)
     }
 
-    /// The failure after a signal. The batch that was being sent may or may not have been pushed.
+    /// Adds the progress of the push to the failure after a signal. The outcome is unknown if a
+    /// batch was in flight.
     fn interrupted(&self, mut failure: Failure) -> Failure {
-        if self.under_way {
+        if self.is_batch_in_flight {
             failure.fault.effect = Effect::Unknown;
         }
-        self.stopped(failure)
+        self.with_pushed_count(failure)
     }
 
     /// Adds the number of jobs pushed so far to a failure.
-    fn stopped(&self, mut failure: Failure) -> Failure {
-        let so_far = so_far(self.queue, self.count.all(), failure.fault.effect);
+    fn with_pushed_count(&self, mut failure: Failure) -> Failure {
+        let so_far = describe_pushed_jobs(self.queue, self.count.all(), failure.fault.effect);
         failure.fault.message = format!("{}; {so_far}", failure.fault.message);
         failure
     }
 }
 
-/// The weaker of two durability levels.
+/// Returns the weaker of two durability levels.
 fn weaker(known: Option<Durability>, new: Durability) -> Durability {
     let is = |one: &Durability| Some(*one) == known || *one == new;
     Durability::ALL.into_iter().find(is).unwrap_or(new)

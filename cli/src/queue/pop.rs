@@ -1,4 +1,4 @@
-//! `dsctl queue pop`: waits with as many requests as that takes.
+//! `dsctl queue pop`, which splits a long wait into several long polls.
 
 use std::time::Duration;
 
@@ -22,10 +22,10 @@ use crate::verbs::Execute;
 
 /// Pause after an answer that arrived before the requested wait was over, for example from a paused
 /// queue.
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Maximum wait of one request.
-const LONGEST: Duration = Duration::from_millis(POP_WAIT_MAX_MS);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_millis(POP_WAIT_MAX_MS);
 
 #[derive(Debug, Args)]
 #[group(skip)]
@@ -44,14 +44,14 @@ impl Execute for Pop {
 async fn run(args: queue::Pop, ctx: &Ctx) -> Result<Exit> {
     ctx.extend(args.wait);
     let bar = progress::spinner(&ctx.out, format!("waiting for a job of {}", args.queue));
-    let popped = wait(&args, ctx).await;
+    let popped = poll_for_jobs(&args, ctx).await;
     bar.finish_and_clear();
     let popped = popped?;
     if popped.receipts.is_empty() {
-        return Err(empty(&args, &popped, reached_limit(&args, ctx).await));
+        return Err(no_job_error(&args, &popped, reached_limit(&args, ctx).await));
     }
     if let Err(mut failure) = ctx.out.deliver(&popped.view()) {
-        if !args.ack && give_back(&args, ctx, popped.receipts).await {
+        if !args.ack && release_jobs(&args, ctx, popped.receipts).await {
             failure.fault.message.push_str("; the jobs were returned to the queue");
         }
         return Err(failure.on_stderr());
@@ -59,8 +59,9 @@ async fn run(args: queue::Pop, ctx: &Ctx) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// Waits with several requests. They have one id, for an empty answer is not kept.
-async fn wait(args: &queue::Pop, ctx: &Ctx) -> Result<QueueJobList> {
+/// Polls until a job arrives or the wait is over. All polls can share one request id, because nodes
+/// do not remember an empty reply.
+async fn poll_for_jobs(args: &queue::Pop, ctx: &Ctx) -> Result<QueueJobList> {
     let start = Instant::now();
     let until = start + args.wait;
     let certain = || UnknownOutcome::new(Duration::from_millis(POP_MEMORY_MS));
@@ -68,7 +69,7 @@ async fn wait(args: &queue::Pop, ctx: &Ctx) -> Result<QueueJobList> {
     let mut heard = None;
     loop {
         let left = until.saturating_duration_since(Instant::now());
-        let slice = left.min(if args.ack { ACK_WAIT } else { LONGEST });
+        let slice = left.min(if args.ack { ACK_WAIT } else { LONG_POLL_TIMEOUT });
         let begun = Instant::now();
         let popped = match (queue::Pop { wait: slice, ..args.clone() })
             .run(ctx)
@@ -78,16 +79,16 @@ async fn wait(args: &queue::Pop, ctx: &Ctx) -> Result<QueueJobList> {
             Ok(popped) => popped,
             Err(failure) => {
                 doubt.add(begun - start, &failure.fault.clone().into());
-                // A node that is briefly unreachable does not end the wait; the same request is
-                // repeated, if it is still known when its timeout ends.
-                let is_known = doubt.may_repeat(start.elapsed() + PAUSE + ctx.settings.timeout);
-                if !is_known || !goes_on(args, ctx, &failure, heard) || left.is_zero() {
+                // A briefly unreachable node does not end the wait. Retry the same request, as long
+                // as the nodes will still remember its id when the retry times out.
+                let is_known = doubt.may_repeat(start.elapsed() + RETRY_DELAY + ctx.settings.timeout);
+                if !is_known || !should_keep_waiting(args, ctx, &failure, heard) || left.is_zero() {
                     let (fault, cause) =
                         doubt.worst(CausedFault::join(failure.fault, failure.cause)).split();
                     return Err(Failure { fault, cause, ..failure });
                 }
                 ctx.out.detail(&format!("still waiting: {}", failure.fault.message));
-                tokio::time::sleep(PAUSE.min(left)).await;
+                tokio::time::sleep(RETRY_DELAY.min(left)).await;
                 continue;
             }
         };
@@ -97,36 +98,36 @@ async fn wait(args: &queue::Pop, ctx: &Ctx) -> Result<QueueJobList> {
             return Ok(popped);
         }
         if begun.elapsed() < slice / 2 {
-            tokio::time::sleep(PAUSE.min(left)).await;
+            tokio::time::sleep(RETRY_DELAY.min(left)).await;
         }
     }
 }
 
-/// Whether to continue waiting after a failure: a node answered not long ago, and repeating the
-/// request has no second effect.
-fn goes_on(args: &queue::Pop, ctx: &Ctx, failure: &Failure, heard: Option<Instant>) -> bool {
+/// Returns whether to keep waiting after a failure, which requires that a node has answered
+/// recently and that a retry cannot take effect twice.
+fn should_keep_waiting(args: &queue::Pop, ctx: &Ctx, failure: &Failure, heard: Option<Instant>) -> bool {
     let twice = args.ack && failure.fault.effect == Effect::Unknown;
-    let lately = heard.is_some_and(|at: Instant| at.elapsed() < ctx.settings.timeout + LONGEST);
+    let lately = heard.is_some_and(|at: Instant| at.elapsed() < ctx.settings.timeout + LONG_POLL_TIMEOUT);
     failure.fault.retryable && lately && !twice
 }
 
-/// Returns jobs to the queue whose receipts were not printed.
-async fn give_back(args: &queue::Pop, ctx: &Ctx, receipts: Vec<Receipt>) -> bool {
+/// Releases jobs whose receipts could not be printed. Returns whether that succeeded.
+async fn release_jobs(args: &queue::Pop, ctx: &Ctx, receipts: Vec<Receipt>) -> bool {
     ctx.renew_time();
     execute(ctx, &args.queue, Command::Release { receipts }).await.is_ok()
 }
 
-/// The limit that holds jobs back, if the queue can be asked and has one.
+/// Looks up the queue, and describes the limit that is holding back its jobs, if any.
 async fn reached_limit(args: &queue::Pop, ctx: &Ctx) -> Option<String> {
     let stats = find(ctx, &args.queue).await.ok()??.found;
     if stats.ready == 0 && stats.delayed == 0 {
         return None;
     }
-    limit_of(&stats, &details(ctx, &args.queue).await.ok().flatten().unwrap_or_default())
+    describe_blocking_limit(&stats, &details(ctx, &args.queue).await.ok().flatten().unwrap_or_default())
 }
 
-/// The limit that explains why a pop got no job.
-fn limit_of(stats: &Stats, details: &QueueDetails) -> Option<String> {
+/// Describes the limit that explains why a pop returned no job, if any.
+fn describe_blocking_limit(stats: &Stats, details: &QueueDetails) -> Option<String> {
     let limits = &stats.limits;
     let settings = details.settings.unwrap_or_default();
     let most = u64::from(limits.max_in_flight);
@@ -142,7 +143,7 @@ fn limit_of(stats: &Stats, details: &QueueDetails) -> Option<String> {
     }
 }
 
-fn empty(args: &queue::Pop, popped: &QueueJobList, limit: Option<String>) -> Failure {
+fn no_job_error(args: &queue::Pop, popped: &QueueJobList, limit: Option<String>) -> Failure {
     let queue = &args.queue;
     if let Some(reason) = &popped.paused {
         let why = if reason.is_empty() { String::new() } else { format!(": {reason}") };

@@ -18,7 +18,7 @@ use crate::output::style::Format;
 use crate::verbs::{Execute, print};
 
 /// Hint for a payload that is too large.
-const ELSEWHERE: &str = "store the payload elsewhere, and push a reference to it";
+const TOO_LARGE_HINT: &str = "store the payload elsewhere, and push a reference to it";
 
 /// Push a job; with --lines or --jsonl, one for each line
 ///
@@ -67,7 +67,7 @@ impl Execute for Push {
             return push_lines(ctx, &verb.queue, &verb.fields, lines, &mut super::import::OnlyJobs)
                 .await;
         }
-        verb.payload = bytes(given, "payload", PAYLOAD_MAX, ELSEWHERE)?;
+        verb.payload = bytes(given, "payload", PAYLOAD_MAX, TOO_LARGE_HINT)?;
         if let Some(warning) = empty_stdin_warning(given, &verb.payload, "payload")
             .or_else(|| multiline_payload_warning(given, &verb.payload))
         {
@@ -108,7 +108,8 @@ fn format_due_time(at_ms: u64) -> String {
     }
 }
 
-/// Whether the argument of --jsonl can only be the name of a file: it is neither JSON nor `-` or `@FILE`.
+/// Returns whether the argument of --jsonl can only be the name of a file: it is neither JSON nor
+/// `-` or `@FILE`.
 fn names_a_file(text: &str) -> bool {
     let start = text.trim_start_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
     text != "-" && !start.is_empty() && !start.starts_with(['@', '{', '['])

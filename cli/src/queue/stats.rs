@@ -41,7 +41,7 @@ impl Execute for Stats {
 }
 
 impl Stats {
-    /// The counts; with rates if there is a previous sample to compare them with.
+    /// Fetches the job counts and builds the output. Includes rates if there is a previous sample.
     async fn view(&self, ctx: &Ctx, previous: Option<&mut PreviousSample>) -> Result<View> {
         let rates =
             |now: &[core::Stats]| previous.map(|previous| previous.rates(now, Instant::now()));
@@ -60,7 +60,7 @@ impl Stats {
     }
 }
 
-/// The previous sample.
+/// The totals from the previous refresh, from which rates are computed.
 #[derive(Debug, Default)]
 pub(crate) struct PreviousSample {
     at: Option<Instant>,
@@ -68,7 +68,7 @@ pub(crate) struct PreviousSample {
 }
 
 impl PreviousSample {
-    /// The rates per second since the previous sample; then stores this one. Pure.
+    /// Returns the rates per second since the previous sample, and stores `now` as the new sample.
     pub(crate) fn rates(&mut self, now: &[core::Stats], at: Instant) -> Rates {
         let passed = self.at.map_or(0.0, |before| at.duration_since(before).as_secs_f64());
         let rates = now.iter().filter_map(|stats| {
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_are_what_changed_since_the_look_before() {
+    fn rates_are_computed_from_the_previous_sample() {
         let mut before = PreviousSample::default();
         let start = Instant::now();
         assert!(before.rates(&[stats("a", 10, 5)], start).is_empty(), "nothing to compare with");

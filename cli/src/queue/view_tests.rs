@@ -62,7 +62,7 @@ fn job(id: &str, state: State) -> JobView {
     }
 }
 
-fn seen() -> QueryReply<Stats> {
+fn stats_reply() -> QueryReply<Stats> {
     let stats = Stats {
         queue: mails(),
         ready: 12,
@@ -84,18 +84,18 @@ fn seen() -> QueryReply<Stats> {
     QueryReply { found: stats, owner: Some("node-queue-1".to_owned()), store: "raft".to_owned() }
 }
 
-fn popped(jobs: &[Delivery]) -> View {
+fn pop_view(jobs: &[Delivery]) -> View {
     QueueJobList::of(&mails(), &Popped { jobs: jobs.to_vec(), paused: None, next_ms: None }).view()
 }
 
-fn paused(reason: Option<&str>) -> View {
+fn pause_view(reason: Option<&str>) -> View {
     let paused = reason.is_some();
     let reason = reason.map(str::to_owned);
     QueuePause { queue: mails().into(), paused, reason }.view()
 }
 
 #[test]
-fn pushes() {
+fn push_output_matches_snapshots() {
     let duplicate = Pushed::Duplicate { state: State::Leased };
     record(
         "queue-push",
@@ -113,9 +113,9 @@ fn pushes() {
 }
 
 #[test]
-fn deliveries_and_what_became_of_them() {
+fn pop_and_nack_output_matches_snapshots() {
     let jobs = [delivery("order-17", "héllo\nada".as_bytes()), delivery("b", &[0, 255])];
-    record("queue-pop", &popped(&jobs));
+    record("queue-pop", &pop_view(&jobs));
     let one = receipt("order-17", 4_711);
     let two = receipt("b", 4_712);
     let done = [(&one, Settled::Done), (&two, Settled::Dead)];
@@ -123,10 +123,10 @@ fn deliveries_and_what_became_of_them() {
 }
 
 #[test]
-fn jobs_that_are_looked_at() {
+fn peek_and_job_output_matches_snapshots() {
     let states = [State::Ready, State::Delayed, State::Leased, State::Dead];
     let mut jobs: Vec<_> = states.iter().map(|state| job(state.as_str(), *state)).collect();
-    // A payload of which only a beginning is known, cut within a character.
+    // A truncated payload that ends in the middle of a character.
     jobs[1].payload = "x".repeat(80).into_bytes();
     jobs[1].payload.extend("é".bytes().take(1));
     jobs[1].payload_bytes = 500_000;
@@ -147,20 +147,20 @@ fn jobs_that_are_looked_at() {
 }
 
 #[test]
-fn queues_and_their_limits() {
-    let mut open = seen().found;
+fn queue_management_output_matches_snapshots() {
+    let mut open = stats_reply().found;
     (open.paused, open.oldest_ms) = (None, None);
-    record("queue-list", &QueueList::of(&[seen().found, open], false, None).view());
-    record("queue-stats", &QueueStats::of(&seen(), None).view());
+    record("queue-list", &QueueList::of(&[stats_reply().found, open], false, None).view());
+    record("queue-stats", &QueueStats::of(&stats_reply(), None).view());
     let rate = Rate { pushed: 12.34, acked: 0.0 };
     let rates = [(mails(), rate)].into_iter().collect();
-    record("queue-stats-watch", &QueueStats::of(&seen(), Some(&rates)).view());
+    record("queue-stats-watch", &QueueStats::of(&stats_reply(), Some(&rates)).view());
     let first = Rates::new();
-    record("queue-list-watch", &QueueList::of(&[seen().found], false, Some(&first)).view());
-    record("queue-show", &Queue::of(&seen(), None).view());
+    record("queue-list-watch", &QueueList::of(&[stats_reply().found], false, Some(&first)).view());
+    record("queue-show", &Queue::of(&stats_reply(), None).view());
     record("queue-limit", &QueueLimits::of(&mails(), &Limits::default(), None).view());
-    record("queue-pause", &paused(Some("maintenance")));
-    record("queue-resume", &paused(None));
+    record("queue-pause", &pause_view(Some("maintenance")));
+    record("queue-resume", &pause_view(None));
     record("queue-purge", &QueueChange::of(&mails(), "purged", 17).view());
     record(
         "queue-export",
@@ -174,7 +174,7 @@ fn queues_and_their_limits() {
 }
 
 #[test]
-fn rings() {
+fn ring_output_matches_snapshots() {
     let member = |number: u16, partitions: u16, live: bool| RingMember {
         node: format!("node-queue-{number}"),
         address: format!("127.0.0.1:900{number}"),
@@ -193,7 +193,7 @@ fn rings() {
 }
 
 #[test]
-fn a_payload_cannot_drive_the_terminal() {
-    let text = text_for_test(&popped(&[delivery("a", b"\x1b[2J\x07")]), Format::Table);
+fn control_characters_in_payloads_are_escaped() {
+    let text = text_for_test(&pop_view(&[delivery("a", b"\x1b[2J\x07")]), Format::Table);
     assert!(!text.contains('\u{1b}') && !text.contains('\u{7}'), "{text:?}");
 }

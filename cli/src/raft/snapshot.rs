@@ -27,7 +27,7 @@ use crate::output::{self, Cell, Table, View, human, progress};
 use crate::signals::{Signals, interrupted};
 
 /// Size of one chunk in bytes.
-const PIECE: usize = 256 * 1024;
+const CHUNK_SIZE: usize = 256 * 1024;
 /// Maximum time for a node to restore a snapshot: no request may take longer.
 const RESTORE_MAX: Duration = Duration::from_secs(590);
 /// Time for a node to encode its state, in addition to the timeout: gigabytes on a slow machine.
@@ -39,7 +39,7 @@ pub(super) async fn save(file: &Path, role: Option<Role>, ctx: &Ctx) -> Result<E
     if output::is_stdout(file) {
         return save_to_stdout(role, ctx).await;
     }
-    let file = &output::replaceable(file)?;
+    let file = &output::resolve_output_file(file)?;
     let place = group_route::of(role, ctx).await?;
     let role = place.role;
     let draft = file.with_extension(format!("part.{}", std::process::id()));
@@ -69,7 +69,7 @@ async fn save_to_stdout(role: Option<Role>, ctx: &Ctx) -> Result<Exit> {
         copied = stream_snapshot(&mut to, place.route, ctx) => copied?,
         signal = signals.next_ending() => return Err(interrupted(signal).on_stderr()),
     };
-    ctx.out.delivered()?;
+    ctx.out.check_delivered()?;
     ctx.out.note(&format!(
         "wrote a {} snapshot of the {} nodes, from {node}",
         human::bytes(total),
@@ -81,7 +81,7 @@ async fn save_to_stdout(role: Option<Role>, ctx: &Ctx) -> Result<Exit> {
 /// Writes the state from a data directory to a file. This runs the `dsd` that is installed next to
 /// this program, because only `dsd` can read a data directory.
 pub(super) fn save_from(dir: &Path, file: &Path, ctx: &Ctx) -> Result<Exit> {
-    let file = &output::replaceable(file)?;
+    let file = &output::resolve_output_file(file)?;
     let draft = file.with_extension(format!("part.{}", std::process::id()));
     let beside = std::env::current_exe().ok().map(|me| me.with_file_name("dsd"));
     let dsd = beside.filter(|dsd| dsd.is_file()).unwrap_or_else(|| PathBuf::from("dsd"));
@@ -98,7 +98,7 @@ pub(super) fn save_from(dir: &Path, file: &Path, ctx: &Ctx) -> Result<Exit> {
     }
     let mut written = File::open(&draft).map_err(|error| file_error("read", &draft, &error))?;
     let total = written.metadata().map_err(|error| file_error("read", &draft, &error))?.len();
-    let role = role_in(&mut written, &draft)?;
+    let role = read_snapshot_role(&mut written, &draft)?;
     fs::rename(&draft, file).map_err(|error| file_error("write", file, &error))?;
     let node = String::from_utf8_lossy(&run.stdout);
     ctx.out.show(&saved(file, total, role, node.trim()))?;
@@ -148,7 +148,7 @@ pub(crate) async fn stream_snapshot(
             ctx.extend(ENCODE_MAX);
         }
         let request = AdminRequest::SnapshotRead { id, offset };
-        let (reply, served_by) = ask_and_stay(&mut route, request, ctx).await?;
+        let (reply, served_by) = send_and_pin_route(&mut route, request, ctx).await?;
         let AdminReply::Snapshot { id: given, total, data } = reply else {
             return Err(unexpected(&served_by));
         };
@@ -181,7 +181,7 @@ pub(crate) async fn restore(file: &Path, role: Option<Role>, ctx: &Ctx) -> Resul
         return Err(Failure::new(Code::InvalidArgument, format!("{} is empty", file.display()))
             .exit(Exit::Data));
     }
-    let its = role_in(&mut from, file)?;
+    let its = read_snapshot_role(&mut from, file)?;
     let role =
         group_route::agreed(&format!("{} is from", file.display()), Some(its), role, "--role")?;
     let size = human::bytes(total);
@@ -238,8 +238,8 @@ pub(crate) async fn upload(
     let mut offset = 0_u64;
     let bar = progress::bytes(&ctx.out, total, "restoring".to_owned());
     loop {
-        let mut data = Vec::with_capacity(PIECE);
-        let limit = u64::try_from(PIECE).unwrap_or(u64::MAX).min(total - offset);
+        let mut data = Vec::with_capacity(CHUNK_SIZE);
+        let limit = u64::try_from(CHUNK_SIZE).unwrap_or(u64::MAX).min(total - offset);
         (&*from)
             .take(limit)
             .read_to_end(&mut data)
@@ -253,8 +253,8 @@ pub(crate) async fn upload(
             ctx.extend(Duration::from_millis(total / 1_000).min(RESTORE_MAX));
         }
         let request = AdminRequest::SnapshotWrite { id, offset, data, done };
-        let answer = ask_and_stay(&mut route, request, ctx).await;
-        let (reply, served_by) = answer.map_err(|failure| of_a_piece(failure, offset, done))?;
+        let answer = send_and_pin_route(&mut route, request, ctx).await;
+        let (reply, served_by) = answer.map_err(|failure| chunk_upload_error(failure, offset, done))?;
         let AdminReply::Done(report) = reply else { return Err(unexpected(&served_by)) };
         offset += length;
         bar.set_position(offset);
@@ -265,9 +265,9 @@ pub(crate) async fn upload(
     }
 }
 
-/// Sends a request, and directs later ones to the node that answered, because it has the state of
-/// the conversation.
-async fn ask_and_stay(
+/// Sends a request, and pins `route` to the node that answered, because only that node has the
+/// state of the transfer.
+async fn send_and_pin_route(
     route: &mut NodeRoute,
     request: AdminRequest,
     ctx: &Ctx,
@@ -283,7 +283,7 @@ fn document(kind: &'static str, file: &Path, bytes: u64, role: Role, by: &str) -
     Document::new(kind, json!({"file": file, "bytes": bytes, "served_by": by, "role": role}))
 }
 
-/// The result of a save.
+/// Builds the output of `raft snapshot save`.
 pub(crate) fn saved(file: &Path, bytes: u64, role: Role, by: &str) -> View {
     let document = document("RaftSnapshot", file, bytes, role, by);
     let table = Table::of(document.records(), "FILE:file,SIZE,SERVED BY:served_by,ROLE:role")
@@ -291,7 +291,7 @@ pub(crate) fn saved(file: &Path, bytes: u64, role: Role, by: &str) -> View {
     View::from(document).table(table).named("file")
 }
 
-/// The result of a restore, with what the node reports of it.
+/// Builds the output of `raft snapshot restore`, including the count that the node reported.
 fn restored(file: &Path, bytes: u64, role: Role, report: &str, by: &str) -> View {
     let back = Restored::in_report(role, report);
     let count = back.map(|back| back.count);
@@ -303,8 +303,8 @@ fn restored(file: &Path, bytes: u64, role: Role, report: &str, by: &str) -> View
     View::from(document).table(table).named("file")
 }
 
-/// The role that the state in a file belongs to. The position in the file does not change.
-fn role_in(from: &mut File, file: &Path) -> Result<Role> {
+/// Reads the role from a snapshot's header, and rewinds the file.
+fn read_snapshot_role(from: &mut File, file: &Path) -> Result<Role> {
     let mut head = Vec::new();
     let most = u64::try_from(backup::HEADER_MAX).unwrap_or(u64::MAX);
     let read = (&*from).take(most).read_to_end(&mut head);
@@ -322,12 +322,12 @@ fn role_in(from: &mut File, file: &Path) -> Result<Role> {
     }
 }
 
-/// Explains a failure of the node. `offset`: position of the piece; only the last one changes
-/// anything.
-fn of_a_piece(mut failure: Failure, offset: u64, is_last: bool) -> Failure {
+/// Adds context to the failure of uploading the chunk at `offset`. Only the last chunk can have
+/// changed the cluster's state.
+fn chunk_upload_error(mut failure: Failure, offset: u64, is_last: bool) -> Failure {
     let fault = &mut failure.fault;
     match fault.code {
-        // The file is invalid, not the usage.
+        // The file is invalid, so this is a data error and not a usage error.
         Code::InvalidArgument => failure.exit(Exit::Data),
         Code::Unavailable | Code::Timeout if offset > 0 && !is_last => {
             let cause = Cause::RestoreInterrupted;
@@ -365,7 +365,7 @@ mod tests {
     #[test]
     fn only_the_last_piece_can_have_restored_something() {
         let says = |fault: Fault, offset, is_last| {
-            let failure = of_a_piece(Failure::from(fault).once_only(), offset, is_last);
+            let failure = chunk_upload_error(Failure::from(fault).once_only(), offset, is_last);
             (failure.exit.number(), failure.lines().join("; "))
         };
         let lost = || Fault::unknown("request 7 may have taken effect (connection lost)");

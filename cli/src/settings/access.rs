@@ -1,4 +1,4 @@
-//! Access to a closed cluster: the client's token, and how to verify the nodes.
+//! Credentials for a cluster that has a secret: the client's token, and how to verify the nodes.
 
 use std::fmt;
 use std::path::Path;
@@ -19,7 +19,7 @@ use crate::exit::Exit;
 
 use super::Vars;
 
-/// Access to closed clusters.
+/// The credentials for a cluster that has a secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Text", into = "Text")]
 pub(crate) struct Access {
@@ -32,7 +32,7 @@ pub(crate) struct Access {
     pub(crate) token: Token,
 }
 
-/// The format of the same data in a file.
+/// The serialized form of `Access`.
 #[derive(Serialize, Deserialize)]
 struct Text {
     authorities: Vec<String>,
@@ -68,16 +68,16 @@ impl TryFrom<Text> for Access {
 }
 
 impl Access {
-    /// Access for a client that knows the secrets.
+    /// Derives admin credentials from the cluster secrets. Returns `None` if there are no secrets.
     pub(crate) fn of(secrets: &[ClusterSecret]) -> Option<Self> {
         let token = secrets.first()?.token(Right::Admin);
         let authorities = secrets.iter().map(ClusterSecret::authority).collect();
         Some(Self { authorities, cluster: None, token })
     }
 
-    /// Access from `DSCTL_AUTHORITY` and `DSCTL_TOKEN`, with `DSCTL_CLUSTER` if the authority also
-    /// signs for other clusters.
-    pub(super) fn named(vars: Vars<'_>) -> Result<Option<Self>> {
+    /// Reads credentials from `DSCTL_AUTHORITY` and `DSCTL_TOKEN`, and from `DSCTL_CLUSTER` if the
+    /// authority also signs for other clusters.
+    pub(super) fn from_client_variables(vars: Vars<'_>) -> Result<Option<Self>> {
         let authorities = |text: String| text.split(',').map(|one| one.trim().to_owned()).collect();
         match (vars("DSCTL_AUTHORITY").map(authorities), vars("DSCTL_TOKEN")) {
             (None, None) => Ok(None),
@@ -91,8 +91,8 @@ impl Access {
         }
     }
 
-    /// Access from the variables of a node: `CLUSTER_SECRET` or `CLUSTER_SECRET_FILE`, `TLS_CA` and
-    /// `TLS_CERT`.
+    /// Derives credentials from a node's variables: `CLUSTER_SECRET` or `CLUSTER_SECRET_FILE`,
+    /// `TLS_CA` and `TLS_CERT`.
     pub(crate) fn of_node(vars: Vars<'_>) -> Result<Option<Self>> {
         let Some(access) = Self::of(&secrets(vars)?) else { return Ok(None) };
         let Some(file) = vars("TLS_CA") else { return Ok(Some(access)) };
@@ -108,15 +108,14 @@ impl Access {
         access.signed_by(Path::new(&file), cluster).map(Some)
     }
 
-    /// The same access, for nodes whose certificates are signed by the authorities in this file and
-    /// name this cluster. The authorities may sign for other clusters too, and those must not see
-    /// the token.
+    /// Trusts only nodes whose certificates are signed by the authorities in `file` and name
+    /// `cluster`. The authorities may sign for other clusters too, which must not see the token.
     pub(crate) fn signed_by(self, file: &Path, cluster: String) -> Result<Self> {
         let authorities = read_pem(file, "no authority", authorities_in)?;
         Ok(Self { authorities, cluster: Some(cluster), ..self })
     }
 
-    /// The network with this access.
+    /// Returns a network that uses TLS with these credentials, or plain TCP if there are none.
     pub(crate) fn network(access: Option<&Self>) -> Net {
         let plain: Net = Arc::new(TcpNetwork);
         let Some(access) = access else { return plain };
@@ -142,7 +141,7 @@ fn read_pem<T>(
     })
 }
 
-/// The secrets in a node's environment, the current one first.
+/// Returns the secrets in a node's environment, the current one first.
 pub(crate) fn secrets(vars: Vars<'_>) -> Result<Vec<ClusterSecret>> {
     let mut found = Vec::new();
     for key in ["CLUSTER_SECRET", "CLUSTER_SECRET_PREVIOUS"] {
@@ -151,7 +150,7 @@ pub(crate) fn secrets(vars: Vars<'_>) -> Result<Vec<ClusterSecret>> {
             (None, Some(file)) => read_secret(Path::new(&file))?,
             (None, None) => continue,
         };
-        // The file of the other secret is empty unless the secret is being changed.
+        // The file of the previous secret is empty unless a rotation is in progress.
         if key == "CLUSTER_SECRET_PREVIOUS" && text.trim().is_empty() {
             continue;
         }

@@ -10,10 +10,10 @@ use futures::future::join_all;
 use super::installed::Installed;
 use super::local_endpoints;
 use crate::connect;
-use crate::doctor::hail;
+use crate::doctor::client_hello;
 
-/// How long to wait for the greeting of whatever listens on a default port.
-const GREETING_TIMEOUT: Duration = Duration::from_millis(250);
+/// The handshake timeout for probing a default port.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Returns a note if the user has named no cluster, and this machine has more than one.
 /// `endpoints` are those that were chosen.
@@ -42,8 +42,8 @@ fn is_same_address(own: &str, loopback: &str) -> bool {
 fn first_dsync_node(addresses: Vec<String>) -> Option<String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
     let net = connect::network(None);
-    let hello = hail();
-    let checks = addresses.iter().map(|to| dsync::dial::check(&net, to, &hello, GREETING_TIMEOUT));
+    let hello = client_hello();
+    let checks = addresses.iter().map(|to| dsync::dial::check(&net, to, &hello, HANDSHAKE_TIMEOUT));
     let reports = runtime.block_on(join_all(checks));
     let is_node = |class: &str| {
         use DialClass::{Busy, Denied, Ok, Version};

@@ -13,9 +13,10 @@ use crate::exit::Exit;
 
 use super::Vars;
 use super::access::Access;
-use super::files::{FileMode, hold, replace, resolve_symlinks};
+use super::files::{FileMode, lock_file, replace, resolve_symlinks};
 
-/// The file: `$XDG_CONFIG_HOME/dsctl/contexts.json`, or below `~/.config`.
+/// Returns the path of the contexts file: `dsctl/contexts.json` in `$XDG_CONFIG_HOME` or
+/// `~/.config`.
 pub(crate) fn path(vars: Vars<'_>) -> Option<PathBuf> {
     let base = vars("XDG_CONFIG_HOME")
         .map(PathBuf::from)
@@ -27,18 +28,18 @@ pub(crate) fn path(vars: Vars<'_>) -> Option<PathBuf> {
 /// The name that means "no context".
 pub(crate) const NONE: &str = "-";
 
-/// A cluster.
+/// The saved connection settings of one cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Context {
-    /// Endpoints of any of its nodes.
+    /// The addresses of some of the cluster's nodes.
     pub(crate) endpoints: Vec<String>,
-    /// Its node files, which list the expected nodes.
+    /// The cluster's node files, which list the expected nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) node_files: Vec<String>,
-    /// Its default for --timeout.
+    /// The default for `--timeout` in this context.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) timeout_ms: Option<u64>,
-    /// Access, if the cluster is closed.
+    /// The credentials, if the cluster has a secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) access: Option<Access>,
     /// The id of the cluster of its lock nodes, stored on first contact. If another cluster later
@@ -47,7 +48,7 @@ pub(crate) struct Context {
     pub(crate) locks: Option<String>,
 }
 
-/// The content of the file.
+/// The contents of the contexts file.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Contexts {
     /// The default context.
@@ -66,24 +67,24 @@ impl Contexts {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 return Ok(Self::default());
             }
-            Err(error) => return Err(broken(file, &error)),
+            Err(error) => return Err(invalid_file_error(file, &error)),
         };
-        serde_json::from_slice(&utf8(&bytes)).map_err(|error| broken(file, &error))
+        serde_json::from_slice(&utf8(&bytes)).map_err(|error| invalid_file_error(file, &error))
     }
 
     /// Changes the file under a lock, so that two programs do not overwrite each other's changes.
     /// The file is replaced atomically, and only its owner may read it.
     pub(crate) fn change<T>(file: &Path, with: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         let file = &resolve_symlinks(file);
-        let _held = hold(file)?;
+        let _held = lock_file(file)?;
         let mut contexts = Self::read(file)?;
         let done = with(&mut contexts)?;
-        let text = serde_json::to_string_pretty(&contexts).map_err(|error| broken(file, &error))?;
+        let text = serde_json::to_string_pretty(&contexts).map_err(|error| invalid_file_error(file, &error))?;
         replace(file, &text, FileMode::Owner)?;
         Ok(done)
     }
 
-    /// The context with this name.
+    /// Returns the context with this name.
     pub(crate) fn get(&self, name: &str) -> Result<&Context> {
         self.contexts.get(name).ok_or_else(|| {
             let known: Vec<_> = self.contexts.keys().map(String::as_str).collect();
@@ -98,7 +99,7 @@ impl Contexts {
     }
 }
 
-fn broken(file: &Path, error: &dyn std::fmt::Display) -> Failure {
+fn invalid_file_error(file: &Path, error: &dyn std::fmt::Display) -> Failure {
     Failure::new(Code::InvalidArgument, format!("cannot read {}: {error}", file.display()))
         .hint("fix the file, or remove it: `dsctl context add` makes a new one")
         .exit(Exit::Config)

@@ -13,16 +13,17 @@ use dsync_ops::parse;
 
 use super::node_file;
 
-/// An expected node.
+/// A node that a node file describes or lists as a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Expected {
     /// NODE_ID, if the file belongs to this node.
     pub(crate) node: Option<String>,
     /// `NODE_TYPE`, if the file has it.
     pub(crate) role: Option<Role>,
-    /// Where others reach it, `host:port`.
+    /// The `host:port` at which other machines reach the node.
     pub(crate) address: String,
-    /// Where it listens, as its own machine reaches it; `None`: that is in another file.
+    /// The node's listen address, as seen from its own machine. `None` if the file does not say, as
+    /// for a peer.
     pub(crate) listen: Option<String>,
 }
 
@@ -30,8 +31,8 @@ pub(crate) struct Expected {
 pub(crate) fn read_all(files: &[String]) -> Result<Vec<Expected>> {
     let mut found: Vec<Expected> = Vec::new();
     for file in files {
-        let bytes = fs::read(file).map_err(|error| wrong(file, &error))?;
-        for expected in parse(file, &bytes).map_err(|why| wrong(file, &why))? {
+        let bytes = fs::read(file).map_err(|error| node_file_error(file, &error))?;
+        for expected in parse(file, &bytes).map_err(|why| node_file_error(file, &why))? {
             match found.iter_mut().find(|old| old.address == expected.address) {
                 Some(old) => {
                     old.node = old.node.take().or(expected.node);
@@ -45,12 +46,12 @@ pub(crate) fn read_all(files: &[String]) -> Result<Vec<Expected>> {
     Ok(found)
 }
 
-/// The endpoints of these nodes.
+/// Returns the endpoints of these nodes.
 pub(crate) fn endpoints(expected: &[Expected]) -> Vec<String> {
     expected.iter().map(|node| node.address.clone()).collect()
 }
 
-/// The node that a file belongs to, and its peers.
+/// Parses a node file, and returns the node that it describes and that node's peers.
 fn parse(name: &str, bytes: &[u8]) -> std::result::Result<Vec<Expected>, String> {
     let (file, problems) = node_file::parse(name, bytes);
     if let Some(problem) = problems.first() {
@@ -74,7 +75,7 @@ fn parse(name: &str, bytes: &[u8]) -> std::result::Result<Vec<Expected>, String>
     let port = get("NODE_PORT").or(is_all.then_some(&usual)).filter(|_| !is_shared);
     let listen = port.map(|port| with_port(connectable_host(get("NODE_HOST")), port));
     let own = match (get("NODE_ADVERTISE"), port) {
-        // It may be a host alone.
+        // `NODE_ADVERTISE` may be a host without a port.
         (Some(host), Some(port)) if parse::endpoint(host).is_err() => Some(with_port(host, port)),
         (Some(address), _) => Some(address.to_owned()),
         (None, _) => listen.clone(),
@@ -113,13 +114,13 @@ pub(super) fn connectable_host(host: Option<&str>) -> &str {
     }
 }
 
-/// `host:port`, with brackets for IPv6 addresses.
+/// Formats `host:port`, with brackets around an IPv6 address.
 pub(super) fn with_port(host: &str, port: &str) -> String {
     let is_bare = host.contains(':') && !host.starts_with('[');
     if is_bare { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-fn wrong(file: &str, why: &dyn std::fmt::Display) -> Failure {
+fn node_file_error(file: &str, why: &dyn std::fmt::Display) -> Failure {
     Failure::new(Code::InvalidArgument, format!("node file {file}: {why}"))
         .hint("check the file with `dsd --env-file FILE --node-type TYPE --check-config`")
         .exit(Exit::Config)
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn where_a_node_listens_is_known_besides_where_others_reach_it() {
+    fn listen_and_advertised_addresses_are_parsed_separately() {
         for (text, address, listen) in [
             (
                 "NODE_HOST=0.0.0.0\nNODE_PORT=8001\nNODE_ADVERTISE=10.0.0.1:9001\n",
@@ -158,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_names_nothing_is_refused() {
+    fn node_files_without_a_valid_address_or_role_are_rejected() {
         for bad in
             ["", "NODE_ID=a\n", "NODE_PORT=70000\n", "NODE_TYPE=x\nNODE_PORT=1\n", "what is this"]
         {
@@ -166,9 +167,9 @@ mod tests {
         }
     }
 
-    /// `dsd` takes them, and no message may show a password.
+    /// `dsctl` must accept the same files as `dsd`, and its errors must not reveal a password.
     #[test]
-    fn a_file_that_a_node_takes_is_taken() {
+    fn node_files_parse_as_in_dsd_and_errors_hide_passwords() {
         let text = "NODE_PORT=8001\nREDIS_PASSWORD=two words\nPEER_ADDRESSES=a:1, b:2; c:3 d:4\n";
         let found = parse("node.env", text.as_bytes()).unwrap();
         assert_eq!(endpoints(&found), ["127.0.0.1:8001", "a:1", "b:2", "c:3", "d:4"]);

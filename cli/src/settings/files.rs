@@ -12,12 +12,12 @@ use tempfile::NamedTempFile;
 use crate::error::{Failure, Result};
 use crate::exit::Exit;
 
-/// Who may read a new file. One that is replaced keeps its owner and mode.
+/// Who may read a newly created file. A replaced file keeps its owner and mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FileMode<'a> {
     /// Only its owner.
     Owner,
-    /// Only the owner of this other file: nodes may run as another user than this program.
+    /// Only the owner of the given file, because nodes may run as a different user than `dsctl`.
     OwnerOf(&'a Path),
     /// Everybody on this machine.
     Everyone,
@@ -37,64 +37,66 @@ impl FileMode<'_> {
 #[derive(Debug)]
 pub(crate) struct FileLock(#[expect(dead_code, reason = "held for its lock")] File);
 
-/// Waits for the lock. It is on a separate file, because the file itself is replaced.
-pub(crate) fn hold(file: &Path) -> Result<FileLock> {
+/// Takes the exclusive lock for `file`, waiting if necessary. It locks a separate file, because
+/// `file` itself gets replaced.
+pub(crate) fn lock_file(file: &Path) -> Result<FileLock> {
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     let beside = file.with_file_name(format!(".{name}.lock"));
-    let held = fs::create_dir_all(folder(file)).and_then(|()| {
+    let held = fs::create_dir_all(parent_dir(file)).and_then(|()| {
         let mut options = File::options();
         let lock = options.write(true).create(true).truncate(false).mode(0o600).open(&beside)?;
         rustix::fs::flock(&lock, rustix::fs::FlockOperation::LockExclusive)?;
         Ok(FileLock(lock))
     });
-    held.map_err(|error| failed("written", file, &error))
+    held.map_err(|error| file_error("written", file, &error))
 }
 
-/// The file that a symbolic link points to.
+/// Resolves symbolic links in a path. Returns the path unchanged if that fails.
 pub(crate) fn resolve_symlinks(file: &Path) -> PathBuf {
     fs::canonicalize(file).unwrap_or_else(|_| file.to_owned())
 }
 
-fn folder(file: &Path) -> &Path {
+fn parent_dir(file: &Path) -> &Path {
     let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty());
     folder.unwrap_or_else(|| Path::new("."))
 }
 
-/// The text of a file; `None` if it does not exist.
+/// Reads a file as text. Returns `None` if it does not exist.
 pub(crate) fn read(file: &Path) -> Result<Option<String>> {
     let text = |bytes: Vec<u8>| text::decode(&bytes).map_err(io::Error::other);
     match fs::read(file).and_then(text) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(failed("read", file, &error)),
+        Err(error) => Err(file_error("read", file, &error)),
     }
 }
 
 /// Creates a file with this text. An existing file is kept.
 pub(crate) fn create(file: &Path, text: &str, file_mode: FileMode<'_>) -> Result<()> {
-    let made = draft(file, text, file_mode).and_then(|draft| match draft.persist_noclobber(file) {
+    let made = write_temp_file(file, text, file_mode).and_then(|draft| match draft.persist_noclobber(file) {
         Err(error) if error.error.kind() != io::ErrorKind::AlreadyExists => Err(error.error),
         _ => Ok(()),
     });
-    made.map_err(|error| failed("written", file, &error))
+    made.map_err(|error| file_error("written", file, &error))
 }
 
 /// Replaces the text of a file.
 pub(crate) fn replace(file: &Path, text: &str, file_mode: FileMode<'_>) -> Result<()> {
-    let made = draft(file, text, file_mode)
+    let made = write_temp_file(file, text, file_mode)
         .and_then(|draft| draft.persist(file).map_err(|error| error.error));
-    made.map(drop).map_err(|error| failed("written", file, &error))
+    made.map(drop).map_err(|error| file_error("written", file, &error))
 }
 
 /// Swaps two files atomically, so that both exist at any time.
 pub(crate) fn swap(one: &Path, other: &Path) -> Result<()> {
     renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE)
-        .map_err(|error| failed("exchanged", one, &error.into()))
+        .map_err(|error| file_error("exchanged", one, &error.into()))
 }
 
-/// Creates a new file next to it with a random name, because others may write to the directory.
-fn draft(file: &Path, text: &str, file_mode: FileMode<'_>) -> io::Result<NamedTempFile> {
-    let folder = folder(file);
+/// Writes `text` to a temporary file next to `file`. Its name is random, because other users may be
+/// able to write to the directory.
+fn write_temp_file(file: &Path, text: &str, file_mode: FileMode<'_>) -> io::Result<NamedTempFile> {
+    let folder = parent_dir(file);
     fs::create_dir_all(folder)?;
     let old = fs::metadata(file).ok();
     let mode = old.as_ref().map_or_else(|| file_mode.mode(), |old| old.mode() & 0o777);
@@ -102,9 +104,10 @@ fn draft(file: &Path, text: &str, file_mode: FileMode<'_>) -> io::Result<NamedTe
     let other =
         if let FileMode::OwnerOf(other) = file_mode { fs::metadata(other).ok() } else { None };
     if let Some(like) = old.or(other) {
-        belong_like(&like, draft.as_file())?;
+        copy_ownership(&like, draft.as_file())?;
     }
-    // Not when it is created: the umask would hide a list of tokens from nodes that run as another user.
+    // Set the mode explicitly after creation. Otherwise the umask could hide a tokens file from
+    // nodes that run as another user.
     draft.as_file().set_permissions(fs::Permissions::from_mode(mode))?;
     draft.write_all(text.as_bytes())?;
     draft.as_file().sync_all()?;
@@ -112,10 +115,11 @@ fn draft(file: &Path, text: &str, file_mode: FileMode<'_>) -> io::Result<NamedTe
 }
 
 /// Gives a new file the owner and group of another one.
-fn belong_like(other: &Metadata, new: &File) -> io::Result<()> {
+fn copy_ownership(other: &Metadata, new: &File) -> io::Result<()> {
     let made = new.metadata()?;
     if made.gid() != other.gid() {
-        // Only members may give a file to a group. Its owner can still read it.
+        // Only members of a group may assign a file to it. Ignore a failure, because the owner can
+        // still read the file.
         fchown(new, None, Some(other.gid())).unwrap_or_default();
     }
     if made.uid() == other.uid() {
@@ -131,7 +135,7 @@ fn belong_like(other: &Metadata, new: &File) -> io::Result<()> {
     })
 }
 
-fn failed(what: &str, file: &Path, error: &io::Error) -> Failure {
+fn file_error(what: &str, file: &Path, error: &io::Error) -> Failure {
     Failure::new(Code::Unavailable, format!("{} cannot be {what}: {error}", file.display()))
         .exit(Exit::Config)
 }

@@ -40,13 +40,14 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Reads a variable; an empty one counts as unset.
 pub(crate) type Vars<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// The process environment. What is not UTF-8 is replaced, so that no variable is ignored silently.
+/// Reads an environment variable, treating a blank value as unset. Invalid UTF-8 is replaced, so
+/// that no variable is silently ignored.
 pub(crate) fn process_vars(name: &str) -> Option<String> {
     let value = std::env::var_os(name)?.to_string_lossy().into_owned();
     (!value.trim().is_empty()).then_some(value)
 }
 
-/// The variable with the ids of the `lock run` commands around this one.
+/// The environment variable that holds the ids of the enclosing `lock run` commands.
 pub(crate) const LOCK_IDS: &str = "DSYNC_LOCK_IDS";
 
 /// The settings of this run.
@@ -67,15 +68,15 @@ pub(crate) struct Settings {
     pub(crate) request_id: Option<u128>,
     /// `DSCTL_OWNER` or `user@host`.
     pub(crate) owner: String,
-    /// Ids of the `lock run` commands around this one.
+    /// The ids of the enclosing `lock run` commands.
     pub(crate) lock_ids: String,
-    /// The file of contexts.
+    /// The path of the contexts file.
     pub(crate) context_file: Option<PathBuf>,
     /// Endpoints that a flag or variable names, for `context add`.
     pub(crate) named_endpoints: Vec<String>,
-    /// The endpoints are from the flag and not from the variable.
+    /// Whether the endpoints come from `--endpoints` rather than from `DSCTL_ENDPOINTS`.
     pub(crate) endpoints_by_flag: bool,
-    /// Access to closed clusters.
+    /// The credentials for a cluster that has a secret.
     pub(crate) access: Option<Access>,
     /// The context that the endpoints are from, and the id of the cluster of its lock nodes if that
     /// is known.
@@ -109,7 +110,7 @@ impl Settings {
                 find_access(global, vars, context_file.as_deref(), &place.endpoints)?
             }
         };
-        let timeout = match (global.timeout, parsed(vars, "DSCTL_TIMEOUT", parse::duration)?) {
+        let timeout = match (global.timeout, parse_variable(vars, "DSCTL_TIMEOUT", parse::duration)?) {
             (Some(flag), _) => flag,
             (None, Some(variable)) => variable,
             (None, None) => place.timeout.unwrap_or(TIMEOUT),
@@ -118,8 +119,8 @@ impl Settings {
             return Err(Failure::usage("--timeout 0 leaves no time for an answer")
                 .hint("use a positive timeout, or omit it for the default of 5s"));
         }
-        let output = global.output.or(parsed(vars, "DSCTL_OUTPUT", value_of::<Format>)?);
-        let color = global.color.or(parsed(vars, "DSCTL_COLOR", value_of::<Color>)?);
+        let output = global.output.or(parse_variable(vars, "DSCTL_OUTPUT", parse_enum_value::<Format>)?);
+        let color = global.color.or(parse_variable(vars, "DSCTL_COLOR", parse_enum_value::<Color>)?);
         Ok(Self {
             timeout,
             output: output.unwrap_or_default(),
@@ -127,12 +128,12 @@ impl Settings {
                 color: color.unwrap_or_default(),
                 no_color: no_color(vars),
                 verbosity: verbosity(global, vars)?,
-                no_progress: global.no_progress || switch(vars, "DSCTL_NO_PROGRESS")?,
+                no_progress: global.no_progress || parse_bool_variable(vars, "DSCTL_NO_PROGRESS")?,
             },
-            yes: global.yes || switch(vars, "DSCTL_YES")?,
+            yes: global.yes || parse_bool_variable(vars, "DSCTL_YES")?,
             request_id: match global.request_id {
                 Some(id) => Some(id),
-                None => parsed(vars, "DSCTL_REQUEST_ID", parse::request_id)?,
+                None => parse_variable(vars, "DSCTL_REQUEST_ID", parse::request_id)?,
             },
             owner: vars("DSCTL_OWNER").unwrap_or_else(|| user_at_host(vars)),
             lock_ids: vars(LOCK_IDS).unwrap_or_default(),
@@ -148,7 +149,8 @@ impl Settings {
         })
     }
 
-    /// The file of contexts; an error if there is no place for it.
+    /// Returns the path of the contexts file, or an error if neither `XDG_CONFIG_HOME` nor `HOME`
+    /// is set.
     pub(crate) fn context_file(&self) -> Result<&std::path::Path> {
         self.context_file.as_deref().ok_or_else(|| {
             Failure::new(
@@ -160,7 +162,7 @@ impl Settings {
         })
     }
 
-    /// The owner label from the flag, or the default.
+    /// Returns the owner label from the flag, or the default.
     pub(crate) fn owner(&self, flag: Option<&Name>) -> Result<Name> {
         match flag {
             Some(name) => Ok(name.clone()),
@@ -169,9 +171,10 @@ impl Settings {
     }
 }
 
-/// The format for errors if the arguments cannot be parsed.
+/// Finds the output format in the raw arguments, for errors that occur before the settings are
+/// resolved.
 pub(crate) fn format_of_raw(args: &[std::ffi::OsString], vars: Vars<'_>) -> Format {
-    let flag = raw_flag(args, |text, next| match after_o(text) {
+    let flag = raw_flag(args, |text, next| match short_output_flag_value(text) {
         Some("") => next,
         Some(value) => Some(value.strip_prefix('=').unwrap_or(value)),
         None if text == "--output" => next,
@@ -183,13 +186,14 @@ pub(crate) fn format_of_raw(args: &[std::ffi::OsString], vars: Vars<'_>) -> Form
         .unwrap_or_default()
 }
 
-/// What follows `o` in a word of short flags: `-ojson`, or `-qo` with switches before it.
-fn after_o(text: &str) -> Option<&str> {
+/// Returns the text after `o` in a group of short flags, such as `-ojson` or `-qo`.
+fn short_output_flag_value(text: &str) -> Option<&str> {
     let letters = text.strip_prefix('-').filter(|rest| !rest.starts_with('-'))?;
     letters.trim_start_matches(['q', 'v', 'y']).strip_prefix('o')
 }
 
-/// The style of help and errors if the arguments cannot be parsed.
+/// Finds the colour settings in the raw arguments, for help and errors that are printed before the
+/// settings are resolved.
 pub(crate) fn style_of_raw(args: &[std::ffi::OsString], vars: Vars<'_>) -> Style {
     let flag = raw_flag(args, |text, next| match text {
         "--color" => next,
@@ -200,7 +204,7 @@ pub(crate) fn style_of_raw(args: &[std::ffi::OsString], vars: Vars<'_>) -> Style
     Style { color: color.unwrap_or_default(), no_color: no_color(vars), ..Style::default() }
 }
 
-/// The first value that `of` finds in an argument and the following one, before `--`.
+/// Calls `of` with each argument before `--` and its successor, and returns the first value found.
 fn raw_flag<'a>(
     args: &'a [std::ffi::OsString],
     of: impl Fn(&'a str, Option<&'a str>) -> Option<&'a str>,
@@ -210,7 +214,7 @@ fn raw_flag<'a>(
     texts.iter().enumerate().find_map(|(at, text)| of(text, texts.get(at + 1).copied()))
 }
 
-/// Whether the environment disables colours.
+/// Returns whether the environment disables colours.
 fn no_color(vars: Vars<'_>) -> bool {
     vars("NO_COLOR").is_some() || vars("TERM").is_some_and(|term| term == "dumb")
 }
@@ -227,8 +231,8 @@ struct ClusterAddresses {
 }
 
 impl ClusterAddresses {
-    /// Flags take precedence over variables. Within each of them, endpoints take precedence over
-    /// node files, and node files over a context.
+    /// Finds the cluster's addresses. Flags take precedence over variables. Among either, endpoints
+    /// take precedence over node files, and node files over a context.
     fn find(global: &Global, vars: Vars<'_>, file: Option<&std::path::Path>) -> Result<Self> {
         let named = named_endpoints(global, vars)?;
         // `--context -` means no context.
@@ -236,7 +240,8 @@ impl ClusterAddresses {
         let by_flag = !global.endpoints.is_empty() || context.is_some();
         let files = match (global.env_file.is_empty(), vars("DSCTL_ENV_FILE")) {
             (false, _) => global.env_file.iter().flat_map(|text| split_paths(text)).collect(),
-            // The node files of the variable may belong to another cluster.
+            // Ignore `DSCTL_ENV_FILE` if a flag names the cluster, because its files may belong to
+            // another one.
             (true, Some(text)) if !by_flag => split_paths(&text),
             (true, _) => Vec::new(),
         };
@@ -300,16 +305,16 @@ impl ClusterAddresses {
     }
 }
 
-/// Finds the access to a closed cluster: from the variables for it, the named or default context,
-/// or the secret of a node. A context is used even if endpoints are given, because they may be
-/// other nodes of the same cluster.
+/// Finds credentials in the environment, the named or default context, or a node's secret. A
+/// context is used even if endpoints are given, because they may be other nodes of the same
+/// cluster.
 fn find_access(
     global: &Global,
     vars: Vars<'_>,
     file: Option<&std::path::Path>,
     endpoints: &[String],
 ) -> Result<Option<Access>> {
-    if let Some(access) = Access::named(vars)? {
+    if let Some(access) = Access::from_client_variables(vars)? {
         return Ok(Some(access));
     }
     let name = global.context.clone().or_else(|| vars("DSCTL_CONTEXT"));
@@ -326,7 +331,7 @@ fn find_access(
     }
 }
 
-/// The endpoints from the flag, or from the variable.
+/// Returns the endpoints from `--endpoints`, or else from `DSCTL_ENDPOINTS`.
 fn named_endpoints(global: &Global, vars: Vars<'_>) -> Result<Vec<String>> {
     match vars("DSCTL_ENDPOINTS") {
         _ if !global.endpoints.is_empty() => {
@@ -366,8 +371,8 @@ fn parse_endpoints(what: &str, texts: &[String]) -> Result<Vec<String>> {
     Ok(found)
 }
 
-/// A variable, parsed like its flag.
-fn parsed<T>(
+/// Parses an environment variable with the parser of the corresponding flag.
+fn parse_variable<T>(
     vars: Vars<'_>,
     name: &str,
     parse: impl Fn(&str) -> std::result::Result<T, String>,
@@ -380,7 +385,7 @@ fn parsed<T>(
     }
 }
 
-fn value_of<T: ValueEnum>(text: &str) -> std::result::Result<T, String> {
+fn parse_enum_value<T: ValueEnum>(text: &str) -> std::result::Result<T, String> {
     T::from_str(text, true).map_err(|_| {
         let good: Vec<_> = T::value_variants()
             .iter()
@@ -391,9 +396,9 @@ fn value_of<T: ValueEnum>(text: &str) -> std::result::Result<T, String> {
     })
 }
 
-/// A variable that is on or off.
-fn switch(vars: Vars<'_>, name: &str) -> Result<bool> {
-    let on = parsed(vars, name, |text| match text.to_ascii_lowercase().as_str() {
+/// Parses a boolean environment variable. An unset variable is false.
+fn parse_bool_variable(vars: Vars<'_>, name: &str) -> Result<bool> {
+    let on = parse_variable(vars, name, |text| match text.to_ascii_lowercase().as_str() {
         "1" | "true" | "yes" | "on" => Ok(true),
         "0" | "false" | "no" | "off" => Ok(false),
         _ => Err(format!("{text:?} is neither 1 nor 0")),
@@ -401,9 +406,9 @@ fn switch(vars: Vars<'_>, name: &str) -> Result<bool> {
     Ok(on.unwrap_or(false))
 }
 
-/// How much is printed: --quiet takes precedence over --verbose, and a flag over the variables.
+/// Returns the verbosity. `--quiet` takes precedence over `--verbose`, and flags over variables.
 fn verbosity(global: &Global, vars: Vars<'_>) -> Result<Verbosity> {
-    let variables = (switch(vars, "DSCTL_QUIET")?, switch(vars, "DSCTL_VERBOSE")?);
+    let variables = (parse_bool_variable(vars, "DSCTL_QUIET")?, parse_bool_variable(vars, "DSCTL_VERBOSE")?);
     let (quiet, verbose) = match (global.quiet, global.verbose) {
         (false, false) => variables,
         flags => flags,
@@ -415,20 +420,22 @@ fn verbosity(global: &Global, vars: Vars<'_>) -> Result<Verbosity> {
     })
 }
 
-/// `user@host`: the variable USER or LOGNAME, the user's name or number, and the host name.
+/// Returns `user@host`. The user comes from `USER`, `LOGNAME` or `/etc/passwd`, or else is the
+/// numeric user id.
 fn user_at_host(vars: Vars<'_>) -> String {
     let number = rustix::process::getuid().as_raw().to_string();
     let named = || {
         let users = std::fs::read_to_string("/etc/passwd").ok()?;
-        name_of(&users, &number)
+        user_name_from_passwd(&users, &number)
     };
     let user = vars("USER").or_else(|| vars("LOGNAME")).or_else(named).unwrap_or(number.clone());
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     format!("{}@{}", user.trim(), host)
 }
 
-/// The name of a user in `/etc/passwd`: services and containers have no USER.
-fn name_of(users: &str, number: &str) -> Option<String> {
+/// Looks up a user's name in the contents of `/etc/passwd`, because services and containers may not
+/// set `USER`.
+fn user_name_from_passwd(users: &str, number: &str) -> Option<String> {
     let mut users = users.lines().map(|line| line.split(':'));
     users.find_map(|mut user| {
         let name = user.next()?;

@@ -31,16 +31,16 @@ pub(crate) fn read(name: &str) -> NodeFile {
     }
     let inputs = Inputs { files: vec![one.file.clone()], ..Inputs::default() };
     let named = files_to_read(&inputs).into_iter();
-    one.texts = named.map(|path| (path.clone(), secret(&path))).collect();
+    one.texts = named.map(|path| (path.clone(), read_secret_file(&path))).collect();
     let refused: Vec<Problem> =
-        one.file.lines.iter().filter_map(|line| refused(&one, line)).collect();
+        one.file.lines.iter().filter_map(|line| startup_problem(&one, line)).collect();
     one.problems.extend(refused);
     one
 }
 
-/// What `dsd` refuses at its start although the configuration is valid: a secret that is none, and a
-/// list of tokens that is missing.
-fn refused(one: &NodeFile, line: &EnvLine) -> Option<Problem> {
+/// Checks a line for problems that stop `dsd` from starting even though the configuration is valid:
+/// a malformed secret, or a missing tokens file.
+fn startup_problem(one: &NodeFile, line: &EnvLine) -> Option<Problem> {
     let key = line.key.as_str();
     let value = line.value.as_str();
     let text = || one.texts.iter().find(|(path, _)| path == value)?.1.as_deref().ok();
@@ -54,7 +54,7 @@ fn refused(one: &NodeFile, line: &EnvLine) -> Option<Problem> {
         }
         _ => return None,
     };
-    // An empty one is judged with the other settings.
+    // An empty secret is validated together with the other settings.
     let why = ClusterSecret::parse(Some(secret).filter(|text| !text.trim().is_empty())?).err()?;
     let message = format!("{key} has no cluster secret: {why}");
     Some(Problem::new(place, message, "create a secret with `dsctl init`"))
@@ -63,13 +63,13 @@ fn refused(one: &NodeFile, line: &EnvLine) -> Option<Problem> {
 /// Maximum size of a secret in bytes.
 const SECRET_MAX: u64 = 4_096;
 
-fn secret(path: &str) -> Result<String, String> {
+fn read_secret_file(path: &str) -> Result<String, String> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(SECRET_MAX).read_to_end(&mut bytes));
     read.map_err(|error| format!("cannot be read: {error}")).and_then(|_| text::decode(&bytes))
 }
 
-/// The assignments in a file, and the lines that are invalid.
+/// Parses a node file into its assignments, and a problem for each invalid line.
 pub(super) fn parse(name: &str, bytes: &[u8]) -> (EnvFile, Vec<Problem>) {
     dotenv::read(name, bytes, |line| {
         dotenvy::from_read_iter(line.as_bytes()).next().and_then(Result::ok)

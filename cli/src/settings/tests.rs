@@ -15,7 +15,7 @@ fn defaults_are_the_local_ports_and_five_seconds() {
 }
 
 #[test]
-fn a_flag_counts_before_its_variable() {
+fn flags_take_precedence_over_environment_variables() {
     let vars = |name: &str| match name {
         "DSCTL_ENDPOINTS" => Some("v:1, http://w:2".to_owned()),
         "DSCTL_TIMEOUT" => Some("7s".to_owned()),
@@ -41,7 +41,7 @@ fn a_flag_counts_before_its_variable() {
 }
 
 #[test]
-fn a_bad_variable_is_named() {
+fn invalid_environment_variables_exit_64() {
     for (name, value) in [
         ("DSCTL_ENDPOINTS", "nonsense"),
         ("DSCTL_TIMEOUT", "-5"),
@@ -59,15 +59,15 @@ fn a_bad_variable_is_named() {
 }
 
 #[test]
-fn an_owner_without_variables_has_the_name_of_the_user() {
+fn user_name_is_looked_up_in_passwd_by_uid() {
     let users =
         "root:x:0:0:root:/root:/bin/bash\n# a comment\nada:x:1000:1000::/home/ada:/bin/sh\n";
-    assert_eq!(name_of(users, "1000").as_deref(), Some("ada"));
-    assert_eq!(name_of(users, "100"), None);
+    assert_eq!(user_name_from_passwd(users, "1000").as_deref(), Some("ada"));
+    assert_eq!(user_name_from_passwd(users, "100"), None);
 }
 
 #[test]
-fn a_context_gives_endpoints_and_timeout_and_is_private() {
+fn context_supplies_endpoints_and_timeout_from_an_owner_only_file() {
     use std::os::unix::fs::PermissionsExt as _;
     let home = tempfile::tempdir().unwrap();
     let root = home.path().to_str().unwrap().to_owned();
@@ -130,7 +130,7 @@ fn a_node_file_gives_endpoints_and_the_expected_nodes() {
 }
 
 #[test]
-fn the_format_of_errors_is_known_before_arguments_are() {
+fn output_format_is_detected_in_unparsed_arguments() {
     let of = |args: &[&str]| {
         let args: Vec<_> = args.iter().map(OsString::from).collect();
         format_of_raw(&args, &none)
@@ -143,7 +143,7 @@ fn the_format_of_errors_is_known_before_arguments_are() {
 }
 
 #[test]
-fn a_command_that_does_not_dial_does_not_look_where_the_cluster_is() {
+fn offline_commands_ignore_invalid_connection_settings() {
     let home = tempfile::tempdir().unwrap();
     let root = home.path().to_str().unwrap().to_owned();
     let vars = |name: &str| match name {
@@ -165,7 +165,7 @@ fn a_command_that_does_not_dial_does_not_look_where_the_cluster_is() {
 }
 
 #[test]
-fn what_a_variable_says_is_of_no_cluster_that_a_flag_names() {
+fn endpoints_flag_overrides_node_files_from_the_environment() {
     let home = tempfile::tempdir().unwrap();
     let file = home.path().join("dev.env");
     std::fs::write(&file, "NODE_ID=dev-1\nNODE_TYPE=lock\nNODE_PORT=8001\n").unwrap();
@@ -185,7 +185,7 @@ fn what_a_variable_says_is_of_no_cluster_that_a_flag_names() {
 }
 
 #[test]
-fn colours_are_known_before_arguments_are() {
+fn colour_settings_are_detected_in_unparsed_arguments() {
     let of = |args: &[&str], name: &str, value: &str| {
         let args: Vec<_> = args.iter().map(OsString::from).collect();
         let vars = |asked: &str| (asked == name).then(|| value.to_owned());

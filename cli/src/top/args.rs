@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 use dsync_ops::parse;
 
 /// Minimum time between two refreshes, because each one asks every node.
-const FASTEST: Duration = Duration::from_millis(100);
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// Arguments of `top`.
 #[derive(Debug, Args)]
@@ -20,7 +20,7 @@ pub(crate) struct Top {
     #[arg(long, value_enum, value_name = "VIEW")]
     pub(crate) view: Option<Tab>,
     /// Time between refreshes, at least 100ms
-    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = pace, conflicts_with = "once", allow_hyphen_values = true)]
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse_interval, conflicts_with = "once", allow_hyphen_values = true)]
     pub(crate) interval: Duration,
 }
 
@@ -42,7 +42,7 @@ impl Tab {
     /// All views, in the order of their keys.
     pub(crate) const ALL: [Self; 4] = [Self::Cluster, Self::Locks, Self::Queues, Self::Cache];
 
-    /// Its name.
+    /// Returns the name of the view.
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Cluster => "cluster",
@@ -53,9 +53,9 @@ impl Tab {
     }
 }
 
-fn pace(text: &str) -> Result<Duration, String> {
+fn parse_interval(text: &str) -> Result<Duration, String> {
     match parse::duration(text)? {
-        short if short < FASTEST => Err(format!(
+        short if short < INTERVAL_MIN => Err(format!(
             "{text:?} is less than 100ms: every refresh queries all nodes; use a longer interval, \
              such as 1s"
         )),
@@ -68,9 +68,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_look_asks_all_nodes_and_so_is_not_taken_too_often() {
-        assert_eq!(pace("100ms"), Ok(FASTEST));
-        assert!(pace("99ms").unwrap_err().contains("such as 1s"));
-        assert!(pace("soon").is_err());
+    fn refresh_interval_below_100ms_is_rejected() {
+        assert_eq!(parse_interval("100ms"), Ok(INTERVAL_MIN));
+        assert!(parse_interval("99ms").unwrap_err().contains("such as 1s"));
+        assert!(parse_interval("soon").is_err());
     }
 }

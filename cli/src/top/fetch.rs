@@ -1,4 +1,4 @@
-//! Fetches the data of each part, with the same requests as the other commands.
+//! Fetches the data for each view of `dsctl top`, with the same requests as the other commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ use crate::survey::directory;
 
 use super::{Caches, Cluster, Fetched, Locks, Queues};
 
-/// Fetches a part if it is shown.
+/// Fetches the data of a view, if that view is shown.
 pub(super) async fn if_wanted<T>(
     wanted: bool,
     fetched: impl Future<Output = Result<T>>,
@@ -29,11 +29,11 @@ pub(super) async fn if_wanted<T>(
     if wanted { Some(Fetched::now(fetched.await)) } else { None }
 }
 
-/// Every node, and the leaders. If no node can list the nodes, those in `before` are asked, so that
-/// a node keeps its row when the last one stops answering.
+/// Fetches the status of every node and Raft group. If no node can list the nodes, queries those in
+/// `before`, so that their rows remain when the last node stops responding.
 ///
 /// # Errors
-/// No node answers, and `before` is empty.
+/// Fails if no node responds and `before` is empty.
 pub(super) async fn cluster(ctx: &Ctx, before: &[NodeRef]) -> Result<Cluster> {
     let known = match directory(ctx).await {
         Ok(known) => known,
@@ -49,19 +49,20 @@ pub(super) async fn cluster(ctx: &Ctx, before: &[NodeRef]) -> Result<Cluster> {
     Ok(Cluster { nodes, processes, groups: groups.unwrap_or_default() })
 }
 
-/// The first page of all locks. If there are more, also the locks with waiters.
+/// Fetches the first page of locks. If there are more, also fetches a page of the locks that have
+/// waiters.
 pub(super) async fn locks(ctx: &Ctx) -> Result<Locks> {
     let (mut items, more) = lock::List::default().page(ctx).await?;
     if more {
         items.extend(lock::List { waiting: true, ..lock::List::default() }.page(ctx).await?.0);
     }
-    let items = by_waiters(items);
+    let items = sort_by_waiters(items);
     let holders = lock::Holders::first_of(ctx, &items).await;
     Ok(Locks { items, holders, more })
 }
 
-/// Each lock once, those with the most waiters first.
-fn by_waiters(mut locks: Vec<LockView>) -> Vec<LockView> {
+/// Removes duplicate locks, and sorts those with the most waiters first.
+fn sort_by_waiters(mut locks: Vec<LockView>) -> Vec<LockView> {
     locks.sort_by(|a, b| {
         let order = waiter_count(b).cmp(&waiter_count(a));
         order.then_with(|| a.name.cmp(&b.name))
@@ -71,7 +72,7 @@ fn by_waiters(mut locks: Vec<LockView>) -> Vec<LockView> {
     locks
 }
 
-/// The first page of all queues, and which nodes are in charge of them.
+/// Fetches the first page of queues, and the node that serves each.
 pub(super) async fn queues(ctx: &Ctx) -> Result<Queues> {
     let QueryReply { found: (items, more), owner, store } =
         queue::List::default().page(ctx).await?;
@@ -82,7 +83,7 @@ pub(super) async fn queues(ctx: &Ctx) -> Result<Queues> {
     Ok(Queues { items, more, owners, store, rates: BTreeMap::new() })
 }
 
-/// The node in charge of each queue, calculated as the nodes do it.
+/// Computes which node serves each queue, in the same way as the nodes do.
 fn owners(queues: &[Stats], ring: &Ring) -> BTreeMap<Name, String> {
     let live = ring.members.iter().filter(|member| member.live);
     let live = live.filter_map(|member| Name::parse("node", &member.node).ok()).collect();
@@ -91,7 +92,7 @@ fn owners(queues: &[Stats], ring: &Ring) -> BTreeMap<Name, String> {
     queues.iter().filter_map(|stats| owner(&stats.queue)).collect()
 }
 
-/// The statistics of every cache node, and the nodes that form the cache.
+/// Fetches the statistics and the membership view of every cache node.
 pub(super) async fn caches(ctx: &Ctx) -> Result<Caches> {
     let view = |reply| match reply {
         CacheReply::View(view) => Some(view),
@@ -122,11 +123,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lock_that_more_wait_for_comes_first_and_each_comes_once() {
+    fn locks_are_deduplicated_and_sorted_by_waiter_count() {
         let lock = |name, waiters| LockView { more_waiters: waiters, ..sample::lock(name) };
         let locks = vec![lock("a", 0), lock("c", 2), lock("b", 2), lock("d", 5), lock("c", 2)];
         let names: Vec<String> =
-            by_waiters(locks).iter().map(|lock| lock.name.to_string()).collect();
+            sort_by_waiters(locks).iter().map(|lock| lock.name.to_string()).collect();
         assert_eq!(names, ["d", "b", "c", "a"]);
     }
 

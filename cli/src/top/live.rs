@@ -19,13 +19,13 @@ use super::screen::{Event, Screen, State, Step, step};
 use super::{Fetched, PartUpdate, Sample, fetch};
 
 /// Maximum number of updates that wait to be drawn.
-const WAITING: usize = 4;
+const UPDATE_QUEUE_CAPACITY: usize = 4;
 
-/// Draws until a key or a signal ends it.
+/// Runs the live view until the user quits or a signal arrives.
 pub(super) async fn run(args: &Top, ctx: &Ctx) -> Result<Exit> {
     let mut signals = Signals::ending()?;
     let paused = Cell::new(false);
-    let (updates, inbox) = channel(WAITING);
+    let (updates, inbox) = channel(UPDATE_QUEUE_CAPACITY);
     let looking = FetchContext { ctx, interval: args.interval, paused: &paused, updates };
     let mut screen = Screen::open(ctx.out.colored())?;
     let state = State::new(args.view.unwrap_or_default());
@@ -34,7 +34,7 @@ pub(super) async fn run(args: &Top, ctx: &Ctx) -> Result<Exit> {
         biased;
         signal = signals.next_ending() => Ok(exit_of(signal)),
         exit = draw(&mut screen, state, inbox, &paused) => exit,
-        () = looking.at_everything() => Ok(Exit::Done),
+        () = looking.poll_all() => Ok(Exit::Done),
     }
 }
 
@@ -52,7 +52,7 @@ async fn draw(
             Some(updates) = inbox.recv() => {
                 // An update may arrive just after the view was paused.
                 if !state.paused {
-                    sample.learn(updates);
+                    sample.apply_update(updates);
                 }
                 continue;
             }
@@ -71,7 +71,7 @@ async fn draw(
     }
 }
 
-/// What the fetches of all parts share.
+/// The state shared by the loops that fetch the data for each view.
 struct FetchContext<'a> {
     ctx: &'a Ctx,
     interval: Duration,
@@ -81,63 +81,63 @@ struct FetchContext<'a> {
 
 impl FetchContext<'_> {
     /// Fetches each part independently, so that a slow one does not delay the others.
-    async fn at_everything(&self) {
+    async fn poll_all(&self) {
         tokio::join!(
-            Box::pin(self.at_cluster()),
-            Box::pin(self.at_locks()),
-            Box::pin(self.at_queues()),
-            Box::pin(self.at_caches()),
+            Box::pin(self.poll_cluster()),
+            Box::pin(self.poll_locks()),
+            Box::pin(self.poll_queues()),
+            Box::pin(self.poll_caches()),
         );
     }
 
-    async fn at_cluster(&self) {
+    async fn poll_cluster(&self) {
         let endpoints = self.ctx.settings.endpoints.iter();
         let known = endpoints.map(|one| NodeRef { node: None, role: None, address: one.clone() });
         let mut known: Vec<NodeRef> = known.collect();
-        let mut pace = self.pace();
-        while let Some(ctx) = self.next(&mut pace).await {
+        let mut pace = self.refresh_timer();
+        while let Some(ctx) = self.next_refresh(&mut pace).await {
             let found = fetch::cluster(&ctx, &known).await;
             if let Ok(cluster) = &found
                 && cluster.nodes.iter().any(|one| one.answer.is_ok())
             {
                 known = cluster.nodes.iter().map(|one| one.known.clone()).collect();
             }
-            self.tell(PartUpdate::Cluster(Fetched::now(found))).await;
+            self.send_update(PartUpdate::Cluster(Fetched::now(found))).await;
         }
     }
 
-    async fn at_locks(&self) {
-        let mut pace = self.pace();
-        while let Some(ctx) = self.next(&mut pace).await {
-            self.tell(PartUpdate::Locks(Fetched::now(fetch::locks(&ctx).await))).await;
+    async fn poll_locks(&self) {
+        let mut pace = self.refresh_timer();
+        while let Some(ctx) = self.next_refresh(&mut pace).await {
+            self.send_update(PartUpdate::Locks(Fetched::now(fetch::locks(&ctx).await))).await;
         }
     }
 
-    async fn at_queues(&self) {
-        let mut pace = self.pace();
+    async fn poll_queues(&self) {
+        let mut pace = self.refresh_timer();
         let mut before = queue::stats::PreviousSample::default();
-        while let Some(ctx) = self.next(&mut pace).await {
+        while let Some(ctx) = self.next_refresh(&mut pace).await {
             let mut found = fetch::queues(&ctx).await;
             if let Ok(queues) = &mut found {
                 queues.rates = before.rates(&queues.items, Instant::now());
             }
-            self.tell(PartUpdate::Queues(Fetched::now(found))).await;
+            self.send_update(PartUpdate::Queues(Fetched::now(found))).await;
         }
     }
 
-    async fn at_caches(&self) {
-        let mut pace = self.pace();
+    async fn poll_caches(&self) {
+        let mut pace = self.refresh_timer();
         let mut before = cache::stats::PreviousSample::default();
-        while let Some(ctx) = self.next(&mut pace).await {
+        while let Some(ctx) = self.next_refresh(&mut pace).await {
             let mut found = Box::pin(fetch::caches(&ctx)).await;
             if let Ok(caches) = &mut found {
                 caches.rates = before.rates(&caches.nodes, Instant::now());
             }
-            self.tell(PartUpdate::Caches(Fetched::now(found))).await;
+            self.send_update(PartUpdate::Caches(Fetched::now(found))).await;
         }
     }
 
-    fn pace(&self) -> Interval {
+    fn refresh_timer(&self) -> Interval {
         let mut pace = tokio::time::interval(self.interval);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         pace
@@ -145,7 +145,7 @@ impl FetchContext<'_> {
 
     /// Waits for the next refresh. Each one has its own client, so that it is not affected by an
     /// earlier connection to a node that hangs.
-    async fn next(&self, pace: &mut Interval) -> Option<Ctx> {
+    async fn next_refresh(&self, pace: &mut Interval) -> Option<Ctx> {
         loop {
             pace.tick().await;
             if self.updates.is_closed() {
@@ -157,8 +157,9 @@ impl FetchContext<'_> {
         }
     }
 
-    /// Sends an update. If nobody receives it, fetching ends.
-    async fn tell(&self, updates: PartUpdate) {
+    /// Sends an update to the screen. A closed channel is ignored here, and ends the loop at the
+    /// next refresh.
+    async fn send_update(&self, updates: PartUpdate) {
         self.updates.send(updates).await.unwrap_or_default();
     }
 }

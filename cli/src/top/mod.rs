@@ -19,9 +19,9 @@ pub(crate) use sample::{Caches, Cluster, Fetched, Locks, PartUpdate, Queues, Sam
 /// Draws until the user quits; with --once, prints one sample.
 pub(super) async fn run(args: &Top, ctx: &Ctx) -> Result<Exit> {
     if args.once {
-        return Box::pin(once(args, ctx)).await;
+        return Box::pin(print_once(args, ctx)).await;
     }
-    if !screen::is_there() {
+    if !screen::has_interactive_terminal() {
         return Err(Failure::usage("there is no terminal to draw on")
             .hint("`dsctl top --once` prints one sample, in every format"));
     }
@@ -33,7 +33,7 @@ pub(super) async fn run(args: &Top, ctx: &Ctx) -> Result<Exit> {
 }
 
 /// Prints one sample. Exit code 69 if no node answers.
-async fn once(args: &Top, ctx: &Ctx) -> Result<Exit> {
+async fn print_once(args: &Top, ctx: &Ctx) -> Result<Exit> {
     let wanted = |tab| args.view.is_none_or(|view| view == tab);
     let (cluster, locks, queues, caches) = tokio::join!(
         fetch::cluster(ctx, &[]),
@@ -45,13 +45,13 @@ async fn once(args: &Top, ctx: &Ctx) -> Result<Exit> {
     let cluster = cluster?;
     let up = cluster.nodes.iter().any(|one| one.answer.is_ok());
     let mut sample = Sample::default();
-    sample.learn(PartUpdate::Cluster(Fetched::now(Ok(cluster))));
+    sample.apply_update(PartUpdate::Cluster(Fetched::now(Ok(cluster))));
     let news = [
         locks.map(PartUpdate::Locks),
         queues.map(PartUpdate::Queues),
         caches.map(PartUpdate::Caches),
     ];
-    news.into_iter().flatten().for_each(|one| sample.learn(one));
+    news.into_iter().flatten().for_each(|one| sample.apply_update(one));
     ctx.out.show(&view::once(&sample, args.view))?;
     Ok(if up { Exit::Done } else { Exit::Unavailable })
 }

@@ -19,7 +19,7 @@ use crate::output::human;
 
 use super::args::Tab;
 
-/// The latest data of each part; `None` if it was not fetched yet.
+/// The latest data for each view, or `None` where it has not been fetched yet.
 #[derive(Debug, Default)]
 pub(crate) struct Sample {
     pub(crate) cluster: Option<Fetched<Cluster>>,
@@ -28,7 +28,7 @@ pub(crate) struct Sample {
     pub(crate) caches: Option<Fetched<Caches>>,
 }
 
-/// New data of one part.
+/// Newly fetched data for one view.
 #[derive(Debug)]
 pub(crate) enum PartUpdate {
     Cluster(Fetched<Cluster>),
@@ -37,7 +37,7 @@ pub(crate) enum PartUpdate {
     Caches(Fetched<Caches>),
 }
 
-/// The data of a part, and when it was fetched.
+/// The result of fetching the data for a view, and when it was fetched.
 #[derive(Debug)]
 pub(crate) struct Fetched<T> {
     /// Time since 1970, by this machine's clock.
@@ -46,13 +46,13 @@ pub(crate) struct Fetched<T> {
 }
 
 impl<T> Fetched<T> {
-    /// Data that was fetched just now.
+    /// Wraps a result with the current time.
     pub(crate) fn now(found: Result<T>) -> Self {
         Self { at: human::since_1970(), found }
     }
 }
 
-/// The nodes.
+/// The data for the cluster view.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<NodeReply<NodeInfo>>,
@@ -61,25 +61,25 @@ pub(crate) struct Cluster {
     pub(crate) processes: Vec<dsync_ops::cluster::NodeProcess>,
 }
 
-/// Some locks.
+/// The data for the locks view.
 #[derive(Debug)]
 pub(crate) struct Locks {
     /// Sorted by number of waiters, then by name.
     pub(crate) items: Vec<LockView>,
-    /// The first holder of each, with its note.
+    /// The first holder of each lock, with its note.
     pub(crate) holders: Holders,
-    /// There are more locks, which are held but have no waiters.
+    /// Whether the list of locks is truncated.
     pub(crate) more: bool,
 }
 
-/// Some queues.
+/// The data for the queues view.
 #[derive(Debug)]
 pub(crate) struct Queues {
-    /// By name.
+    /// The statistics of each queue, sorted by name.
     pub(crate) items: Vec<Stats>,
-    /// More queues follow.
+    /// Whether the list of queues is truncated.
     pub(crate) more: bool,
-    /// The node in charge of each.
+    /// The node that serves each queue.
     pub(crate) owners: BTreeMap<Name, String>,
     /// `raft` or `redis`.
     pub(crate) store: String,
@@ -87,7 +87,7 @@ pub(crate) struct Queues {
     pub(crate) rates: queues::Rates,
 }
 
-/// The cache nodes.
+/// The data for the cache view.
 #[derive(Debug)]
 pub(crate) struct Caches {
     pub(crate) nodes: Vec<NodeReply<CacheStats>>,
@@ -102,8 +102,8 @@ pub(crate) struct Caches {
 }
 
 impl Sample {
-    /// Replaces the data of a part.
-    pub(crate) fn learn(&mut self, news: PartUpdate) {
+    /// Replaces the data of the view that the update is for.
+    pub(crate) fn apply_update(&mut self, news: PartUpdate) {
         match news {
             PartUpdate::Cluster(fetched) => self.cluster = Some(fetched),
             PartUpdate::Locks(fetched) => self.locks = Some(fetched),
@@ -112,8 +112,8 @@ impl Sample {
         }
     }
 
-    /// When a part was last fetched.
-    pub(crate) fn at(&self, tab: Tab) -> Option<Duration> {
+    /// Returns when the data for `tab` was last fetched.
+    pub(crate) fn fetched_at(&self, tab: Tab) -> Option<Duration> {
         match tab {
             Tab::Cluster => self.cluster.as_ref().map(|fetched| fetched.at),
             Tab::Locks => self.locks.as_ref().map(|fetched| fetched.at),

@@ -1,4 +1,4 @@
-//! `dsctl init`: creates the files that a closed cluster starts with, and changes its secret.
+//! `dsctl init`: creates the cluster secret and the files derived from it, and rotates the secret.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::settings::access::Access;
 use crate::settings::context::{Context, Contexts};
-use crate::settings::files::{FileMode, create, hold, read, replace, swap};
+use crate::settings::files::{FileMode, create, lock_file, read, replace, swap};
 
 use super::args::{Change, Init};
 use super::view;
@@ -21,12 +21,12 @@ mod redis_users;
 
 /// Creates the secret if it does not exist, and the files that are derived from it.
 pub(crate) fn run(args: &Init, ctx: &Ctx) -> Result<Exit> {
-    let _held = args.previous.as_deref().map(hold).transpose()?;
-    let mut secret = secret(&args.secret)?;
+    let _held = args.previous.as_deref().map(lock_file).transpose()?;
+    let mut secret = load_or_create_secret(&args.secret)?;
     let previous = args.previous.as_deref();
-    let mut previous = previous.map(|file| other(file, &args.secret)).transpose()?.flatten();
+    let mut previous = previous.map(|file| load_previous_secret(file, &args.secret)).transpose()?.flatten();
     if let (Some(step), Some(file)) = (args.change, &args.previous) {
-        (secret, previous) = change(step, &args.secret, secret, file, previous)?;
+        (secret, previous) = rotate_secret(step, &args.secret, secret, file, previous)?;
     }
     let old = previous.as_ref();
     if let Some(file) = &args.redis_acl {
@@ -34,7 +34,7 @@ pub(crate) fn run(args: &Init, ctx: &Ctx) -> Result<Exit> {
         let beside = args.secret.with_file_name("redis.password");
         let before = old.map(ClusterSecret::redis_password);
         let text = format!("{password}\n");
-        derive(&beside, &text, &password, before.as_deref(), &args.secret)?;
+        write_derived_file(&beside, &text, &password, before.as_deref(), &args.secret)?;
         let hashes = [Some(&secret), old].into_iter().flatten();
         let hashes: Vec<String> = hashes.map(ClusterSecret::redis_password_hash).collect();
         if redis_users::write(file, &hashes, args.previous.is_some())? {
@@ -45,7 +45,7 @@ pub(crate) fn run(args: &Init, ctx: &Ctx) -> Result<Exit> {
         let token = secret.token(Right::Reader);
         let before = old.map(|old| old.token(Right::Reader));
         let text = token.expose();
-        derive(file, text, text, before.as_ref().map(Token::expose), &args.secret)?;
+        write_derived_file(file, text, text, before.as_ref().map(Token::expose), &args.secret)?;
     }
     let secrets: Vec<ClusterSecret> =
         [Some(secret.clone()), previous].into_iter().flatten().collect();
@@ -55,22 +55,22 @@ pub(crate) fn run(args: &Init, ctx: &Ctx) -> Result<Exit> {
     }
     let authority = access.as_ref().and_then(|access| access.authorities.first().copied());
     let authority = authority.unwrap_or_else(|| secret.authority());
-    let context = if args.no_context { None } else { Some(remember(args, access, ctx)?) };
+    let context = if args.no_context { None } else { Some(save_context(args, access, ctx)?) };
     let file = std::path::absolute(&args.secret).unwrap_or_else(|_| args.secret.clone());
     ctx.out.show(&view::init(&file, authority, context.as_deref()))?;
     Ok(Exit::Done)
 }
 
-fn secret(file: &Path) -> Result<ClusterSecret> {
+fn load_or_create_secret(file: &Path) -> Result<ClusterSecret> {
     if read(file)?.is_none() {
         let new = ClusterSecret::new(rand::random());
         create(file, &format!("{}\n", new.print()), FileMode::Owner)?;
     }
     // If two runs start at the same time, both get the secret of the first.
-    parse(file, &read(file)?.unwrap_or_default())
+    parse_secret(file, &read(file)?.unwrap_or_default())
 }
 
-fn parse(file: &Path, text: &str) -> Result<ClusterSecret> {
+fn parse_secret(file: &Path, text: &str) -> Result<ClusterSecret> {
     ClusterSecret::parse(text).map_err(|why| {
         Failure::usage(format!("{} is not a cluster secret: {why}", file.display()))
             .hint("name another file with --secret, or remove this one if nothing uses it")
@@ -78,17 +78,17 @@ fn parse(file: &Path, text: &str) -> Result<ClusterSecret> {
     })
 }
 
-/// The secret of --previous. Its file is created if it is missing, because nodes refuse to start
-/// without it, and belongs to the owner of the `secret`.
-fn other(file: &Path, secret: &Path) -> Result<Option<ClusterSecret>> {
+/// Reads the secret in the `--previous` file, if any. A missing file is created with the same owner
+/// as `secret`, because nodes refuse to start without it.
+fn load_previous_secret(file: &Path, secret: &Path) -> Result<Option<ClusterSecret>> {
     create(file, "", FileMode::OwnerOf(secret))?;
     let text = read(file)?.unwrap_or_default();
-    if text.trim().is_empty() { Ok(None) } else { parse(file, &text).map(Some) }
+    if text.trim().is_empty() { Ok(None) } else { parse_secret(file, &text).map(Some) }
 }
 
-/// One step of a change of the secret. A step that does not fit the current files is refused: it
-/// was already done, or an earlier one is missing.
-fn change(
+/// Performs one step of a secret rotation. Fails if the files show that the step was already done,
+/// or that an earlier step is missing.
+fn rotate_secret(
     step: Change,
     file: &Path,
     secret: ClusterSecret,
@@ -124,10 +124,10 @@ fn change(
     }
 }
 
-/// Writes a file that is derived from the `secret`, readable by the owner of that only. An existing
-/// file is kept if it contains the `mark` of this secret, and replaced if it contains that of the
-/// one `before`.
-fn derive(file: &Path, text: &str, mark: &str, before: Option<&str>, secret: &Path) -> Result<()> {
+/// Writes a file derived from `secret`, readable only by the secret's owner. An existing file is
+/// kept if it contains `mark`, and replaced if it contains `before`, the mark of the previous
+/// secret.
+fn write_derived_file(file: &Path, text: &str, mark: &str, before: Option<&str>, secret: &Path) -> Result<()> {
     create(file, text, FileMode::OwnerOf(secret))?;
     let there = read(file)?.unwrap_or_default();
     if there.contains(mark) {
@@ -136,10 +136,10 @@ fn derive(file: &Path, text: &str, mark: &str, before: Option<&str>, secret: &Pa
     if before.is_some_and(|before| there.contains(before)) {
         return replace(file, text, FileMode::OwnerOf(secret));
     }
-    Err(of_another(file))
+    Err(derived_from_other_secret_error(file))
 }
 
-fn of_another(file: &Path) -> Failure {
+fn derived_from_other_secret_error(file: &Path) -> Failure {
     Failure::new(Code::Conflict, format!("{} was derived from another secret", file.display()))
         .hint(
             "pass the file that contains that secret with --previous, or remove this file and run \
@@ -148,7 +148,7 @@ fn of_another(file: &Path) -> Failure {
         .exit(Exit::Config)
 }
 
-fn remember(args: &Init, access: Option<Access>, ctx: &Ctx) -> Result<String> {
+fn save_context(args: &Init, access: Option<Access>, ctx: &Ctx) -> Result<String> {
     let name = String::from(Name::parse("context", &args.name)?);
     let file = ctx.settings.context_file()?;
     Contexts::change(file, |contexts| {

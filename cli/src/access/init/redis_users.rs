@@ -7,22 +7,22 @@ use dsync::secure::ClusterSecret;
 use crate::error::Result;
 use crate::settings::files::{FileMode, create, read, replace};
 
-use super::of_another;
+use super::derived_from_other_secret_error;
 
 const REDIS_USER: &str = ClusterSecret::REDIS_USER;
-/// The rights that every version has given to dsync's user.
+/// The ACL rules that every version of `dsctl` has given to the dsync user.
 const FIRST_RIGHTS: &str = "+@all -@admin -@dangerous +info +config|get";
-/// The commands that later versions allow too. `sync`, `psync` and `replconf` are for backups:
-/// `redis-cli --rdb` fetches a snapshot as a replica does.
+/// Additional commands that later versions allow. They are needed for backups, because
+/// `redis-cli --rdb` fetches a snapshot the way a replica does.
 const LATER_COMMANDS: [&str; 3] = ["sync", "psync", "replconf"];
 
-/// Creates the file if it does not exist. `all`: the caller knows every valid secret, so other
-/// passwords are removed. Returns true if the file had others, or lacked rights.
+/// Creates or updates the ACL file, and returns whether an existing file was changed. If `all` is
+/// set, `hashes` covers every valid secret, so other passwords are removed.
 pub(crate) fn write(file: &Path, hashes: &[String], all: bool) -> Result<bool> {
     create(file, &users(hashes), FileMode::Everyone)?;
     let there = read(file)?.unwrap_or_default();
     if !hashes.iter().any(|hash| there.contains(hash)) {
-        return Err(of_another(file));
+        return Err(derived_from_other_secret_error(file));
     }
     let wanted = if all { with_passwords(&there, hashes) } else { there.clone() };
     let wanted = with_later_rights(&wanted);
@@ -33,11 +33,13 @@ pub(crate) fn write(file: &Path, hashes: &[String], all: bool) -> Result<bool> {
     Ok(true)
 }
 
-/// Redis accepts clients that have the password, for the keys and channels of dsync only. Its own
-/// `default` user, which needs no password, is off, so that nobody can log in as it. It keeps its
-/// rights, because Redis replays its append-only file as this user, and would skip the commands
-/// that the user may not run. Redis 6.2 gives a new user all channels, and refuses to start if one
-/// is added to them.
+/// Returns the contents of a new ACL file, which limits the dsync user to dsync's keys and
+/// channels.
+///
+/// The `default` user needs no password, so it is disabled. It keeps its rights, because Redis
+/// replays its append-only file as that user, and would skip the commands that it may not run.
+/// `resetchannels` is needed because Redis 6.2 gives a new user all channels, and refuses to start
+/// if another pattern is added.
 fn users(hashes: &[String]) -> String {
     let passwords: Vec<String> = hashes.iter().map(|hash| format!("#{hash}")).collect();
     let passwords = passwords.join(" ");
@@ -47,12 +49,12 @@ fn users(hashes: &[String]) -> String {
     ))
 }
 
-fn is_ours(line: &str) -> bool {
+fn is_dsync_user_line(line: &str) -> bool {
     line.split_whitespace().take(2).eq(["user", REDIS_USER])
 }
 
-/// The same users, but dsync's has the rights that its line lacks because an earlier version wrote
-/// it. An operator's choice stays: other rights, or a command that is forbidden by its name.
+/// Adds the commands that earlier versions did not grant to the dsync user. Preserves an operator's
+/// changes, such as custom rules or an explicitly forbidden command.
 fn with_later_rights(users: &str) -> String {
     let line = |line: &str| {
         let is_named = |command: &str| {
@@ -61,7 +63,7 @@ fn with_later_rights(users: &str) -> String {
         let missing: Vec<&str> = LATER_COMMANDS.into_iter().filter(|one| !is_named(one)).collect();
         let rest = line.split_once(FIRST_RIGHTS).map(|(_, rest)| rest);
         let is_as_written = rest.is_some_and(|rest| !rest.contains("-@"));
-        if is_ours(line) && is_as_written && !missing.is_empty() {
+        if is_dsync_user_line(line) && is_as_written && !missing.is_empty() {
             format!("{} +{}\n", line.trim_end(), missing.join(" +"))
         } else {
             line.to_owned()
@@ -70,7 +72,7 @@ fn with_later_rights(users: &str) -> String {
     users.split_inclusive('\n').map(line).collect()
 }
 
-/// The same users and rights, but dsync's user has exactly these passwords.
+/// Replaces the passwords of the dsync user with `hashes`, and leaves everything else unchanged.
 fn with_passwords(users: &str, hashes: &[String]) -> String {
     let line = |line: &str| {
         let mut words: Vec<&str> = line.split_whitespace().collect();
@@ -83,7 +85,7 @@ fn with_passwords(users: &str, hashes: &[String]) -> String {
         let mut wants = hashes.to_vec();
         has.sort();
         wants.sort();
-        if !is_ours(line) || has == wants {
+        if !is_dsync_user_line(line) || has == wants {
             return format!("{line}\n");
         }
         words.retain(|word| !is_password(word));
@@ -102,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rights_are_added_unless_somebody_chose_otherwise() {
+    fn missing_acl_rights_are_added_unless_the_operator_changed_the_rules() {
         let first = format!("user dsync on #aa ~dsync:* {FIRST_RIGHTS}");
         let all = with_later_rights(&format!("{first}\n"));
         assert!(all.starts_with(&format!("{first} +sync +psync +replconf")), "{all}");
@@ -118,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn passwords_change_and_nothing_else_does() {
+    fn replacing_passwords_preserves_other_users_and_rights() {
         let of = |hashes: &[&str]| hashes.iter().map(|hash| (*hash).to_owned()).collect::<Vec<_>>();
         let old = of(&["aa"]);
         let both = of(&["aa", "bb"]);

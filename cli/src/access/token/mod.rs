@@ -12,7 +12,7 @@ use crate::error::{Failure, Result};
 use crate::exit::Exit;
 use crate::output::human;
 use crate::settings::access::secrets;
-use crate::settings::files::{FileMode, hold, read, replace, resolve_symlinks};
+use crate::settings::files::{FileMode, lock_file, read, replace, resolve_symlinks};
 use crate::settings::installed::Installed;
 use crate::settings::process_vars;
 
@@ -61,13 +61,13 @@ pub(crate) async fn run(verb: Verb, ctx: &Ctx) -> Result<Exit> {
                 ctx.out.note(&format!("there is no file {}", file.display()));
             }
             let (list, stored) = match file {
-                Some(file) => (listed(&file)?, ClusterTokens::default()),
+                Some(file) => (read_token_list(&file)?, ClusterTokens::default()),
                 None => cluster::list(ctx).await?,
             };
             ctx.out.show(&view::tokens(&list, &stored, human::since_1970().as_secs()))?;
         }
         Verb::Revoke { name, file: Some(file) } => {
-            cluster::revoke_file_token(&take_out(&name, &file)?, ctx).await?;
+            cluster::revoke_file_token(&revoke_in_file(&name, &file)?, ctx).await?;
         }
         Verb::Revoke { name, file: None } => cluster::revoke(&name, ctx).await?,
     }
@@ -76,19 +76,20 @@ pub(crate) async fn run(verb: Verb, ctx: &Ctx) -> Result<Exit> {
 
 /// Adds a token to a tokens file, and returns a note to show to the user.
 fn add_to_file(entry: Entry, file: PathBuf) -> Result<String> {
-    let _held = hold(&resolve_symlinks(&file))?;
-    let mut list = listed(&file)?;
-    check_new(&entry.name, &list, &file)?;
+    let _held = lock_file(&resolve_symlinks(&file))?;
+    let mut list = read_token_list(&file)?;
+    check_new_token_name(&entry.name, &list, &file)?;
     list.entries.push(entry);
-    write(&file, &list)?;
+    write_token_list(&file, &list)?;
     Ok(format!(
         "nodes accept the token if their TOKENS_FILE is {} or a copy of that file",
         std::path::absolute(&file).unwrap_or(file).display()
     ))
 }
 
-/// Checks a new name before it is in the list, where an error would be about a line of the file.
-fn check_new(name: &str, list: &TokenList, file: &Path) -> Result<()> {
+/// Checks that a token name is valid and unused. Doing this before the token is added avoids a
+/// confusing error about a line of the file.
+fn check_new_token_name(name: &str, list: &TokenList, file: &Path) -> Result<()> {
     check_name(name).map_err(Failure::usage)?;
     if list.entries.iter().all(|entry| entry.name != name) {
         return Ok(());
@@ -104,9 +105,9 @@ fn revoke_command(name: &str, flags: &str) -> String {
     dsctl_command("token revoke", &[name], flags)
 }
 
-fn take_out(name: &str, file: &Path) -> Result<Entry> {
-    let _held = hold(&resolve_symlinks(file))?;
-    let mut list = listed(file)?;
+fn revoke_in_file(name: &str, file: &Path) -> Result<Entry> {
+    let _held = lock_file(&resolve_symlinks(file))?;
+    let mut list = read_token_list(file)?;
     let Some(token) = list.revoke(name) else {
         let text = format!("{} has no token {name:?}", file.display());
         return Err(Failure::new(Code::NotFound, text).hint(
@@ -114,11 +115,11 @@ fn take_out(name: &str, file: &Path) -> Result<Entry> {
              tokens of the cluster",
         ));
     };
-    write(file, &list)?;
+    write_token_list(file, &list)?;
     Ok(token)
 }
 
-fn listed(file: &Path) -> Result<TokenList> {
+fn read_token_list(file: &Path) -> Result<TokenList> {
     let mut list = TokenList::default();
     for file in [file, &scoped_tokens_file(&resolve_symlinks(file))] {
         let text = read(file)?.unwrap_or_default();
@@ -128,11 +129,12 @@ fn listed(file: &Path) -> Result<TokenList> {
     Ok(list)
 }
 
-/// Parses the new text before writing it: what breaks a rule fails here, and not at the nodes.
-fn write(file: &Path, list: &TokenList) -> Result<()> {
+/// Writes a tokens file. The text is parsed first, so that an invalid list fails here instead of on
+/// the nodes.
+fn write_token_list(file: &Path, list: &TokenList) -> Result<()> {
     TokenList::parse(&list.print()).map_err(Failure::usage)?;
-    // Nodes may know the list by another name, so the file is replaced and not a link to it. It is
-    // a list of tokens, or empty.
+    // Replace the target of a symbolic link, not the link, because nodes may read the file by
+    // another path. The target is known to be a token list, or empty.
     let file = resolve_symlinks(file);
     let (all, limited) = list.apart();
     // Hashes of random tokens reveal nothing, and the nodes may run as another user.
@@ -149,11 +151,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_refused_for_what_is_wrong_with_it() {
+    fn duplicate_and_malformed_token_names_get_specific_errors() {
         let hash = "0".repeat(64);
         let list = TokenList::parse(&format!("writer ci {hash} never")).unwrap();
-        let refused = |name| check_new(name, &list, Path::new("tokens")).unwrap_err();
-        assert!(check_new("bot", &list, Path::new("tokens")).is_ok());
+        let refused = |name| check_new_token_name(name, &list, Path::new("tokens")).unwrap_err();
+        assert!(check_new_token_name("bot", &list, Path::new("tokens")).is_ok());
         let twice = refused("ci");
         assert_eq!(twice.fault.message, "tokens already has a token ci");
         assert!(twice.fault.hint.unwrap().ends_with("dsctl token revoke ci --file tokens"));

@@ -12,33 +12,33 @@ use serde_json::json;
 use crate::ctx::Ctx;
 use crate::error::{Failure, Result};
 
-/// Time between two checks: nodes read their file every two seconds.
-const BETWEEN: Duration = Duration::from_millis(400);
+/// Interval between polls of the nodes, which reread their tokens file every two seconds.
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
 
-/// What the nodes say about a token.
+/// Which nodes still accept a token.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct TokenStatus {
-    /// Nodes that refuse it.
+    /// The number of nodes that reject the token.
     refuse: usize,
-    /// Nodes that still accept it, each with a possible reason.
+    /// The nodes that still accept the token, each with a possible reason.
     accept: Vec<String>,
-    /// Nodes that do not answer, or whose version cannot tell.
+    /// The nodes that do not respond, or are too old to report their tokens.
     silent: Vec<String>,
 }
 
-/// Asks until no node accepts the token, or the time of the command is over.
+/// Polls the nodes until none accepts the token, or the command times out.
 pub(crate) async fn check(token: &Entry, ctx: &Ctx) -> Result<()> {
     let name = &token.name;
     // On slow disks, the revocation itself may have used the whole timeout.
     ctx.renew_time();
     let mut nodes = Vec::new();
     let state = loop {
-        update(&mut nodes, processes(ctx).await.unwrap_or_default());
-        let state = standing(&nodes, &token.mark());
-        if state.accept.is_empty() || ctx.left() < BETWEEN {
+        merge_replies(&mut nodes, processes(ctx).await.unwrap_or_default());
+        let state = token_status(&nodes, &token.mark());
+        if state.accept.is_empty() || ctx.left() < POLL_INTERVAL {
             break state;
         }
-        tokio::time::sleep(BETWEEN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     };
     let TokenStatus { refuse, accept, silent } = state;
     let all = refuse + accept.len() + silent.len();
@@ -68,8 +68,9 @@ pub(crate) async fn check(token: &Entry, ctx: &Ctx) -> Result<()> {
     ))
 }
 
-/// What a node has said holds until it says something else: the end of the time may cut the last question short.
-fn update(nodes: &mut Vec<NodeReply<NodeInfo>>, replies: Vec<NodeReply<NodeInfo>>) {
+/// Merges new replies into `nodes`. An error does not replace an earlier reply, because the
+/// command's timeout may cut the last request short.
+fn merge_replies(nodes: &mut Vec<NodeReply<NodeInfo>>, replies: Vec<NodeReply<NodeInfo>>) {
     for reply in replies {
         match nodes.iter_mut().find(|old| old.known.same(&reply.known)) {
             Some(old) if reply.answer.is_ok() => *old = reply,
@@ -79,7 +80,7 @@ fn update(nodes: &mut Vec<NodeReply<NodeInfo>>, replies: Vec<NodeReply<NodeInfo>
     }
 }
 
-fn standing(nodes: &[NodeReply<NodeInfo>], mark: &str) -> TokenStatus {
+fn token_status(nodes: &[NodeReply<NodeInfo>], mark: &str) -> TokenStatus {
     let mut state = TokenStatus::default();
     for NodeReply { known, answer } in nodes {
         let label = known.label().to_owned();
@@ -114,7 +115,7 @@ mod tests {
 
     use super::*;
 
-    fn said(node: &str, settings: Option<&[(&str, &str)]>) -> NodeReply<NodeInfo> {
+    fn node_reply(node: &str, settings: Option<&[(&str, &str)]>) -> NodeReply<NodeInfo> {
         let known = NodeRef { node: Some(node.to_owned()), role: None, address: "h:1".to_owned() };
         let one = |(key, value): &(&str, &str)| Setting {
             key: (*key).to_owned(),
@@ -127,36 +128,36 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_accepts_it_and_then_is_silent_still_accepts_it() {
-        let lists = |marks| said("a", Some(&[("TOKENS_FILE", "t"), (TOKENS_LISTED, marks)]));
+    fn unresponsive_node_keeps_its_last_reported_token_status() {
+        let lists = |marks| node_reply("a", Some(&[("TOKENS_FILE", "t"), (TOKENS_LISTED, marks)]));
         let mut nodes = vec![lists("writer:01")];
-        update(&mut nodes, vec![said("a", None)]);
-        assert_eq!(standing(&nodes, "writer:01").accept, ["a (t)"]);
-        update(&mut nodes, vec![lists("")]);
+        merge_replies(&mut nodes, vec![node_reply("a", None)]);
+        assert_eq!(token_status(&nodes, "writer:01").accept, ["a (t)"]);
+        merge_replies(&mut nodes, vec![lists("")]);
         assert_eq!(
-            standing(&nodes, "writer:01"),
+            token_status(&nodes, "writer:01"),
             TokenStatus { refuse: 1, ..TokenStatus::default() }
         );
     }
 
     #[test]
-    fn nodes_are_told_apart_by_what_their_lists_have() {
+    fn nodes_are_classified_by_the_tokens_they_report() {
         let file = ("TOKENS_FILE", "t");
         let nodes = [
-            said("new", Some(&[file, (TOKENS_LISTED, "reader:02")])),
-            said("empty", Some(&[file, (TOKENS_LISTED, "")])),
-            said("none", Some(&[("TOKENS_FILE", "")])),
-            said("linked", Some(&[file, (TOKENS_LISTED, "reader:02 writer:01")])),
-            said("broken", Some(&[file, (TOKENS_LISTED, "writer:01"), (TOKENS_FAILURE, "line 2")])),
-            said("earlier", Some(&[file])),
-            said("down", None),
-            said("open", Some(&[("TOKENS_FILE", ""), ("CLUSTER_SECRET", "")])),
+            node_reply("new", Some(&[file, (TOKENS_LISTED, "reader:02")])),
+            node_reply("empty", Some(&[file, (TOKENS_LISTED, "")])),
+            node_reply("none", Some(&[("TOKENS_FILE", "")])),
+            node_reply("linked", Some(&[file, (TOKENS_LISTED, "reader:02 writer:01")])),
+            node_reply("broken", Some(&[file, (TOKENS_LISTED, "writer:01"), (TOKENS_FAILURE, "line 2")])),
+            node_reply("earlier", Some(&[file])),
+            node_reply("down", None),
+            node_reply("open", Some(&[("TOKENS_FILE", ""), ("CLUSTER_SECRET", "")])),
         ];
         let wanted = TokenStatus {
             refuse: 3,
             accept: vec!["linked (t)".to_owned(), "broken (line 2)".to_owned()],
             silent: vec!["earlier".to_owned(), "down".to_owned()],
         };
-        assert_eq!(standing(&nodes, "writer:01"), wanted);
+        assert_eq!(token_status(&nodes, "writer:01"), wanted);
     }
 }

@@ -1,4 +1,4 @@
-//! Supervision with the calls of Linux.
+//! Process supervision with Linux-specific system calls.
 
 mod guardian;
 mod relay;

@@ -1,4 +1,4 @@
-//! What macOS and other systems have in place of the calls of Linux.
+//! Fallbacks for the Linux-specific system calls, on macOS and other systems.
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -12,7 +12,7 @@ pub(in crate::child) const HAS_GUARDIAN: bool = false;
 /// On macOS, this clock continues while the machine is suspended.
 pub(in crate::child) const BOOT_CLOCK: ClockId = ClockId::Monotonic;
 
-/// Cannot be created, because there is no guardian.
+/// An uninhabited stand-in for the lease timer, because this platform has no guardian.
 #[derive(Debug)]
 pub(in crate::child) enum LeaseTimer {}
 
@@ -22,7 +22,7 @@ impl LeaseTimer {
     }
 }
 
-/// Cannot be created, because a relay reports to a guardian.
+/// An uninhabited stand-in for the relay, which needs a guardian to report to.
 #[derive(Debug)]
 pub(in crate::child) enum Relay {}
 

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revoked_lock_ends_the_command_before_the_older_request_has_it() {
+    fn revoked_lock_stops_the_command_before_the_new_holder_is_granted() {
         let name = |text| Name::parse("name", text).unwrap();
         let revoked = Revoked { lock: name("a"), by: name("old@x"), until: ms(103_000) };
         let state = LeaseState { revoked: Some(revoked), ..HELD };
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_keep_alive_in_time_always_comes_before_term() {
+    fn renewal_is_always_due_before_sigterm() {
         for ttl in [1_000, 1_500, 15_000, 86_400_000] {
             let lease = Lease { confirmed: ms(0), ttl: ms(ttl) };
             let term = schedule(&LeaseState { lease, ..HELD }, Duration::MAX).stop_at;

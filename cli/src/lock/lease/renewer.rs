@@ -17,57 +17,60 @@ use tokio::task::JoinHandle;
 use super::deadline;
 use super::take::Acquired;
 
-/// Maximum pause: tokio's timers stop while the machine is suspended, but the lease does not.
+/// The longest sleep between checks of the lease. Tokio's timers stop while the machine is
+/// suspended, but the lease keeps running.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Pause after a failed request.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// By about this much the lease ends before the maximum hold time, as this process counts them.
-const MARGIN: Duration = Duration::from_millis(250);
+/// The minimum time between asking the command to stop and the deadline that the maximum hold time
+/// imposes.
+const MAX_HOLD_MARGIN: Duration = Duration::from_millis(250);
 
-/// The current state.
+/// The state of a lease, as the renewal task last saw it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LeaseState {
     /// The lease.
     pub(crate) lease: Lease,
     /// The reason, if the session is certainly lost.
     pub(crate) lost: Option<String>,
-    /// An older request gets one of the locks.
+    /// Set if an older request is about to take over one of the locks.
     pub(crate) revoked: Option<Revoked>,
-    /// The last failure since the last success.
+    /// The error of the last renewal, if it failed.
     pub(crate) trouble: Option<String>,
     /// When the command must be asked to stop, to have its grace period before the maximum hold time.
     pub(crate) hold_stop_at: Option<Duration>,
-    /// That time has come, so no renewal helps.
+    /// Whether `hold_stop_at` has been reached, after which renewals no longer help.
     pub(crate) is_at_max_hold: bool,
 }
 
-/// The reason of such a loss.
+/// The reason reported when a lock is lost because of `--max-hold`.
 pub(crate) const MAX_HOLD_IS_OVER: &str = "the --max-hold limit was reached";
 
 impl LeaseState {
-    /// The state at `now`, with regard to the maximum hold time of these grants.
-    pub(crate) fn until(self, held: &Acquired, grace: Duration, now: Duration) -> Self {
+    /// Returns the state at `now`, with the lease limited by the maximum hold time of the grants.
+    pub(crate) fn with_max_hold(self, held: &Acquired, grace: Duration, now: Duration) -> Self {
         let Some(ends) = held.hold_ends else { return self };
         // A long grace period must not use up a short hold.
         let grace = grace.min(ends.saturating_sub(held.lease.confirmed) / 3);
-        // The cluster knows nothing of the time of a command that has entered a grant.
+        // Limit the lease locally, because the cluster does not know the maximum hold time of a
+        // command that re-entered a grant.
         let ttl = self.lease.ttl.min(ends.saturating_sub(self.lease.confirmed));
         let lease = Lease { ttl, ..self.lease };
         let last_lease = Lease { confirmed: ends.saturating_sub(ttl), ttl };
-        let stop_at = last_lease.deadline().saturating_sub(grace.max(MARGIN));
+        let stop_at = last_lease.deadline().saturating_sub(grace.max(MAX_HOLD_MARGIN));
         Self { lease, hold_stop_at: Some(stop_at), is_at_max_hold: now >= stop_at, ..self }
     }
 }
 
-/// A lock that an older request gets.
+/// A lock that is being revoked in favour of an older request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Revoked {
     /// The lock.
     pub(crate) lock: Name,
     /// The owner of the older request.
     pub(crate) by: Name,
-    /// When it is taken away, on the boot clock.
+    /// When the lock is taken away, on the boot clock.
     pub(crate) until: Duration,
 }
 
@@ -101,7 +104,7 @@ impl LeaseRenewer {
             hold_stop_at: None,
             is_at_max_hold: false,
         });
-        let work = Work {
+        let work = RenewalTask {
             client: client.clone(),
             net: net.clone(),
             session,
@@ -111,8 +114,8 @@ impl LeaseRenewer {
         Self { state, task: tokio::spawn(work.run()) }
     }
 
-    /// The current state.
-    pub(crate) fn now(&self) -> LeaseState {
+    /// Returns the current state of the lease.
+    pub(crate) fn state(&self) -> LeaseState {
         self.state.borrow().clone()
     }
 
@@ -122,14 +125,14 @@ impl LeaseRenewer {
     /// Cancel safe.
     pub(crate) async fn changed(&mut self) {
         if self.state.changed().await.is_err() {
-            // The task has ended with a loss, which `now` returns. There are no more changes.
+            // The task has ended with a loss, which `state` returns. There are no more changes.
             std::future::pending::<()>().await;
         }
     }
 }
 
-/// The background task.
-struct Work {
+/// The background task that renews the lease and watches the grants.
+struct RenewalTask {
     client: Client,
     net: Net,
     session: SessionId,
@@ -137,7 +140,7 @@ struct Work {
     sender: watch::Sender<LeaseState>,
 }
 
-impl Work {
+impl RenewalTask {
     async fn run(self) {
         let mut watched: FuturesUnordered<_> =
             self.grants.iter().map(|grant| self.watch(grant)).collect();
@@ -188,15 +191,15 @@ impl Work {
     async fn watch(&self, grant: &Grant) -> String {
         let mut known = GrantStatus::Held;
         let mut token = grant.token;
-        // A lock that was entered belongs to a command around this one.
+        // A re-entered lock is held by the session of an enclosing command.
         let holders = if grant.count > 1 { self.holders(&grant.lock).await } else { None };
         let holders = holders.unwrap_or_default();
         let of = holders.iter().find(|holder| holder.token == token).map(|holder| holder.session);
         loop {
             match await_change(&self.client, &grant.lock, token, &known).await {
-                Some(GrantStatus::Gone) => match self.converted(&grant.lock, of, token).await {
+                Some(GrantStatus::Gone) => match self.current_token(&grant.lock, of, token).await {
                     Some(new) => (known, token) = (GrantStatus::Held, new),
-                    None => return gone(&grant.lock, token.0),
+                    None => return lock_taken_away_message(&grant.lock, token.0),
                 },
                 Some(GrantStatus::Revoked { by, grace_ms }) => {
                     let until = self.net.boot_time() + Duration::from_millis(grace_ms);
@@ -211,11 +214,11 @@ impl Work {
         }
     }
 
-    /// The token under which the lock is still held by this session, or by the one `of` which it was
-    /// entered: an upgrade gives it a new one.
-    async fn converted(&self, lock: &Name, of: Option<SessionId>, old: Token) -> Option<Token> {
+    /// Returns the token with which this session, or the enclosing session `of`, still holds the
+    /// lock. An upgrade changes the token. Returns `old` if the lookup fails.
+    async fn current_token(&self, lock: &Name, of: Option<SessionId>, old: Token) -> Option<Token> {
         let Some(holders) = self.holders(lock).await else {
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             return Some(old);
         };
         let is_own =
@@ -223,7 +226,7 @@ impl Work {
         holders.iter().find(is_own).map(|held| held.token)
     }
 
-    /// The holders of a lock; `None`: no node can tell.
+    /// Returns the holders of a lock, or `None` if the request fails.
     async fn holders(&self, lock: &Name) -> Option<Vec<Holder>> {
         let request = LockRequest::Get { lock: lock.clone() };
         let answer = self.client.lock(request, CallOptions::default()).await.ok()?;
@@ -232,6 +235,6 @@ impl Work {
     }
 }
 
-fn gone(lock: &Name, token: u64) -> String {
+fn lock_taken_away_message(lock: &Name, token: u64) -> String {
     format!("{lock} was taken away: token {token} no longer holds it")
 }

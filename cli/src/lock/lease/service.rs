@@ -1,4 +1,4 @@
-//! The lock service, as requests for locks reach it.
+//! Implements the traits through which the client library sends the lock requests of `dsctl`.
 
 use std::cell::RefCell;
 use std::time::Duration;

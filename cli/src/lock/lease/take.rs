@@ -1,5 +1,5 @@
-//! Acquires locks: sends the request, waits for the decision, and withdraws what is not wanted any
-//! more.
+//! Acquires locks: sends the request, waits for the outcome, and withdraws the request after a
+//! failure or a signal.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -33,13 +33,14 @@ const SIGNAL_CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Extra time to wait after a lock delay, because the cluster's clock may be slightly behind.
 const LOCK_DELAY_MARGIN: Duration = Duration::from_millis(100);
 
-/// What a command wants.
+/// The lock request of a command, and how its failure is handled.
 #[derive(Debug, Clone)]
 pub(crate) struct AcquireOptions {
     pub(crate) ask: AcquireRequest,
-    /// The request id: a repetition gets the same result.
+    /// The request id. A retry with the same id gets the same result.
     pub(crate) id: u128,
-    /// Nobody can repeat the request, so nothing may remain of it after a failure.
+    /// Whether the request can never be retried, so that it must be withdrawn even if its outcome
+    /// is unknown.
     pub(crate) once: bool,
     /// Whether the command is silently skipped if another client holds the lock.
     pub(crate) skips: bool,
@@ -47,13 +48,14 @@ pub(crate) struct AcquireOptions {
     pub(crate) unconfirmed: Cell<Option<Withdrawal>>,
 }
 
-/// The grants.
+/// The locks that a command has acquired, with their session and lease.
 #[derive(Debug, Clone)]
 pub(crate) struct Acquired {
     pub(crate) grants: Vec<Grant>,
     pub(crate) session: SessionId,
     pub(crate) lease: Lease,
-    /// When the first maximum hold time of the grants is over, or that of this command, on the boot clock.
+    /// When the earliest maximum hold time of the grants or of this command ends, on the boot
+    /// clock.
     pub(crate) hold_ends: Option<Duration>,
     pub(crate) served_by: String,
 }
@@ -112,19 +114,20 @@ async fn acquire_once(
             Err(failure)
         }
     };
-    // One that came at the same time as the grant.
+    // Check for a signal that arrived at the same time as the grant.
     let result = match (result, signals.next_ending().now_or_never()) {
         (Ok(_), Some(signal)) => Err(interrupted(signal)),
         (result, _) => result,
     };
     let Err(failure) = &result else { return result };
     let unknown = failure.fault.effect == Effect::Unknown;
-    // If the outcome is unknown, the same request id can find it out. If the id belongs to another
-    // request, the session belongs to that one.
+    // Do not withdraw if the outcome is unknown, because a retry with the same request id can still
+    // learn it. If another request has used the id, the session belongs to that request.
     if (unknown && !options.once) || failure.name == Some(Reason::RequestIdReused.as_str()) {
         return result;
     }
-    // Another signal does not cancel this: nobody would get the lock until the lease ends.
+    // A second signal does not cancel the withdrawal, because the lock would stay blocked until the
+    // lease expires.
     if let Some(withdrawal) = wait.withdrawal()
         && !withdraw(ctx, withdrawal, CLEANUP_TIMEOUT).await
     {
@@ -133,9 +136,9 @@ async fn acquire_once(
     result
 }
 
-/// Closes a session at the end, which releases its locks. A signal does not cancel this, because
-/// the one that ended the command may arrive late; it only leaves less time.
-pub(crate) async fn give_back(
+/// Closes a session, which releases its locks, and returns whether that was confirmed. A signal
+/// only shortens the timeout, because the signal that ended the command may arrive late.
+pub(crate) async fn release_locks(
     ctx: &Ctx,
     session: SessionId,
     limit: Duration,
@@ -175,7 +178,7 @@ pub(crate) async fn withdraw_until_answered(
     }
 }
 
-/// Sends the request, and waits for the decision as long as the user wants.
+/// Sends the request, and waits for the outcome for up to the requested wait time.
 async fn acquire(
     ctx: &Ctx,
     options: &AcquireOptions,
@@ -228,7 +231,8 @@ async fn acquire(
     }
 }
 
-/// The cluster is asked: the grant may be older than its answer, and one that was entered has its own time.
+/// Returns when the maximum hold time ends, on the boot clock. Queries the cluster, because a grant
+/// may be older than its reply, and a re-entered grant has its own limit.
 async fn end_of_hold(ctx: &Ctx, ask: &AcquireRequest, grants: &[Grant]) -> Option<Duration> {
     if !ask.self_renewing || ask.max_hold.is_none() && grants.iter().all(|grant| grant.count == 1) {
         return None;

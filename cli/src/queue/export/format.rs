@@ -1,4 +1,4 @@
-//! The lines of an export. Pure.
+//! The JSON Lines format of `queue export`.
 //!
 //! The first line is a [`Head`], then come jobs and schedules, and the last line is an [`End`]. A
 //! job has the fields that `queue push --jsonl` reads. Each other line is an object with one field.
@@ -13,12 +13,13 @@ use dsync_ops::queue::{blank, headers, read_job};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-/// The version of this format. A later one may have what this program would lose.
+/// The version of this format. Later versions are rejected, because they may contain data that this
+/// program would lose.
 pub(crate) const VERSION: u32 = 1;
-/// How the first line begins.
+/// The prefix of an export's first line.
 pub(crate) const HEAD: &str = "{\"export\":";
 
-/// A line that is no job.
+/// A line of an export that is not a job.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Line {
@@ -28,7 +29,7 @@ pub(crate) enum Line {
 }
 
 impl Line {
-    /// Whether a text is meant to be such a line.
+    /// Returns whether `text` starts like a header, schedule or end line.
     pub(crate) fn is_one(text: &str) -> bool {
         [HEAD, "{\"schedule\":", "{\"end\":"].iter().any(|start| text.starts_with(start))
     }
@@ -38,7 +39,8 @@ impl Line {
     }
 }
 
-/// What a queue has besides jobs and schedules. What it was never given is `None`.
+/// The first line of an export, with the queue's configuration. Settings that were never set are
+/// `None`.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Head {
     pub(crate) version: u32,
@@ -52,7 +54,7 @@ pub(crate) struct Head {
     pub(crate) deletes_dead_letters: bool,
 }
 
-// The file has types of its own, because the names in those of the core are not promised.
+// The file format has its own types, because the field names of the core types are not stable.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct LimitFields {
@@ -170,7 +172,7 @@ impl ScheduleLine {
         }
     }
 
-    /// Its name and what to add under it; or what is wrong with it.
+    /// Converts the line into a schedule and its name, or returns why it is invalid.
     pub(crate) fn read(self) -> Result<(JobId, NewSchedule), String> {
         let name = JobId::parse(&self.name).map_err(|fault| fault.message)?;
         let timing = match (self.expression, self.tz, self.every_ms) {
@@ -209,7 +211,8 @@ fn fields(Submission { job, options }: &Submission) -> Map<String, Value> {
     let payload = text_or_base64(&job.payload, false);
     let backoff = (!options.default_backoff).then_some(job.backoff);
     let unless_0 = |number: u64| (number > 0).then_some(number);
-    // The queue adds these again. With them, the headers could be longer than a push may have.
+    // Omit the headers that the queue adds again on import. With them, the headers could exceed the
+    // size limit of a push.
     let is_added = |name: &str| match name {
         GROUP_HEADER => options.group.is_some(),
         TIMEOUT_HEADER => options.timeout_ms > 0,
@@ -244,14 +247,15 @@ fn fields(Submission { job, options }: &Submission) -> Map<String, Value> {
     all
 }
 
-/// What is left of the line of a job for nodes before format 3; `None`: they can take it as it is.
-/// They cannot take a job that follows another one, and a dead letter must not run.
+/// Strips the fields that nodes before format 3 do not support from a job's line, or returns `None`
+/// if it needs no change. Drops successor jobs, which they reject, and dead letters, which must not
+/// run.
 pub(crate) fn for_earlier_nodes(line: &[u8]) -> Option<String> {
     const UNKNOWN: [&str; 6] =
         ["group", "time_limit_ms", "retention_ms", "consumer", "attempts", "errors"];
     let mut job: Map<String, Value> = serde_json::from_slice(line).ok()?;
     if job.contains_key("if_exists") || job.contains_key("cause") {
-        // A blank line keeps the numbers of the others.
+        // Leave a blank line, so that later line numbers stay correct.
         return Some("\n".to_owned());
     }
     let before = job.len();

@@ -12,13 +12,13 @@ use dsync_core::queue::{JobId, JobView};
 #[derive(Debug, Default)]
 pub(super) struct Pages {
     seen: BTreeSet<JobId>,
-    /// Jobs that were read in this state.
+    /// The jobs that were read in the current job state.
     here: BTreeSet<JobId>,
     /// Number of jobs to skip before the next page.
     pub(super) skip: u32,
-    /// How many jobs of the next page were read already, if nobody took any.
+    /// How many already-read jobs the next page starts with, if none were consumed in the meantime.
     overlap: u32,
-    /// There are no more pages.
+    /// Whether the last page has been read.
     pub(super) over: bool,
 }
 
@@ -30,8 +30,8 @@ impl Pages {
         self.here.clear();
     }
 
-    /// The jobs of a page that were not read before; `None` if jobs before this page may have been
-    /// missed, and an earlier page must be requested.
+    /// Returns the jobs of a page that were not read before, or `None` if jobs before this page may
+    /// have been missed and an earlier page must be requested.
     pub(super) fn read(&mut self, items: Vec<JobView>, more: bool) -> Option<Vec<JobView>> {
         let known = items.iter().take_while(|job| self.here.contains(&job.id)).count();
         if self.skip > 0 && known == 0 {
@@ -73,7 +73,8 @@ mod tests {
         }
     }
 
-    /// So many are taken from the front for each page that is read.
+    /// Pages through a queue while `taken` jobs are removed from its front after each page. Returns
+    /// the ids read, the remaining jobs and the number of requests.
     fn read_all(taken: usize) -> (BTreeSet<JobId>, Vec<JobView>, usize) {
         let mut queue: Vec<JobView> = (0..5_000).map(job).collect();
         let mut pages = Pages::default();
@@ -94,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stays_in_a_queue_is_read_whatever_is_taken_meanwhile() {
+    fn paging_reads_every_remaining_job_while_others_are_consumed() {
         for taken in [0, 1, 3, 20, 49] {
             let (read, left, asked) = read_all(taken);
             assert!(left.iter().all(|job| read.contains(&job.id)), "{taken} taken for each page");

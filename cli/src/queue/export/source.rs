@@ -1,4 +1,4 @@
-//! Reads a queue page by page, and passes on its lines.
+//! Reads a queue page by page, and writes the lines of its export.
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::export::{self, Census, FETCH_MAX, JobKey};
@@ -15,14 +15,14 @@ use super::pages::Pages;
 use crate::ctx::Ctx;
 use crate::error::Result;
 
-/// Jobs of one page of a peek.
-const PAGE: u32 = 100;
+/// The number of jobs requested per peek.
+const PEEK_PAGE_SIZE: u32 = 100;
 
-/// What an export has written.
+/// A summary of what an export has written.
 #[derive(Debug, Default)]
 pub(super) struct Copied {
     pub(super) counts: End,
-    /// The nodes could only be peeked at.
+    /// Whether the nodes support only peeking, which omits some job settings.
     pub(super) is_partial: bool,
     /// The jobs that were left out, because a peek shows only the start of their payloads.
     pub(super) cut: Vec<JobId>,
@@ -32,7 +32,7 @@ pub(super) struct Copied {
     pub(super) is_complete: bool,
 }
 
-/// One export.
+/// An export in progress.
 pub(super) struct Source<'a> {
     ctx: &'a Ctx,
     queue: &'a Name,
@@ -47,7 +47,7 @@ impl<'a> Source<'a> {
         Self { ctx, queue, sink, copied: Copied::default(), delay_ms: 0 }
     }
 
-    /// Writes all lines.
+    /// Writes the whole export: the header, the jobs, the schedules and the end line.
     pub(super) async fn copy(mut self, with_dead: bool) -> Result<Copied> {
         let ctx = self.ctx;
         let queue = self.queue;
@@ -77,10 +77,10 @@ impl<'a> Source<'a> {
             } else {
                 self.scan_all(with_dead).await?;
             }
-            self.schedules().await?;
+            self.export_schedules().await?;
         }
         ctx.renew_time();
-        self.copied.has_changed = changes(&get(ctx, queue).await?.found) != changes(&before);
+        self.copied.has_changed = activity_counters(&get(ctx, queue).await?.found) != activity_counters(&before);
         self.sink.write(ctx, &Line::End(self.copied.counts).text())?;
         Ok(self.copied)
     }
@@ -184,7 +184,7 @@ impl<'a> Source<'a> {
             for job in items {
                 let next = self.fetch_next_job_with_same_id(&job, job.is_cancelled).await?;
                 if !job.is_cancelled {
-                    self.job(export::submission_from_details(job))?;
+                    self.write_submission(export::submission_from_details(job))?;
                 }
                 next.map_or(Ok(()), |next| self.write(&next))?;
             }
@@ -193,9 +193,10 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    fn job(&mut self, mut job: Submission) -> Result<()> {
+    fn write_submission(&mut self, mut job: Submission) -> Result<()> {
         if job.job.delay_ms > 0 && job.options.at_ms.is_none() {
-            // Later pages are read later. Their shorter delays must not put them first.
+            // Remaining delays shrink while the export runs. Never let the delay decrease, so that
+            // jobs on later pages do not overtake earlier ones.
             self.delay_ms = self.delay_ms.max(job.job.delay_ms);
             job.job.delay_ms = self.delay_ms;
         }
@@ -207,7 +208,7 @@ impl<'a> Source<'a> {
         self.sink.write(self.ctx, &format::job_line(job))
     }
 
-    async fn schedules(&mut self) -> Result<()> {
+    async fn export_schedules(&mut self) -> Result<()> {
         self.ctx.renew_time();
         for schedule in cron::all(self.ctx, self.queue).await? {
             self.copied.counts.schedules += 1;
@@ -216,9 +217,11 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    /// For nodes before format 3.
+    /// Exports the jobs by peeking at each state in turn. This is the fallback for nodes before
+    /// format 3.
     async fn peek_at_all(&mut self, with_dead: bool) -> Result<()> {
-        // A job that becomes due meanwhile is then found among the ready ones.
+        // Read delayed jobs before ready ones, so that a job that becomes due in the meantime is
+        // still found.
         let states = [State::Leased, State::Delayed, State::Ready];
         let mut pages = Pages::default();
         for state in states.into_iter().chain(with_dead.then_some(State::Dead)) {
@@ -226,12 +229,12 @@ impl<'a> Source<'a> {
             while !pages.over {
                 self.ctx.renew_time();
                 let (items, more) =
-                    Peek::page(self.ctx, self.queue, state, pages.skip, PAGE).await?;
+                    Peek::page(self.ctx, self.queue, state, pages.skip, PEEK_PAGE_SIZE).await?;
                 for job in pages.read(items, more).unwrap_or_default() {
                     if is_truncated(&job) {
                         self.copied.cut.push(job.id);
                     } else {
-                        self.job(export::submission_from_view(job))?;
+                        self.write_submission(export::submission_from_view(job))?;
                     }
                 }
             }
@@ -240,8 +243,8 @@ impl<'a> Source<'a> {
     }
 }
 
-/// The numbers that differ after jobs have changed their states.
-fn changes(stats: &Stats) -> ([u64; 4], Totals) {
+/// Returns the counters that change when any job changes its state.
+fn activity_counters(stats: &Stats) -> ([u64; 4], Totals) {
     let totals = Totals { duplicates: 0, refused: 0, ..stats.totals };
     ([stats.ready, stats.delayed, stats.leased, stats.dead], totals)
 }

@@ -76,7 +76,7 @@ pub(crate) struct Work {
 }
 
 impl Work {
-    /// The queues with their weights.
+    /// Returns the queues with their weights.
     pub(super) fn weighted(&self) -> Result<Vec<(&str, u32)>> {
         let mut all: Vec<_> = self.queues.iter().map(|queue| (queue.as_str(), 1)).collect();
         for (name, given) in &self.weight {
@@ -91,7 +91,7 @@ impl Work {
     }
 }
 
-/// The name of a queue may contain `=` itself.
+/// Parses `QUEUE=N`. Splits at the last `=`, because a queue name may contain one too.
 fn weight(text: &str) -> std::result::Result<(String, u32), &'static str> {
     let parts = text.rsplit_once('=');
     match parts.map(|(queue, number)| (queue, number.parse())) {

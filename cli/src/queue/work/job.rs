@@ -28,33 +28,35 @@ use super::tail::{Tail, error_text};
 
 /// Exit code of a command that asks for a retry.
 const TRY_AGAIN: u8 = 75;
-/// A lease up to this length needs all its time for the renewal, so KILL comes without TERM.
+/// Leases up to this length need all their time for the renewal, so the command gets KILL without a
+/// preceding TERM.
 const LEASE_WITHOUT_NOTICE: Duration = Duration::from_millis(200);
 /// Minimum time between two checks of a job's lease.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
 /// How much later than its command the worker may receive the same signal.
-const SAME_SIGNAL: Duration = Duration::from_millis(200);
+const SIGNAL_SKEW: Duration = Duration::from_millis(200);
 /// Time for settling a job after a second signal.
 const SIGNAL_CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for returning a job to the queue.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long stderr is read after the command ended: processes that it left behind may keep it open.
-const REFUSAL_LINGER: Duration = Duration::from_millis(200);
+/// How long the pipes are still read after the command has ended. Its leftover processes may keep
+/// them open.
+const PIPE_DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The result of a job.
 #[derive(Debug)]
 pub(super) enum Ended {
     Done,
-    /// It is done, but what its command printed is too large for a result.
+    /// The job is done, but its command's output is too large to store as the result.
     DoneWithoutResult,
     Cancelled,
-    /// It was stopped at its time limit, and will be retried or is dead.
+    /// The job was stopped at its time limit, and will be retried or has become a dead letter.
     TooSlow {
         is_dead: bool,
     },
-    /// It failed and will be retried.
+    /// The job failed and will be retried.
     Failed,
-    /// It failed and moved to the dead letters.
+    /// The job failed and was moved to the dead letters.
     Dead,
     /// The lease was lost before the job was settled.
     Lost,
@@ -68,24 +70,24 @@ pub(super) enum Ended {
 /// How a command ended.
 enum End {
     Itself(ExitStatus),
-    /// It was stopped because of its job.
+    /// The command was stopped because its job was cancelled, timed out or lost its lease.
     Stopped(StopReason),
-    /// It was stopped because the worker stops.
+    /// The command was stopped because the worker is shutting down.
     GivenBack,
 }
 
-/// What is reported of a job.
+/// The outcome of a job that the worker reports to the queue.
 enum Verdict {
     Done,
-    /// With its error.
+    /// The command failed, with this error message.
     Failed(String),
     Cancelled,
-    /// With its error.
+    /// The command exceeded the time limit, with this error message.
     TooSlow(String),
 }
 
 /// Runs the command and settles the job.
-pub(super) async fn work_on(
+pub(super) async fn run_job(
     ctx: &Ctx,
     args: &Work,
     job: JobGuard,
@@ -103,7 +105,7 @@ pub(super) async fn work_on(
     let (mut child, stdin, stdout, stderr) = match started {
         Ok(started) => started,
         Err(_) if ctx.net().boot_time() >= job.deadline() => {
-            return tell(ctx, &job.delivered(), Ok(Ended::Lost));
+            return report_outcome(ctx, &job.delivered(), Ok(Ended::Lost));
         }
         Err(failure) => return requeue_after_worker_failure(ctx, job, failure).await,
     };
@@ -111,18 +113,18 @@ pub(super) async fn work_on(
     let printed = RefCell::new(Vec::new());
     let mut hurried = stage.clone();
     let talking = futures::future::join3(
-        feed(stdin, job.payload()),
-        collect(stdout, &printed),
-        listen(stderr, &tail),
+        write_payload(stdin, job.payload()),
+        capture_stdout(stdout, &printed),
+        forward_stderr(stderr, &tail),
     );
-    let end = beside(watch_over(ctx, args, &job, &mut child, stage), Box::pin(talking)).await;
+    let end = wait_while_driving_pipes(supervise_command(ctx, args, &job, &mut child, stage), Box::pin(talking)).await;
     let delivered = job.delivered();
     let end = match end {
-        Ok(End::Itself(status)) if ended_with_us(status, &mut hurried).await => Ok(End::GivenBack),
+        Ok(End::Itself(status)) if ended_by_shutdown_signal(status, &mut hurried).await => Ok(End::GivenBack),
         end => end,
     };
     let failed = |why: String| {
-        ctx.out.note_aside(format!("job {}: {why}", delivered.id()));
+        ctx.out.note_in_background(format!("job {}: {why}", delivered.id()));
         error_text(&why, &tail.borrow())
     };
     let verdict = match end {
@@ -133,37 +135,38 @@ pub(super) async fn work_on(
             let failure = Failure::new(Code::Internal, "stdout was closed by its reader");
             return requeue_after_worker_failure(ctx, job, failure).await;
         }
-        Ok(End::Itself(status)) => Verdict::Failed(failed(in_words(status))),
-        Ok(End::Stopped(StopReason::LeaseLost)) => return tell(ctx, &delivered, Ok(Ended::Lost)),
+        Ok(End::Itself(status)) => Verdict::Failed(failed(describe_exit_status(status))),
+        Ok(End::Stopped(StopReason::LeaseLost)) => return report_outcome(ctx, &delivered, Ok(Ended::Lost)),
         Ok(End::Stopped(StopReason::Cancelled)) => Verdict::Cancelled,
         Ok(End::Stopped(limit @ StopReason::TimeLimit(_))) => {
             Verdict::TooSlow(failed(limit.to_string()))
         }
-        Ok(End::GivenBack) => return give_back(ctx, job).await,
+        Ok(End::GivenBack) => return release_job(ctx, job).await,
         Err(failure) => return requeue_after_worker_failure(ctx, job, failure).await,
     };
     if matches!(verdict, Verdict::Done) {
         place.done();
     }
     let result = args.result.then(|| printed.take());
-    // Settling is retried while the lease lasts. A second signal leaves less time for it: at once it
-    // would cancel the answer of a job that is done.
+    // Settling is retried while the lease lasts. A second signal only shortens that time, because
+    // aborting immediately could lose the ack of a finished job.
     let hurry = async {
         drop(hurried.wait_for(|stage| *stage == Stage::GiveBack).await);
         tokio::time::sleep(SIGNAL_CLEANUP_TIMEOUT).await;
     };
     tokio::select! {
-        said = settle(job, verdict, result) => tell(ctx, &delivered, said),
+        said = settle(job, verdict, result) => report_outcome(ctx, &delivered, said),
         () = hurry => Ended::Unsettled,
     }
 }
 
-/// Waits for the end of a command, and serves its pipes meanwhile.
-async fn beside<T>(watching: impl Future<Output = T>, talking: impl Future) -> T {
+/// Awaits `watching`, which waits for the command, while also driving `talking`, which does the I/O
+/// on its pipes.
+async fn wait_while_driving_pipes<T>(watching: impl Future<Output = T>, talking: impl Future) -> T {
     match futures::future::select(std::pin::pin!(watching), std::pin::pin!(talking)).await {
         futures::future::Either::Left((end, talking)) => {
             // Do not wait longer if a process that is left behind keeps a pipe open.
-            drop(tokio::time::timeout(REFUSAL_LINGER, talking).await);
+            drop(tokio::time::timeout(PIPE_DRAIN_TIMEOUT, talking).await);
             end
         }
         futures::future::Either::Right((_, watching)) => watching.await,
@@ -172,21 +175,21 @@ async fn beside<T>(watching: impl Future<Output = T>, talking: impl Future) -> T
 
 /// Requeues a job after a failure of the worker itself, so that the job does not lose an attempt.
 async fn requeue_after_worker_failure(ctx: &Ctx, job: JobGuard, failure: Failure) -> Ended {
-    give_back(ctx, job).await;
+    release_job(ctx, job).await;
     Ended::WorkerFailed(failure)
 }
 
 /// Returns a job to the queue. The worker is about to end, and does not wait for the whole lease.
-async fn give_back(ctx: &Ctx, job: JobGuard) -> Ended {
+async fn release_job(ctx: &Ctx, job: JobGuard) -> Ended {
     let delivered = job.delivered();
     let Ok(released) = tokio::time::timeout(RELEASE_TIMEOUT, job.release()).await else {
-        ctx.out.note_aside(format!(
+        ctx.out.note_in_background(format!(
             "job {}: its return to the queue was not confirmed",
             delivered.id()
         ));
         return Ended::Unsettled;
     };
-    tell(ctx, &delivered, released.map(|()| Ended::GivenBack))
+    report_outcome(ctx, &delivered, released.map(|()| Ended::GivenBack))
 }
 
 /// Acknowledges a job, or reports its failure.
@@ -197,7 +200,8 @@ async fn settle(
 ) -> std::result::Result<Ended, QueueError> {
     match verdict {
         Verdict::Done => {
-            // The work is done even so, and a retry would repeat it.
+            // Acknowledge the job even if its result is too large, because a retry would repeat the
+            // work.
             let fits = result.is_none_or(|result| job.set_result(result).is_ok());
             job.ack().await?;
             Ok(if fits { Ended::Done } else { Ended::DoneWithoutResult })
@@ -207,44 +211,45 @@ async fn settle(
         }
         Verdict::TooSlow(error) => Ok(Ended::TooSlow { is_dead: job.nack(None, error).await? }),
         Verdict::Cancelled => match job.release().await {
-            // The end of its lease has removed it.
+            // A stale receipt means that the cancelled job was removed when its lease expired.
             Ok(()) | Err(QueueError::Stale { .. }) => Ok(Ended::Cancelled),
             Err(error) => Err(error),
         },
     }
 }
 
-/// Reports what is unusual about the end of a job.
-fn tell(ctx: &Ctx, job: &Delivered, said: std::result::Result<Ended, QueueError>) -> Ended {
+/// Prints a note if a job ended in an unusual way, and returns the outcome to count.
+fn report_outcome(ctx: &Ctx, job: &Delivered, said: std::result::Result<Ended, QueueError>) -> Ended {
     match said {
         Ok(Ended::Lost) | Err(QueueError::Stale { .. }) => {
-            ctx.out.note_aside(format!(
+            ctx.out.note_in_background(format!(
                 "job {}: the lease was lost, another consumer may have the job",
                 job.id()
             ));
             Ended::Lost
         }
         Ok(Ended::Cancelled) => {
-            ctx.out.note_aside(format!("job {}: cancelled; its command was stopped", job.id()));
+            ctx.out.note_in_background(format!("job {}: cancelled; its command was stopped", job.id()));
             Ended::Cancelled
         }
         Ok(Ended::DoneWithoutResult) => {
             let why = format!("its command printed more than {RESULT_MAX} bytes");
-            ctx.out.note_aside(format!("job {}: done, but without a result: {why}", job.id()));
+            ctx.out.note_in_background(format!("job {}: done, but without a result: {why}", job.id()));
             Ended::DoneWithoutResult
         }
         Ok(ended) => ended,
         Err(error) => {
-            ctx.out.note_aside(format!("job {}: {error}", job.id()));
+            ctx.out.note_in_background(format!("job {}: {error}", job.id()));
             Ended::Unsettled
         }
     }
 }
 
-/// The environment variables of the command.
+/// Returns the environment variables of the command.
 fn variables(job: &Delivered) -> Vec<(&'static str, String)> {
-    // Always set, so that none is inherited. A producer can put any text into a header, and a zero
-    // byte would keep the command from starting.
+    // Set these variables even if they are empty, so that the command does not inherit them. Strip
+    // zero bytes, which a producer can put into a header and which would keep the command from
+    // starting.
     let of_header = |value: Option<&str>| value.unwrap_or_default().replace('\0', "");
     let mut variables = vec![
         ("DSYNC_GROUP", of_header(job.group())),
@@ -268,9 +273,9 @@ fn variables(job: &Delivered) -> Vec<(&'static str, String)> {
     variables
 }
 
-/// Systemd, a terminal and timeout(1) send the signal that stops a worker to its commands as well.
-/// Such a command did not fail, so its job is returned to the queue.
-async fn ended_with_us(status: ExitStatus, stage: &mut watch::Receiver<Stage>) -> bool {
+/// Returns whether the command died of the signal that is stopping the worker. systemd, terminals
+/// and timeout(1) signal both, and the job must then be requeued instead of failed.
+async fn ended_by_shutdown_signal(status: ExitStatus, stage: &mut watch::Receiver<Stage>) -> bool {
     let ending = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM].map(Signal::as_raw);
     let signal = match child::exit_of(status) {
         Exit::Signal(number) => i32::from(number),
@@ -279,7 +284,7 @@ async fn ended_with_us(status: ExitStatus, stage: &mut watch::Receiver<Stage>) -
         _ => return false,
     };
     let ends = stage.wait_for(|stage| *stage != Stage::Take);
-    ending.contains(&signal) && tokio::time::timeout(SAME_SIGNAL, ends).await.is_ok()
+    ending.contains(&signal) && tokio::time::timeout(SIGNAL_SKEW, ends).await.is_ok()
 }
 
 /// Returns whether the command failed while the worker is shutting down. A command that handles the
@@ -292,13 +297,13 @@ async fn failed_during_shutdown(
     if status.success() {
         return false;
     }
-    let patience = if child.has_group_members() { SAME_SIGNAL } else { Duration::ZERO };
+    let patience = if child.has_group_members() { SIGNAL_SKEW } else { Duration::ZERO };
     let ends = stage.wait_for(|stage| *stage != Stage::Take);
     tokio::time::timeout(patience, ends).await.is_ok()
 }
 
 /// Waits until the command ends, or stops it.
-async fn watch_over(
+async fn supervise_command(
     ctx: &Ctx,
     args: &Work,
     job: &Delivered,
@@ -306,7 +311,8 @@ async fn watch_over(
     mut stage: watch::Receiver<Stage>,
 ) -> Result<End> {
     child.label = format!("the command of job {}", job.id());
-    // TERM must come before the end of the lease. It comes late, so that jobs outlast long outages.
+    // How long before the lease expires TERM is sent. This is short, so that jobs survive long
+    // outages.
     let notice = SHORT_GRACE.min(job.lease().saturating_sub(LEASE_WITHOUT_NOTICE) / 10);
     let mut end = None;
     loop {
@@ -356,12 +362,12 @@ async fn watch_over(
 }
 
 /// Writes the payload to stdin. A command does not have to read it.
-async fn feed(mut stdin: ChildStdin, payload: &[u8]) {
+async fn write_payload(mut stdin: ChildStdin, payload: &[u8]) {
     stdin.write_all(payload).await.unwrap_or_default();
 }
 
 /// Keeps the command's stdout, up to one byte more than a result may have.
-async fn collect(stdout: Option<ChildStdout>, printed: &RefCell<Vec<u8>>) {
+async fn capture_stdout(stdout: Option<ChildStdout>, printed: &RefCell<Vec<u8>>) {
     let Some(mut stdout) = stdout else { return };
     let mut piece = vec![0; 8 * 1024];
     while let Ok(count @ 1..) = stdout.read(&mut piece).await {
@@ -371,17 +377,17 @@ async fn collect(stdout: Option<ChildStdout>, printed: &RefCell<Vec<u8>>) {
     }
 }
 
-/// Passes on the command's stderr, and keeps the end of it.
-async fn listen(mut stderr: ChildStderr, tail: &RefCell<Tail>) {
+/// Forwards the command's stderr, and keeps its last bytes for the job's error message.
+async fn forward_stderr(mut stderr: ChildStderr, tail: &RefCell<Tail>) {
     let mut piece = [0; 8 * 1024];
     while let Ok(count @ 1..) = stderr.read(&mut piece).await {
         let said = piece.get(..count).unwrap_or_default();
         tail.borrow_mut().add(said);
-        output::of_child(said.to_vec()).await;
+        output::forward_child_stderr(said.to_vec()).await;
     }
 }
 
-fn in_words(status: ExitStatus) -> String {
+fn describe_exit_status(status: ExitStatus) -> String {
     match child::exit_of(status) {
         Exit::Child(TRY_AGAIN) => format!("exit code {TRY_AGAIN} (try again later)"),
         Exit::Signal(number) => format!("ended by signal {number}"),

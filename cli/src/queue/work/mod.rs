@@ -29,16 +29,16 @@ use crate::ctx::Ctx;
 use crate::verbs::Execute;
 use dsync_ops::policy::Unknown;
 use dsync_ops::queue::service::{details, find, if_supported};
-use job::{Ended, work_on};
+use job::{Ended, run_job};
 
 /// Pause before the next pop from a queue whose limits hold back its jobs.
-const LIMITED: Duration = Duration::from_millis(200);
+const LIMITED_QUEUE_DELAY: Duration = Duration::from_millis(200);
 /// Time to return jobs that arrived after the worker stopped taking jobs.
-const GIVING_BACK: Duration = Duration::from_secs(5);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a failed pop.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Stages of stopping.
+/// The stages of the worker's shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     /// Jobs are taken.
@@ -49,7 +49,7 @@ enum Stage {
     GiveBack,
 }
 
-/// Counts of the results.
+/// The number of jobs with each outcome.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Tally {
     taken: u64,
@@ -78,7 +78,7 @@ struct Worker<'a> {
     tally: Tally,
     /// The signal that stopped the running commands.
     signal: Option<Signal>,
-    /// When `--stop-timeout` stops them.
+    /// When `--stop-timeout` expires, and the running commands are stopped.
     stops_at: Option<Instant>,
     /// The failure that ends the worker, if any.
     failure: Option<Failure>,
@@ -86,7 +86,7 @@ struct Worker<'a> {
     dry: bool,
     /// A command has ended since the last pop began, so its empty answer may be outdated.
     has_ended: bool,
-    /// Changes when a command ends, which may let a job through a limit.
+    /// Notified when a command ends, because a limit of the queue may then let another job through.
     ends: watch::Sender<()>,
 }
 
@@ -104,14 +104,14 @@ async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
     let owner = ctx.settings.owner(args.owner.as_ref())?;
     let options = ConsumerOptions::new(owner.as_str()).lease(args.lease.unwrap_or_default());
     // A worker that runs for a long time waits while the cluster restarts.
-    let client = connect::patient(ctx.net(), &ctx.settings.endpoints);
+    let client = connect::retrying_client(ctx.net(), &ctx.settings.endpoints);
     let consumer = Consumer::weighted(&client, &args.weighted()?, options)
         .map_err(|error| Failure::usage(error.to_string()))?;
     let first = consumer.queue().clone();
-    // Reports a wrong endpoint immediately.
+    // Look up the queue first, so that a wrong endpoint is reported immediately.
     find(ctx, &first).await?;
     if args.result && if_supported(details(ctx, &first).await)?.is_none() {
-        // What the commands print would be neither kept nor shown.
+        // Otherwise the commands' output would be neither stored nor shown.
         let why = "--result needs the latest format: finish the upgrade of the queue nodes first";
         return Err(Failure::new(Code::Incompatible, why).hint("see `dsctl cluster upgrade`"));
     }
@@ -139,14 +139,14 @@ async fn run(args: Work, ctx: &Ctx) -> Result<Exit> {
     }
     let given_back =
         futures::future::join(worker.consumer.given_back(), worker.intake.given_back());
-    drop(tokio::time::timeout(GIVING_BACK, given_back).await);
+    drop(tokio::time::timeout(RELEASE_TIMEOUT, given_back).await);
     if let left @ 1.. = worker.intake.not_returned() {
         ctx.out.note(&format!(
             "prefetched jobs whose return to the queue was not confirmed: {left}; they lose an \
              attempt when their leases expire"
         ));
     }
-    ctx.out.note(&worker.tally.in_words());
+    ctx.out.note(&worker.tally.summary());
     match (worker.failure, worker.signal) {
         // Stdout belongs to the commands.
         (Some(failure), _) => Err(failure.on_stderr()),
@@ -167,13 +167,13 @@ impl Worker<'_> {
             }
             while let Some((job, place)) = self.intake.start() {
                 self.tally.taken += 1;
-                working.push(work_on(self.ctx, self.args, job, place, self.stage.subscribe()));
+                working.push(run_job(self.ctx, self.args, job, place, self.stage.subscribe()));
             }
             if taking.is_none() {
-                (taking, self.has_ended) = (self.take(working.len()), false);
+                (taking, self.has_ended) = (self.next_pop(working.len()), false);
             }
             if taking.is_none() && working.is_empty() && (self.intake.is_empty() || !is_taking) {
-                if self.is_over().await {
+                if self.should_exit().await {
                     return;
                 }
                 continue;
@@ -186,16 +186,16 @@ impl Worker<'_> {
             };
             let taken = tokio::select! {
                 signal = signals.next_ending() => {
-                    self.interrupted(signal);
+                    self.handle_signal(signal);
                     taking = None;
                     continue;
                 }
-                () = at(self.stops_at) => {
-                    self.give_back();
+                () = sleep_until_or_forever(self.stops_at) => {
+                    self.stop_running_commands();
                     continue;
                 }
                 Some(ended) = working.next() => {
-                    self.ended(ended);
+                    self.record_outcome(ended);
                     if *self.stage.borrow() != Stage::Take {
                         taking = None;
                     }
@@ -208,13 +208,13 @@ impl Worker<'_> {
                 taken = taken => taken,
             };
             taking = None;
-            self.taken(taken);
+            self.handle_pop_result(taken);
         }
     }
 
-    /// Whether no more jobs are taken. With --drain, a queue may still have jobs although a pop
-    /// found none, because its limits hold them back.
-    async fn is_over(&mut self) -> bool {
+    /// Returns whether the worker should exit. With `--drain`, an empty pop is not enough, because
+    /// a queue's limits may be holding back jobs.
+    async fn should_exit(&mut self) -> bool {
         let full = self.args.max_jobs.is_some_and(|most| self.tally.taken >= most);
         if !self.args.drain || !self.dry || full || *self.stage.borrow() != Stage::Take {
             return true;
@@ -235,10 +235,10 @@ impl Worker<'_> {
                     }
                 }
                 Ok(_) => continue,
-                // The next pop says whether this is serious.
+                // Only log the error. The next pop fails too if the problem persists.
                 Err(failure) => self.ctx.out.detail(&failure.fault.message),
             }
-            tokio::time::sleep(LIMITED).await;
+            tokio::time::sleep(LIMITED_QUEUE_DELAY).await;
             self.dry = false;
             return false;
         }
@@ -248,8 +248,8 @@ impl Worker<'_> {
         true
     }
 
-    /// The next pop, if another command may run.
-    fn take(&self, working: usize) -> Option<Taking> {
+    /// Returns a future for the next pop, or `None` if the worker cannot take more jobs now.
+    fn next_pop(&self, working: usize) -> Option<Taking> {
         let taken = self.tally.taken + u64::from(self.intake.waiting());
         let rest = self.args.max_jobs.map_or(u64::MAX, |most| most - taken);
         let max = self.intake.room().min(u32::try_from(rest).unwrap_or(u32::MAX));
@@ -263,52 +263,52 @@ impl Worker<'_> {
         let wait = if self.args.drain { 0 } else { POP_WAIT_MAX_MS };
         Some(Box::pin(async move {
             if pauses {
-                drop(tokio::time::timeout(LIMITED, ends.changed()).await);
+                drop(tokio::time::timeout(LIMITED_QUEUE_DELAY, ends.changed()).await);
             }
             let taken = consumer.next_batch(max, Duration::from_millis(wait)).await;
             if taken.as_ref().is_err_and(QueueError::is_retryable) {
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
             taken
         }))
     }
 
     /// Handles the result of a pop.
-    fn taken(&mut self, taken: Taken) {
+    fn handle_pop_result(&mut self, taken: Taken) {
         match taken {
             Ok(jobs) => {
                 self.dry = jobs.is_empty() && !self.has_ended;
                 self.intake.add(jobs);
             }
             Err(error) if error.is_retryable() => {
-                self.ctx.out.note_aside(format!("cannot take jobs: {error}; retrying"));
+                self.ctx.out.note_in_background(format!("cannot take jobs: {error}; retrying"));
             }
-            Err(error) => self.stop(failure(error)),
+            Err(error) => self.stop(queue_error_to_failure(error)),
         }
     }
 
-    fn interrupted(&mut self, signal: Signal) {
+    fn handle_signal(&mut self, signal: Signal) {
         // SIGALRM means that a time limit expired. It is sent only once, so stop the commands
         // without waiting for a second signal.
         if *self.stage.borrow() != Stage::Take || signal == Signal::ALARM {
             self.signal = Some(signal);
-            return self.give_back();
+            return self.stop_running_commands();
         }
         let note = "taking no more jobs; waiting for running commands (signal again to end them)";
         // Do not block on stderr: lease renewals would stop while the commands keep running.
-        self.ctx.out.note_aside(note.to_owned());
+        self.ctx.out.note_in_background(note.to_owned());
         self.stage.send_replace(Stage::Finish);
         self.stops_at = self.args.stop_timeout.and_then(|time| Instant::now().checked_add(time));
     }
 
-    fn give_back(&mut self) {
+    fn stop_running_commands(&mut self) {
         let note = "stopping the running commands and returning their jobs to the queue";
-        self.ctx.out.note_aside(note.to_owned());
+        self.ctx.out.note_in_background(note.to_owned());
         self.stage.send_replace(Stage::GiveBack);
         self.stops_at = None;
     }
 
-    fn ended(&mut self, ended: Ended) {
+    fn record_outcome(&mut self, ended: Ended) {
         (self.dry, self.has_ended) = (false, true);
         self.ends.send_replace(());
         let tally = &mut self.tally;
@@ -330,7 +330,7 @@ impl Worker<'_> {
         }
     }
 
-    /// Takes no more jobs. The first failure is reported.
+    /// Stops taking jobs because of a failure. Only the first failure is reported.
     fn stop(&mut self, failure: Failure) {
         self.failure.get_or_insert(failure);
         self.stage.send_if_modified(|stage| {
@@ -342,7 +342,7 @@ impl Worker<'_> {
 }
 
 impl Tally {
-    fn in_words(&self) -> String {
+    fn summary(&self) -> String {
         let parts = [
             (self.done, "done"),
             (self.without_result, "done without a result (too large)"),
@@ -368,8 +368,8 @@ impl Tally {
     }
 }
 
-/// Waits until that time, if there is one.
-async fn at(time: Option<Instant>) {
+/// Sleeps until `time`, or forever if it is `None`.
+async fn sleep_until_or_forever(time: Option<Instant>) {
     match time {
         Some(time) => tokio::time::sleep_until(time).await,
         None => std::future::pending().await,
@@ -377,7 +377,7 @@ async fn at(time: Option<Instant>) {
 }
 
 /// Turns an error of the client library into a failure with an exit code.
-fn failure(error: QueueError) -> Failure {
+fn queue_error_to_failure(error: QueueError) -> Failure {
     match error {
         QueueError::Fault(fault) => fault.into(),
         QueueError::Full { .. } => Failure::new(Code::LimitReached, error.to_string()),
@@ -390,13 +390,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tally_says_what_became_of_all() {
-        assert_eq!(Tally::default().in_words(), "no job was taken");
+    fn summary_lists_the_number_of_jobs_per_outcome() {
+        assert_eq!(Tally::default().summary(), "no job was taken");
         let one = Tally { taken: 1, done: 1, ..Tally::default() };
-        assert_eq!(one.in_words(), "1 job: 1 done");
+        assert_eq!(one.summary(), "1 job: 1 done");
         let many = Tally { taken: 9, done: 6, failed: 2, lost: 1, ..Tally::default() };
         assert_eq!(
-            many.in_words(),
+            many.summary(),
             "9 jobs: 6 done, 2 failed, will be retried, 1 lost (lease ended)"
         );
     }

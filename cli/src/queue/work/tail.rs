@@ -15,7 +15,7 @@ const MESSAGE_BYTES: usize = 900;
 pub(super) struct Tail(VecDeque<u8>);
 
 impl Tail {
-    /// Adds bytes.
+    /// Appends bytes, and drops the oldest ones if the buffer is full.
     pub(super) fn add(&mut self, bytes: &[u8]) {
         self.0.extend(bytes.iter().skip(bytes.len().saturating_sub(BUFFER_BYTES)));
         let over = self.0.len().saturating_sub(BUFFER_BYTES);
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_is_kept_from_the_beginning_of_a_line() {
+    fn stderr_tail_is_truncated_at_a_line_boundary() {
         let mut tail = Tail::default();
         assert_eq!(error_text("exit code 3", &tail), "exit code 3");
         tail.add(b"first\n");

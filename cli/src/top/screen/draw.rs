@@ -9,10 +9,10 @@ use crate::top::args::Tab;
 use crate::top::view::ViewContent;
 use crate::top::{Sample, view as top};
 
-use super::grid::{self, cut};
+use super::grid::{self, truncate_to_width};
 use super::state::{Extent, State};
 
-/// Minimum height in lines for anything besides the rows.
+/// The minimum screen height at which the footer and the line of leaders are shown.
 const FULL_LAYOUT_HEIGHT: usize = 10;
 /// Maximum number of notes above the rows, and of lines for each on a tall screen.
 const NOTES: usize = 3;
@@ -31,7 +31,7 @@ const KEYS: [(&str, &str); 9] = [
     ("q", "quit, as Esc and Ctrl-C do"),
 ];
 
-/// The lines from top to bottom, and the size of the view.
+/// Returns the lines of the screen from top to bottom, and the size of the current view.
 pub(super) fn draw_screen(
     sample: &Sample,
     state: &State,
@@ -40,11 +40,11 @@ pub(super) fn draw_screen(
 ) -> (Vec<Line<'static>>, Extent) {
     let (width, height) = size;
     let ViewContent { mut table, notes } = top::tab(sample, state.tab);
-    let place = state.place();
+    let place = state.cursor();
     if let Some(column) = place.sort {
         grid::sort(&mut table, column);
     }
-    let mut lines = head(sample, state, width, height);
+    let mut lines = header_lines(sample, state, width, height);
     let per_note = (height / FULL_LAYOUT_HEIGHT).clamp(1, LINES_PER_NOTE);
     for note in notes.iter().take(NOTES) {
         lines.extend(wrap(&human::printable(note), width, per_note).into_iter().map(Line::from));
@@ -54,10 +54,10 @@ pub(super) fn draw_screen(
     let rows = table.rows.len();
     let columns = table.columns.len();
     let extent = Extent { rows, columns, page: room.saturating_sub(1) };
-    let above = place.above.min(extent.last());
+    let above = place.above.min(extent.max_scroll());
     if state.help {
         lines.extend(
-            KEYS.iter().map(|(key, what)| Line::from(cut(&format!("{key:<10} {what}"), width))),
+            KEYS.iter().map(|(key, what)| Line::from(truncate_to_width(&format!("{key:<10} {what}"), width))),
         );
     } else {
         lines.extend(grid::lines(&table, above, (width, room), color));
@@ -66,7 +66,7 @@ pub(super) fn draw_screen(
     if foot > 0 {
         lines.resize(height - 1, Line::default());
         let sorted = place.sort.and_then(|column| table.columns.get(column).copied());
-        lines.push(Line::from(cut(&foot_text(extent, above, sorted), width)).dim());
+        lines.push(Line::from(truncate_to_width(&footer_text(extent, above, sorted), width)).dim());
     }
     (lines, extent)
 }
@@ -84,14 +84,14 @@ fn wrap(text: &str, width: usize, lines_max: usize) -> Vec<String> {
         lines.push(line.to_owned());
         rest = after.trim_start();
     }
-    lines.push(cut(rest, width));
+    lines.push(truncate_to_width(rest, width));
     lines
 }
 
-/// The head line: the state of the cluster, the leaders and the views.
-fn head(sample: &Sample, state: &State, width: usize, height: usize) -> Vec<Line<'static>> {
-    let (nodes, leaders) = top::verdict(sample);
-    let time = match (state.paused, sample.at(state.tab)) {
+/// Returns the header lines: the state of the cluster, the leaders and the tabs.
+fn header_lines(sample: &Sample, state: &State, width: usize, height: usize) -> Vec<Line<'static>> {
+    let (nodes, leaders) = top::cluster_summary(sample);
+    let time = match (state.paused, sample.fetched_at(state.tab)) {
         (true, Some(at)) => format!("paused at {} UTC", human::time_of_day(at)),
         (true, None) => "paused".to_owned(),
         (false, Some(at)) => format!("{} UTC", human::time_of_day(at)),
@@ -100,26 +100,26 @@ fn head(sample: &Sample, state: &State, width: usize, height: usize) -> Vec<Line
     // Problems are more important than the time.
     let room = width.saturating_sub(nodes.width());
     let time = if time.width() < room { format!("{time:>room$}") } else { String::new() };
-    let mut lines = vec![Line::from(vec![Span::raw(cut(&nodes, width)).bold(), Span::raw(time)])];
+    let mut lines = vec![Line::from(vec![Span::raw(truncate_to_width(&nodes, width)).bold(), Span::raw(time)])];
     if height >= FULL_LAYOUT_HEIGHT {
-        lines.push(Line::from(cut(&leaders, width)));
+        lines.push(Line::from(truncate_to_width(&leaders, width)));
     }
-    lines.push(tabs(state.tab, width));
+    lines.push(tab_bar(state.tab, width));
     lines
 }
 
-/// The views with their keys; if there is not enough room, only the current one.
-fn tabs(shown: Tab, width: usize) -> Line<'static> {
+/// Returns the tab bar with each view's key, or only the current view if there is not enough room.
+fn tab_bar(shown: Tab, width: usize) -> Line<'static> {
     let names = Tab::ALL.iter().zip(1..).map(|(tab, key)| {
         let name = Span::raw(format!(" {key} {} ", tab.as_str()));
         if *tab == shown { name.reversed() } else { name }
     });
     let all = Line::from(names.collect::<Vec<_>>());
-    if all.width() <= width { all } else { Line::from(cut(shown.as_str(), width)).reversed() }
+    if all.width() <= width { all } else { Line::from(truncate_to_width(shown.as_str(), width)).reversed() }
 }
 
-/// Which rows are visible, how they are sorted, and the most important keys.
-fn foot_text(extent: Extent, above: usize, sorted: Option<&str>) -> String {
+/// Returns the footer, which shows the visible rows, the sort column and the most important keys.
+fn footer_text(extent: Extent, above: usize, sorted: Option<&str>) -> String {
     let rows = match extent.rows {
         0 => "nothing".to_owned(),
         all => format!("{}-{} of {all}", above + 1, (above + extent.page).min(all)),

@@ -10,13 +10,13 @@ use crate::output::render::{human_cell, right_columns};
 use crate::output::view::Severity;
 use crate::output::{Cell, Table};
 
-/// Minimum width of a text column, as long as blanks can be removed instead.
-const NARROWEST: usize = 12;
+/// The width down to which the widest text columns are shrunk before any column is removed.
+const SHRINK_LIMIT: usize = 12;
 
-/// Below this width a text column is removed.
-const LEAST: usize = 6;
+/// The last text column is removed if it would be narrower than this.
+const COLUMN_WIDTH_MIN: usize = 6;
 
-/// The heading, then as many rows as fit, from `above` on.
+/// Renders the heading, and as many rows as fit, starting at row `above`.
 pub(super) fn lines(
     table: &Table,
     above: usize,
@@ -37,21 +37,21 @@ pub(super) fn lines(
             Column { width: wide, right: right.get(at).copied().unwrap_or(false) }
         })
         .collect();
-    let (columns, gap) = fitted(columns, width);
-    let heading = columns.iter().zip(&table.columns).map(|(column, name)| column.hold(name));
-    let mut lines = vec![joined(heading.map(|text| Span::from(text).bold()), gap)];
+    let (columns, gap) = fit_columns(columns, width);
+    let heading = columns.iter().zip(&table.columns).map(|(column, name)| column.fit_text(name));
+    let mut lines = vec![join_spans(heading.map(|text| Span::from(text).bold()), gap)];
     let rows = table.rows.iter().zip(&texts).skip(above).take(height.saturating_sub(1));
     lines.extend(rows.map(|(row, texts)| {
         let cells = columns.iter().zip(row.iter().zip(texts));
         let spans = cells.map(|(column, (cell, text))| {
-            Span::styled(column.hold(text), if color { severity(cell) } else { Style::new() })
+            Span::styled(column.fit_text(text), if color { severity_style(cell) } else { Style::new() })
         });
-        joined(spans, gap)
+        join_spans(spans, gap)
     }));
     lines
 }
 
-fn joined(spans: impl Iterator<Item = Span<'static>>, gap: usize) -> Line<'static> {
+fn join_spans(spans: impl Iterator<Item = Span<'static>>, gap: usize) -> Line<'static> {
     let mut all = Vec::new();
     for span in spans {
         if !all.is_empty() {
@@ -62,7 +62,7 @@ fn joined(spans: impl Iterator<Item = Span<'static>>, gap: usize) -> Line<'stati
     Line::from(all)
 }
 
-fn severity(cell: &Cell) -> Style {
+fn severity_style(cell: &Cell) -> Style {
     match cell {
         Cell::State(_, Severity::Good) => Style::new().fg(Color::Green),
         Cell::State(_, Severity::Bad) => Style::new().fg(Color::Red),
@@ -81,30 +81,30 @@ fn severity(cell: &Cell) -> Style {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Column {
     width: usize,
-    /// It has numbers: they are aligned to the right and never cut.
+    /// Whether the column is numeric. Numbers are right-aligned and never truncated.
     right: bool,
 }
 
 impl Column {
-    /// A text, padded or cut to the width.
-    fn hold(self, text: &str) -> String {
-        let text = cut(text, self.width);
+    /// Pads or truncates `text` to the width of the column.
+    fn fit_text(self, text: &str) -> String {
+        let text = truncate_to_width(text, self.width);
         let blanks = " ".repeat(self.width.saturating_sub(text.width()));
         if self.right { blanks + &text } else { text + &blanks }
     }
 }
 
-/// The columns that fit, and the number of blanks between them. If there is not enough room, the
-/// blanks are reduced first, then the widest texts are cut, then columns at the right are removed:
-/// rows with names that are cut too short cannot be told apart.
-fn fitted(mut columns: Vec<Column>, room: usize) -> (Vec<Column>, usize) {
+/// Fits the columns into `room`, and returns them with the gap between them. Narrows the gaps, then
+/// the widest text columns, and then drops columns from the right, so that names stay
+/// distinguishable.
+fn fit_columns(mut columns: Vec<Column>, room: usize) -> (Vec<Column>, usize) {
     let taken = |columns: &[Column], gap: usize| {
         let gaps = gap * columns.len().saturating_sub(1);
         columns.iter().map(|column| column.width).sum::<usize>() + gaps
     };
     let gap = if taken(&columns, 2) <= room { 2 } else { 1 };
     while taken(&columns, gap) > room {
-        let texts = columns.iter_mut().filter(|one| !one.right && one.width > NARROWEST);
+        let texts = columns.iter_mut().filter(|one| !one.right && one.width > SHRINK_LIMIT);
         match texts.max_by_key(|one| one.width) {
             Some(widest) => widest.width -= 1,
             None => break,
@@ -116,7 +116,7 @@ fn fitted(mut columns: Vec<Column>, room: usize) -> (Vec<Column>, usize) {
         match columns.last_mut() {
             Some(last) if over > 0 => {
                 let left = last.width.saturating_sub(over);
-                if alone || (!last.right && left >= LEAST) {
+                if alone || (!last.right && left >= COLUMN_WIDTH_MIN) {
                     last.width = left;
                 } else {
                     columns.pop();
@@ -127,8 +127,8 @@ fn fitted(mut columns: Vec<Column>, room: usize) -> (Vec<Column>, usize) {
     }
 }
 
-/// A text of at most this width. A cut text ends with `…`.
-pub(super) fn cut(text: &str, width: usize) -> String {
+/// Truncates `text` to `width` columns. Truncated text ends with `…`.
+pub(super) fn truncate_to_width(text: &str, width: usize) -> String {
     if text.width() <= width {
         return text.to_owned();
     }
@@ -150,12 +150,12 @@ pub(super) fn cut(text: &str, width: usize) -> String {
 /// last. Equal rows keep their order.
 pub(super) fn sort(table: &mut Table, column: usize) {
     table.rows.sort_by(|a, b| match (a.get(column), b.get(column)) {
-        (Some(a), Some(b)) => order(a, b),
+        (Some(a), Some(b)) => compare_cells(a, b),
         (a, b) => b.is_some().cmp(&a.is_some()),
     });
 }
 
-fn order(a: &Cell, b: &Cell) -> Ordering {
+fn compare_cells(a: &Cell, b: &Cell) -> Ordering {
     match (a, b) {
         (Cell::Text(a) | Cell::State(a, _), Cell::Text(b) | Cell::State(b, _)) => a.cmp(b),
         (
@@ -176,33 +176,33 @@ mod tests {
     }
 
     #[test]
-    fn texts_give_way_to_numbers() {
+    fn text_columns_shrink_but_number_columns_are_never_truncated() {
         let name = column(30, false);
         let number = column(9, true);
         let why = column(20, false);
-        let (fit, gap) = fitted(vec![name, number, why], 80);
+        let (fit, gap) = fit_columns(vec![name, number, why], 80);
         assert_eq!((fit, gap), (vec![name, number, why], 2));
-        let (fit, gap) = fitted(vec![name, number, why], 40);
+        let (fit, gap) = fit_columns(vec![name, number, why], 40);
         let widths: Vec<usize> = fit.iter().map(|column| column.width).collect();
         assert_eq!((widths, gap), (vec![15, 9, 14], 1));
-        let (fit, _) = fitted(vec![name, number, why], 20);
+        let (fit, _) = fit_columns(vec![name, number, why], 20);
         assert_eq!(fit, [column(12, false)], "a number that does not fit is left out");
-        let (fit, _) = fitted(vec![name, number, why], 30);
+        let (fit, _) = fit_columns(vec![name, number, why], 30);
         assert_eq!(fit, [column(12, false), number, column(7, false)], "and a text is cut");
-        assert_eq!(fitted(vec![name], 3).0, [column(3, false)]);
+        assert_eq!(fit_columns(vec![name], 3).0, [column(3, false)]);
     }
 
     #[test]
-    fn a_cut_text_says_so_and_counts_wide_letters_twice() {
-        assert_eq!(cut("deploy", 6), "deploy");
-        assert_eq!(cut("deploy", 5), "depl…");
-        assert_eq!(cut("日本語", 5), "日本…");
-        assert_eq!(cut("日本語", 4), "日…");
-        assert_eq!(cut("deploy", 0), "");
+    fn truncation_adds_an_ellipsis_and_counts_wide_characters_twice() {
+        assert_eq!(truncate_to_width("deploy", 6), "deploy");
+        assert_eq!(truncate_to_width("deploy", 5), "depl…");
+        assert_eq!(truncate_to_width("日本語", 5), "日本…");
+        assert_eq!(truncate_to_width("日本語", 4), "日…");
+        assert_eq!(truncate_to_width("deploy", 0), "");
     }
 
     #[test]
-    fn the_largest_number_and_the_first_letter_come_first() {
+    fn numbers_sort_descending_and_text_sorts_ascending() {
         let mut table = Table::new(&["NAME", "N", "S"]);
         for (name, number, rate) in [("b", Some(1), 0.5), ("a", None, 2.0), ("c", Some(7), 1.0)] {
             let number = Cell::or_none(number, Cell::Number);

@@ -9,4 +9,4 @@ mod terminal;
 mod tests;
 
 pub(crate) use state::{State, Step, step};
-pub(crate) use terminal::{Event, Screen, is_there};
+pub(crate) use terminal::{Event, Screen, has_interactive_terminal};

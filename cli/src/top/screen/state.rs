@@ -6,7 +6,7 @@ use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 
 use crate::top::args::Tab;
 
-/// What determines the screen, besides the data.
+/// The state of the user interface: the current view, its scroll position and its modes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct State {
     pub(crate) tab: Tab,
@@ -17,7 +17,7 @@ pub(crate) struct State {
     pub(super) cursors: BTreeMap<Tab, Cursor>,
 }
 
-/// The position in a view.
+/// The scroll position and sort order of a view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Cursor {
     /// Number of rows above the first visible one.
@@ -47,40 +47,40 @@ pub(crate) enum Step {
 }
 
 impl State {
-    /// The initial state, with this view.
+    /// Creates the initial state, which shows `tab`.
     pub(crate) fn new(tab: Tab) -> Self {
         Self { tab, ..Self::default() }
     }
 
-    /// The position in the current view.
-    pub(crate) fn place(&self) -> Cursor {
+    /// Returns the scroll position and sort order of the current view.
+    pub(crate) fn cursor(&self) -> Cursor {
         self.cursors.get(&self.tab).copied().unwrap_or_default()
     }
 
-    fn at(mut self, place: Cursor) -> Self {
+    fn with_cursor(mut self, place: Cursor) -> Self {
         self.cursors.insert(self.tab, place);
         self
     }
 
-    fn to(self, tab: Tab) -> Self {
+    fn with_tab(self, tab: Tab) -> Self {
         Self { tab, ..self }
     }
 
-    /// Moves by this many views, and wraps around.
-    fn turn(self, by: usize) -> Self {
+    /// Switches to the view `by` tabs to the right, wrapping around.
+    fn cycle_tab(self, by: usize) -> Self {
         let tab = Tab::ALL.into_iter().cycle().skip_while(|tab| *tab != self.tab).nth(by);
-        self.to(tab.unwrap_or_default())
+        self.with_tab(tab.unwrap_or_default())
     }
 }
 
 impl Extent {
-    /// The maximum number of rows above the first visible one.
-    pub(super) fn last(self) -> usize {
+    /// Returns the maximum number of rows above the first visible one.
+    pub(super) fn max_scroll(self) -> usize {
         self.rows.saturating_sub(self.page)
     }
 }
 
-/// The effect of a key on a state.
+/// Applies a key press to the state.
 #[expect(clippy::wildcard_enum_match_arm, reason = "a keyboard has more keys than are used here")]
 pub(crate) fn step(state: &State, key: KeyEvent, extent: Extent) -> Step {
     let state = state.clone();
@@ -97,9 +97,9 @@ pub(crate) fn step(state: &State, key: KeyEvent, extent: Extent) -> Step {
     if state.help {
         return Step::Go(State { help: false, ..state });
     }
-    let place = state.place();
-    let above = place.above.min(extent.last());
-    let scrolled = |above: usize| Cursor { above: above.min(extent.last()), ..place };
+    let place = state.cursor();
+    let above = place.above.min(extent.max_scroll());
+    let scrolled = |above: usize| Cursor { above: above.min(extent.max_scroll()), ..place };
     Step::Go(match key.code {
         KeyCode::Esc => return Step::Quit,
         KeyCode::Char('?') => State { help: true, ..state },
@@ -107,20 +107,20 @@ pub(crate) fn step(state: &State, key: KeyEvent, extent: Extent) -> Step {
         KeyCode::Char('s') => {
             let next = place.sort.map_or(0, |column| column + 1);
             let sort = Some(next).filter(|next| *next < extent.columns);
-            state.at(Cursor { sort, above: 0 })
+            state.with_cursor(Cursor { sort, above: 0 })
         }
-        KeyCode::Char('1') => state.to(Tab::Cluster),
-        KeyCode::Char('2') => state.to(Tab::Locks),
-        KeyCode::Char('3') => state.to(Tab::Queues),
-        KeyCode::Char('4') => state.to(Tab::Cache),
-        KeyCode::Tab => state.turn(1),
-        KeyCode::BackTab => state.turn(Tab::ALL.len() - 1),
-        KeyCode::Up => state.at(scrolled(above.saturating_sub(1))),
-        KeyCode::Down => state.at(scrolled(above + 1)),
-        KeyCode::PageUp => state.at(scrolled(above.saturating_sub(extent.page))),
-        KeyCode::PageDown => state.at(scrolled(above + extent.page)),
-        KeyCode::Home => state.at(scrolled(0)),
-        KeyCode::End => state.at(scrolled(extent.last())),
+        KeyCode::Char('1') => state.with_tab(Tab::Cluster),
+        KeyCode::Char('2') => state.with_tab(Tab::Locks),
+        KeyCode::Char('3') => state.with_tab(Tab::Queues),
+        KeyCode::Char('4') => state.with_tab(Tab::Cache),
+        KeyCode::Tab => state.cycle_tab(1),
+        KeyCode::BackTab => state.cycle_tab(Tab::ALL.len() - 1),
+        KeyCode::Up => state.with_cursor(scrolled(above.saturating_sub(1))),
+        KeyCode::Down => state.with_cursor(scrolled(above + 1)),
+        KeyCode::PageUp => state.with_cursor(scrolled(above.saturating_sub(extent.page))),
+        KeyCode::PageDown => state.with_cursor(scrolled(above + extent.page)),
+        KeyCode::Home => state.with_cursor(scrolled(0)),
+        KeyCode::End => state.with_cursor(scrolled(extent.max_scroll())),
         _ => state,
     })
 }
@@ -135,7 +135,7 @@ mod tests {
         KeyEvent::new(code, KeyModifiers::NONE)
     }
 
-    fn after(state: &State, keys: &[KeyCode]) -> State {
+    fn press_keys(state: &State, keys: &[KeyCode]) -> State {
         keys.iter().fold(state.clone(), |state, key| match step(&state, press(*key), EXTENT) {
             Step::Go(next) => next,
             end @ (Step::Suspend | Step::Quit) => panic!("{key:?}: {end:?}"),
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn views_are_reached_by_their_number_and_in_a_circle() {
+    fn number_keys_select_a_view_and_tab_cycles_through_views() {
         let start = State::new(Tab::Locks);
         for (keys, tab) in [
             (&[KeyCode::Char('1')][..], Tab::Cluster),
@@ -153,12 +153,12 @@ mod tests {
             (&[KeyCode::BackTab], Tab::Cluster),
             (&[KeyCode::BackTab, KeyCode::BackTab], Tab::Cache),
         ] {
-            assert_eq!(after(&start, keys).tab, tab, "{keys:?}");
+            assert_eq!(press_keys(&start, keys).tab, tab, "{keys:?}");
         }
     }
 
     #[test]
-    fn scrolling_ends_where_the_rows_do() {
+    fn scrolling_stops_at_the_first_and_last_row() {
         let start = State::default();
         for (keys, above) in [
             (&[KeyCode::Up][..], 0),
@@ -169,32 +169,32 @@ mod tests {
             (&[KeyCode::End, KeyCode::Down, KeyCode::PageUp], 5),
             (&[KeyCode::End, KeyCode::Home], 0),
         ] {
-            assert_eq!(after(&start, keys).place().above, above, "{keys:?}");
+            assert_eq!(press_keys(&start, keys).cursor().above, above, "{keys:?}");
         }
-        // Rows may have gone since: one key up is one row up from what is seen.
-        let end = after(&start, &[KeyCode::End]);
+        // If rows have disappeared, the Up key scrolls from the position that is actually shown.
+        let end = press_keys(&start, &[KeyCode::End]);
         let fewer = Extent { rows: 13, ..EXTENT };
         let Step::Go(up) = step(&end, press(KeyCode::Up), fewer) else { panic!("it goes on") };
-        assert_eq!(up.place().above, 2);
+        assert_eq!(up.cursor().above, 2);
     }
 
     #[test]
-    fn each_view_keeps_its_place_and_its_order() {
-        let sorted = after(&State::default(), &[KeyCode::Char('s'), KeyCode::Down]);
-        assert_eq!(sorted.place(), Cursor { above: 1, sort: Some(0) });
-        let elsewhere = after(&sorted, &[KeyCode::Char('2')]);
-        assert_eq!(elsewhere.place(), Cursor::default());
-        assert_eq!(after(&elsewhere, &[KeyCode::Char('1')]).place(), sorted.place());
+    fn each_view_keeps_its_own_scroll_position_and_sort_order() {
+        let sorted = press_keys(&State::default(), &[KeyCode::Char('s'), KeyCode::Down]);
+        assert_eq!(sorted.cursor(), Cursor { above: 1, sort: Some(0) });
+        let elsewhere = press_keys(&sorted, &[KeyCode::Char('2')]);
+        assert_eq!(elsewhere.cursor(), Cursor::default());
+        assert_eq!(press_keys(&elsewhere, &[KeyCode::Char('1')]).cursor(), sorted.cursor());
         let s = KeyCode::Char('s');
-        assert_eq!(after(&sorted, &[s]).place(), Cursor { above: 0, sort: Some(1) });
-        assert_eq!(after(&sorted, &[s, s]).place().sort, None, "the view's own order again");
+        assert_eq!(press_keys(&sorted, &[s]).cursor(), Cursor { above: 0, sort: Some(1) });
+        assert_eq!(press_keys(&sorted, &[s, s]).cursor().sort, None, "the view's own order again");
     }
 
     #[test]
-    fn q_and_esc_and_ctrl_c_end_it_and_esc_closes_the_help_first() {
+    fn q_esc_and_ctrl_c_quit_but_esc_closes_the_help_first() {
         let start = State::default();
         let ctrl = |c| KeyEvent::new(KeyCode::Char(c), KeyModifiers::CONTROL);
-        let help = after(&start, &[KeyCode::Char('?')]);
+        let help = press_keys(&start, &[KeyCode::Char('?')]);
         assert!(help.help);
         for state in [&start, &help] {
             assert_eq!(step(state, press(KeyCode::Char('q')), EXTENT), Step::Quit);
@@ -202,14 +202,14 @@ mod tests {
             assert_eq!(step(state, ctrl('z'), EXTENT), Step::Suspend);
         }
         assert_eq!(step(&start, press(KeyCode::Esc), EXTENT), Step::Quit);
-        assert_eq!(after(&help, &[KeyCode::Esc]), start);
+        assert_eq!(press_keys(&help, &[KeyCode::Esc]), start);
     }
 
     #[test]
-    fn p_stops_the_picture_and_lets_it_go_on() {
-        let paused = after(&State::default(), &[KeyCode::Char('p')]);
+    fn p_key_toggles_pause() {
+        let paused = press_keys(&State::default(), &[KeyCode::Char('p')]);
         assert!(paused.paused);
-        assert_eq!(after(&paused, &[KeyCode::Char('p')]), State::default());
-        assert_eq!(after(&paused, &[KeyCode::Char('x')]), paused);
+        assert_eq!(press_keys(&paused, &[KeyCode::Char('p')]), State::default());
+        assert_eq!(press_keys(&paused, &[KeyCode::Char('x')]), paused);
     }
 }

@@ -19,8 +19,8 @@ use crate::top::Sample;
 use super::draw::draw_screen;
 use super::state::{Extent, State};
 
-/// Whether stdin and stdout are a terminal.
-pub(crate) fn is_there() -> bool {
+/// Returns whether stdin and stdout are a terminal.
+pub(crate) fn has_interactive_terminal() -> bool {
     io::stdin().is_terminal() && stdout().is_terminal()
 }
 
@@ -49,12 +49,12 @@ impl Screen {
     /// Takes control of the terminal.
     ///
     /// # Errors
-    /// `Internal`: it cannot be set up. Then it is unchanged.
+    /// Fails with `Internal` if the terminal cannot be set up, and leaves it unchanged.
     pub(crate) fn open(color: bool) -> Result<Self> {
-        let stops = signal(SignalKind::from_raw(Number::TSTP.as_raw())).map_err(failed)?;
+        let stops = signal(SignalKind::from_raw(Number::TSTP.as_raw())).map_err(terminal_error)?;
         let terminal = ratatui::try_init().map_err(|error| {
-            give_back();
-            failed(error)
+            restore_terminal();
+            terminal_error(error)
         })?;
         let terminal = ManuallyDrop::new(terminal);
         Ok(Self { terminal, keys: EventStream::new(), stops, color })
@@ -66,11 +66,11 @@ impl Screen {
         let draw = |frame: &mut ratatui::Frame<'_>| {
             extent = paint(frame, sample, state, self.color);
         };
-        self.terminal.draw(draw).map_err(failed)?;
+        self.terminal.draw(draw).map_err(terminal_error)?;
         Ok(extent)
     }
 
-    /// The next event.
+    /// Waits for the next key press, resize or suspend request.
     ///
     /// # Cancel safety
     /// Cancel safe: no event is lost.
@@ -86,8 +86,8 @@ impl Screen {
                 }
                 Some(Ok(Happened::Resize(..))) => return Ok(Event::Resized),
                 Some(Ok(_)) => {}
-                Some(Err(error)) => return Err(failed(error)),
-                None => return Err(failed("keyboard input was closed")),
+                Some(Err(error)) => return Err(terminal_error(error)),
+                None => return Err(terminal_error("keyboard input was closed")),
             }
         }
     }
@@ -95,22 +95,22 @@ impl Screen {
     /// Gives the terminal back to the shell until the program is continued. If no shell could
     /// continue it, this does nothing.
     pub(crate) fn suspend(&mut self) -> Result<()> {
-        if !is_job() {
+        if !is_shell_job() {
             return Ok(());
         }
-        ratatui::try_restore().map_err(failed)?;
-        self.terminal.show_cursor().map_err(failed)?;
-        kill_process(getpid(), Number::STOP).map_err(failed)?;
+        ratatui::try_restore().map_err(terminal_error)?;
+        self.terminal.show_cursor().map_err(terminal_error)?;
+        kill_process(getpid(), Number::STOP).map_err(terminal_error)?;
         // The program was continued.
-        enable_raw_mode().map_err(failed)?;
-        execute!(stdout(), EnterAlternateScreen).map_err(failed)?;
-        self.terminal.clear().map_err(failed)
+        enable_raw_mode().map_err(terminal_error)?;
+        execute!(stdout(), EnterAlternateScreen).map_err(terminal_error)?;
+        self.terminal.clear().map_err(terminal_error)
     }
 }
 
 impl Drop for Screen {
     fn drop(&mut self) {
-        give_back();
+        restore_terminal();
         self.terminal.show_cursor().unwrap_or_default();
     }
 }
@@ -130,19 +130,19 @@ pub(super) fn paint(
 }
 
 /// Restores the terminal. Errors do not matter if the terminal is gone.
-fn give_back() {
+fn restore_terminal() {
     ratatui::try_restore().unwrap_or_default();
 }
 
-/// Whether a shell started this program as a job: only then can the shell continue it.
-fn is_job() -> bool {
+/// Returns whether a shell started this program as a job. Only then can the shell resume it.
+fn is_shell_job() -> bool {
     let Some(parent) = getppid() else { return false };
     let same_session = matches!((getsid(Some(parent)), getsid(None)), (Ok(a), Ok(b)) if a == b);
     let own_group = matches!((getpgid(Some(parent)), getpgid(None)), (Ok(a), Ok(b)) if a != b);
     same_session && own_group
 }
 
-fn failed(error: impl std::fmt::Display) -> Failure {
+fn terminal_error(error: impl std::fmt::Display) -> Failure {
     Failure::new(Code::Internal, format!("the terminal cannot be used: {error}"))
         .hint("`dsctl top --once` needs no terminal")
 }

@@ -1,4 +1,4 @@
-//! Whole screens of several sizes, from fixed data.
+//! Snapshot tests of whole screens at several sizes, from fixed data.
 
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
@@ -32,14 +32,14 @@ fn record(name: &str, sample: &Sample, state: &State) {
 }
 
 #[test]
-fn every_view_in_every_size() {
+fn every_view_matches_its_snapshot_at_every_size() {
     for tab in Tab::ALL {
         record(tab.as_str(), &sample::sample(), &State::new(tab));
     }
 }
 
 #[test]
-fn without_an_answer_there_is_a_reason() {
+fn screens_without_data_explain_why() {
     record("nobody", &sample::nobody(), &State::default());
     record("not-yet", &Sample::default(), &State::default());
     let none = Cluster { nodes: Vec::new(), groups: Vec::new(), processes: Vec::new() };
@@ -48,7 +48,7 @@ fn without_an_answer_there_is_a_reason() {
 }
 
 #[test]
-fn a_node_that_does_not_answer_gets_its_advice() {
+fn hint_for_an_unresponsive_node_is_shown_in_full() {
     let mut sample = sample::sample();
     let cluster = sample.cluster.as_mut().unwrap().found.as_mut().unwrap();
     let silent = dsync_core::Fault::unavailable("no answer").hint("word ".repeat(20) + "the end");
@@ -57,12 +57,12 @@ fn a_node_that_does_not_answer_gets_its_advice() {
 }
 
 #[test]
-fn the_help_takes_the_place_of_the_rows() {
+fn help_screen_replaces_the_table() {
     record("help", &sample::sample(), &State { help: true, paused: true, ..State::default() });
 }
 
 #[test]
-fn no_size_is_too_small() {
+fn drawing_never_exceeds_the_height_of_tiny_terminals() {
     for size in [(1, 1), (1, 40), (200, 1), (3, 2), (0, 0)] {
         for tab in Tab::ALL {
             let (lines, _) = draw_screen(&sample::sample(), &State::new(tab), size, true);
@@ -72,7 +72,7 @@ fn no_size_is_too_small() {
 }
 
 #[test]
-fn a_hostile_answer_cannot_drive_the_terminal() {
+fn control_characters_in_node_replies_are_escaped() {
     let mut sample = sample::sample();
     let cluster = sample.cluster.as_mut().unwrap().found.as_mut().unwrap();
     let Some(NodeReply { answer: Ok(info), .. }) = cluster.nodes.first_mut() else {

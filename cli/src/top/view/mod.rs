@@ -25,7 +25,7 @@ use super::{Caches, Cluster, Fetched, Locks, Queues, Sample};
 #[cfg(test)]
 pub(crate) mod sample;
 
-/// What a view shows.
+/// The table and notes of one view.
 #[derive(Debug, Default)]
 pub(crate) struct ViewContent {
     pub(crate) table: Table,
@@ -60,7 +60,7 @@ pub(crate) fn tab(sample: &Sample, tab: Tab) -> ViewContent {
         None if tab == Tab::Cache && reads_replicas(sample) => {
             let columns = "NODE,STATE,ENTRIES:entries,BYTES:bytes,HIT %:found_percent,\
                            LOCAL %:hit_percent,READS/S:reads_per_s,WRITES/S:writes_per_s";
-            ViewContent::of(sample.caches.as_ref(), columns, caches_shown)
+            ViewContent::of(sample.caches.as_ref(), columns, caches_content)
         }
         None => tab_with_row_per_role(sample, tab),
     };
@@ -68,7 +68,8 @@ pub(crate) fn tab(sample: &Sample, tab: Tab) -> ViewContent {
     content
 }
 
-/// Returns whether the cache nodes read their replicas, and so have neither copies nor homes.
+/// Returns whether the cache nodes read from their Raft replicas, in which case the columns about
+/// cached copies and home nodes do not apply.
 fn reads_replicas(sample: &Sample) -> bool {
     let found = sample.caches.as_ref().and_then(|fetched| fetched.found.as_ref().ok());
     found.is_some_and(|found| !found.lookups.is_empty())
@@ -80,32 +81,32 @@ fn tab_with_row_per_role(sample: &Sample, tab: Tab) -> ViewContent {
         Tab::Cluster => {
             let columns = "NODE,ROLE:role,STATE,LEADER,TERM:term,LAG:lag,CONNS:connections,\
                            VERSION:version,PROBLEMS";
-            ViewContent::of(sample.cluster.as_ref(), columns, nodes_shown)
+            ViewContent::of(sample.cluster.as_ref(), columns, nodes_content)
         }
         Tab::Locks => {
             let columns = "NAME:name,MODE,OWNER,TOKEN:token,EXPIRES:expires_in_ms,WAITERS:waiters";
-            ViewContent::of(sample.locks.as_ref(), columns, locks_shown)
+            ViewContent::of(sample.locks.as_ref(), columns, locks_content)
         }
         Tab::Queues => {
             let columns = "QUEUE:queue,READY:ready,DELAYED:delayed,LEASED:leased,DEAD:dead,\
                            OLDEST:oldest_ms,PUSHED/S:pushed_per_s,ACKED/S:acked_per_s,OWNER:owner,STATE";
-            ViewContent::of(sample.queues.as_ref(), columns, queues_shown)
+            ViewContent::of(sample.queues.as_ref(), columns, queues_content)
         }
         Tab::Cache => {
             let columns = "NODE,STATE,ENTRIES:entries,BYTES:bytes,HIT %:hit_percent,\
                            READS/S:reads_per_s,LINES,HOME OF:partitions,LEASE:lease_ms,EPOCH:epoch";
-            ViewContent::of(sample.caches.as_ref(), columns, caches_shown)
+            ViewContent::of(sample.caches.as_ref(), columns, caches_content)
         }
     }
 }
 
-/// How many nodes answer, and the leaders.
-pub(crate) fn verdict(sample: &Sample) -> (String, String) {
+/// Returns two summary lines: how many nodes respond, and which nodes are the leaders.
+pub(crate) fn cluster_summary(sample: &Sample) -> (String, String) {
     match sample.cluster.as_ref().map(|fetched| &fetched.found) {
         None => ("looking…".to_owned(), String::new()),
         Some(Err(_)) => ("no node answers.".to_owned(), String::new()),
         Some(Ok(found)) => {
-            let led = found.groups.iter().map(|group| format!("{} {}", group.role, leads(group)));
+            let led = found.groups.iter().map(|group| format!("{} {}", group.role, leader_label(group)));
             let led = led.collect::<Vec<_>>().join(", ");
             let led = if led.is_empty() { "unknown".to_owned() } else { led };
             (cluster::summary(&found.nodes), format!("leaders: {led}"))
@@ -113,7 +114,7 @@ pub(crate) fn verdict(sample: &Sample) -> (String, String) {
     }
 }
 
-fn leads(group: &Group) -> &str {
+fn leader_label(group: &Group) -> &str {
     match led(group) {
         Ok(leader) => &leader.node,
         Err(_) if group.elsewhere => "in Redis",
@@ -121,21 +122,21 @@ fn leads(group: &Group) -> &str {
     }
 }
 
-/// The output of `top --once`: everything, or one view.
+/// Builds the output of `top --once`, with all views or only the given one.
 pub(crate) fn once(sample: &Sample, only: Option<Tab>) -> View {
     let up = nodes(sample).iter().filter(|one| one.answer.is_ok()).count();
-    let at = sample.at(Tab::Cluster).map(human::millis);
+    let at = sample.fetched_at(Tab::Cluster).map(human::millis);
     let document = json!({
         "at_ms": at,
         "nodes": nodes(sample).len(),
         "nodes_up": up,
         "leaders": leaders(sample),
-        "cluster": part(sample.cluster.as_ref(), nodes_document),
-        "locks": part(sample.locks.as_ref(), locks_document),
-        "queues": part(sample.queues.as_ref(), queues_document),
-        "cache": part(sample.caches.as_ref(), caches_document),
+        "cluster": section_json(sample.cluster.as_ref(), nodes_document),
+        "locks": section_json(sample.locks.as_ref(), locks_document),
+        "queues": section_json(sample.queues.as_ref(), queues_document),
+        "cache": section_json(sample.caches.as_ref(), caches_document),
     });
-    let (nodes_up, leaders) = verdict(sample);
+    let (nodes_up, leaders) = cluster_summary(sample);
     let view = View::document("Top", document)
         .note(nodes_up)
         .note(leaders)
@@ -170,8 +171,8 @@ fn leaders(sample: &Sample) -> Value {
     groups.map(leader).collect()
 }
 
-/// A part of the document: `null` when nobody looked; what could not be seen says why.
-fn part<T>(fetched: Option<&Fetched<T>>, document: fn(&T) -> Document) -> Value {
+/// Returns the JSON for one view: `null` if it was not fetched, or the error if fetching failed.
+fn section_json<T>(fetched: Option<&Fetched<T>>, document: fn(&T) -> Document) -> Value {
     match fetched.map(|fetched| &fetched.found) {
         None => Value::Null,
         Some(Ok(found)) => joined(document(found).fields, json!({"error": null})),
@@ -179,8 +180,8 @@ fn part<T>(fetched: Option<&Fetched<T>>, document: fn(&T) -> Document) -> Value 
     }
 }
 
-/// A list with more fields in each item.
-fn with(mut list: Document, more: impl Iterator<Item = Value>) -> Document {
+/// Merges the fields of each value in `more` into the corresponding item of `list`.
+fn with_extra_fields(mut list: Document, more: impl Iterator<Item = Value>) -> Document {
     let items = list.fields.get_mut("items").and_then(Value::as_array_mut);
     for (item, more) in items.into_iter().flatten().zip(more) {
         *item = joined(item.take(), more);
@@ -188,7 +189,7 @@ fn with(mut list: Document, more: impl Iterator<Item = Value>) -> Document {
     list
 }
 
-fn nodes_shown(found: &Cluster, columns: &'static str) -> ViewContent {
+fn nodes_content(found: &Cluster, columns: &'static str) -> ViewContent {
     let document = nodes_document(found);
     let leads = |one: &Value| match one.get("leads").and_then(Value::as_bool) {
         Some(true) => Cell::State("yes".to_owned(), Severity::Good),
@@ -220,17 +221,17 @@ fn nodes_document(found: &Cluster) -> Document {
             "connections": one.answer.as_ref().ok().map(|info| info.connections),
         })
     });
-    with(ClusterStatus::of(&found.nodes, &[]).document(), more)
+    with_extra_fields(ClusterStatus::of(&found.nodes, &[]).document(), more)
 }
 
-fn locks_shown(found: &Locks, columns: &'static str) -> ViewContent {
+fn locks_content(found: &Locks, columns: &'static str) -> ViewContent {
     let table = Table::of(locks_document(found).records(), columns)
         .fill("MODE", found.items.iter().map(lock::mode_cell))
         .fill("OWNER", found.items.iter().map(lock::owners_cell));
-    ViewContent { table, notes: more(found.more, "lock") }
+    ViewContent { table, notes: truncation_note(found.more, "lock") }
 }
 
-fn more(more: bool, noun: &str) -> Vec<String> {
+fn truncation_note(more: bool, noun: &str) -> Vec<String> {
     let note = format!("the list is truncated: `dsctl {noun} list` shows all");
     more.then_some(note).into_iter().collect()
 }
@@ -239,19 +240,19 @@ fn locks_document(found: &Locks) -> Document {
     lock::LockList::of(&found.items, found.more, &found.holders).document()
 }
 
-fn queues_shown(found: &Queues, columns: &'static str) -> ViewContent {
+fn queues_content(found: &Queues, columns: &'static str) -> ViewContent {
     let table = Table::of(queues_document(found).records(), columns)
         .fill("STATE", found.items.iter().map(|one| queues::state_cell(one.paused.as_deref())));
-    ViewContent { table, notes: more(found.more, "queue") }
+    ViewContent { table, notes: truncation_note(found.more, "queue") }
 }
 
 fn queues_document(found: &Queues) -> Document {
     let owner = |one: &Stats| json!({"owner": found.owners.get(&one.queue)});
     let list = queues::QueueList::of(&found.items, found.more, Some(&found.rates)).document();
-    with(list, found.items.iter().map(owner)).and(json!({"store": found.store}))
+    with_extra_fields(list, found.items.iter().map(owner)).and(json!({"store": found.store}))
 }
 
-fn caches_shown(found: &Caches, columns: &'static str) -> ViewContent {
+fn caches_content(found: &Caches, columns: &'static str) -> ViewContent {
     let lines = |one: &NodeReply<CacheStats>| {
         let states = one.answer.iter().flat_map(|stats| &stats.states);
         let lines = states.filter(|(_, lines)| *lines > 0);
@@ -276,7 +277,7 @@ fn caches_document(found: &Caches) -> Document {
             "epoch": view.map(|view| long(view.epoch)),
         })
     });
-    with(
+    with_extra_fields(
         caches::CacheStatsList::of(&found.nodes, Some(&found.rates))
             .with_usage(found.usage)
             .with_lookups(&found.lookups)

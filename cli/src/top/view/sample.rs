@@ -27,12 +27,12 @@ fn name(text: &str) -> Name {
     Name::parse("name", text).unwrap()
 }
 
-/// Data that was fetched at 19:16:44.
+/// Wraps a result with the fixed fetch time 19:16:44.
 pub(crate) fn fetched<T>(found: Result<T>) -> Fetched<T> {
     Fetched { at: Duration::from_secs(20_000 * 86_400 + 69_404), found }
 }
 
-/// A lock with one holder.
+/// Returns a lock with one holder.
 pub(crate) fn lock(text: &str) -> LockView {
     let holder = Holder {
         owner: name("ci@build7"),
@@ -53,7 +53,7 @@ pub(crate) fn lock(text: &str) -> LockView {
     }
 }
 
-/// A queue with jobs.
+/// Returns the statistics of a queue that has jobs.
 pub(crate) fn queue(text: &str) -> Stats {
     Stats {
         queue: name(text),
@@ -79,7 +79,7 @@ fn known(role: Role, number: u16) -> NodeRef {
     NodeRef { node: Some(format!("node-{role}-{number}")), role: Some(role), address }
 }
 
-/// The third node does not answer.
+/// Returns a reply with `answer`, or an error for node 3, which does not respond.
 fn reply<T>(role: Role, number: u16, answer: T) -> NodeReply<T> {
     let known = known(role, number);
     let hangs = || Fault::unavailable(format!("{}: no answer in 1 s", known.address));
@@ -153,7 +153,7 @@ fn caches() -> Caches {
     }
 }
 
-/// All of it.
+/// Returns sample data for all views.
 pub(crate) fn sample() -> Sample {
     let roles = [Role::Lock, Role::Queue, Role::Cache];
     let nodes = roles.into_iter().flat_map(|role| (1..=3).map(move |n| node(role, n))).collect();
@@ -179,7 +179,7 @@ pub(crate) fn sample() -> Sample {
     }
 }
 
-/// No node answers, and none has answered before.
+/// Returns sample data for a cluster in which no node has ever responded.
 pub(crate) fn nobody() -> Sample {
     let why = "no node answers\n127.0.0.1:8001: connection refused";
     let failed = || Failure::from(Fault::unavailable(why));

@@ -54,7 +54,8 @@ impl Relay {
         let pid = Pid::from_raw(forked?).ok_or(io::ErrorKind::InvalidData)?;
         orphans::register_child(pid);
         let relay = Self(Some(pid));
-        // Both processes do this, so that neither continues before it is done.
+        // Both the parent and the relay set the process group, so that neither continues before it
+        // is set.
         setpgid(Some(pid), Some(command))?;
         // A process that has already been stopped for the terminal must try again.
         kill_process_group(command, Signal::CONT).unwrap_or_default();
