@@ -22,16 +22,16 @@ use tokio::time::Instant;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// Bytes of one command.
+/// Size of one command, in bytes.
 const SIZE: usize = 128;
 
-/// How long each has its turn.
+/// How long each writer runs before the other one takes its turn.
 const SLICE: Duration = Duration::from_millis(100);
 
-/// What the plain loop writes for one command: about what the log does.
+/// Bytes that the plain loop writes per command, which is about what the Raft log writes.
 const RECORD: usize = SIZE + 24;
 
-/// A count and the time it took.
+/// The number of commands written, and the time spent writing them.
 #[derive(Default)]
 struct Tally {
     count: u32,
@@ -44,7 +44,7 @@ impl Tally {
     }
 }
 
-/// The plain loop: batches of records, each batch written and synced, over a file of zeros.
+/// The baseline, which writes and syncs batches of records in a zero-filled file.
 struct Plain {
     file: File,
     bytes: Vec<u8>,
@@ -84,7 +84,7 @@ impl Plain {
     }
 }
 
-/// The log: appends of one command each, so many of them unanswered at any time.
+/// The Raft log under test. It keeps `outstanding` appends of one command each in flight.
 struct Log {
     store: LogStore,
     outstanding: usize,
@@ -110,7 +110,7 @@ impl Log {
                 waiting.push_back(receiver);
                 self.index += 1;
             }
-            // One answer, and those that came with it.
+            // Wait for the oldest append, then count the others that have completed too.
             if let Some(receiver) = waiting.pop_front() {
                 receiver.await??;
                 self.tally.count += 1;
@@ -137,7 +137,8 @@ impl Log {
     }
 }
 
-/// Both in turn, in short slices, so that a disk whose pace changes treats them alike.
+/// Runs both writers alternately in short slices, so that changes in disk speed affect them
+/// equally.
 async fn compare(folder: &Path, batch: usize, slices: u32) -> Result<(), Failure> {
     let path = folder.join("plain");
     let log = folder.join("log");

@@ -1,4 +1,4 @@
-//! The calls that exist only on Linux, and what takes their place on macOS.
+//! Wraps the system calls that exist only on Linux, with substitutes for macOS.
 
 pub(crate) use self::current::{
     OPEN_FILES_MAX, drop_from_page_cache, lower_thread_priority, own_executable, physical_memory,
@@ -72,7 +72,8 @@ mod current {
 
     pub(crate) const fn drop_from_page_cache(_file: &File) {}
 
-    /// Keep-alives and the timeouts of requests still detect a dead server.
+    /// Returns the settings unchanged, because macOS has no TCP user timeout. Keep-alives and
+    /// request timeouts still detect a dead server.
     pub(crate) const fn with_user_timeout(
         settings: TcpSettings,
         _timeout: Duration,

@@ -27,8 +27,8 @@ fn span_for_task() -> Span {
     if THREAD_SPAN.with_borrow(|entered| *entered == span.id()) { Span::none() } else { span }
 }
 
-/// Starts a task in the current span. Boxed, so that what tokio needs for a task is compiled once for each type of
-/// result, and not for each task.
+/// Spawns a task in the current span. The future is boxed, so that tokio's task code is compiled
+/// once per result type instead of once per task.
 pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     tokio::spawn(task.boxed().instrument(span_for_task()))
 }
@@ -42,8 +42,10 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(move || span.in_scope(work)).await.ok()
 }
 
-/// `join_all` for one future per node: whenever one is woken, all are polled. That of `futures`
-/// does the same up to thirty, but adds a scheduler for more, which is compiled again for each use.
+/// Like `join_all`, for a few futures, such as one per node. Whenever one is woken, all are polled.
+///
+/// The `futures` crate does the same for up to thirty, but adds a scheduler for more, which is
+/// compiled again for each use.
 pub(crate) fn join_few<F: Future>(futures: impl IntoIterator<Item = F>) -> JoinFew<F> {
     let mut all = Vec::new();
     for future in futures {
@@ -52,7 +54,7 @@ pub(crate) fn join_few<F: Future>(futures: impl IntoIterator<Item = F>) -> JoinF
     JoinFew(all)
 }
 
-/// The outputs of several futures, in their order.
+/// A future that returns the outputs of several futures, in their original order.
 pub(crate) struct JoinFew<F: Future>(Vec<Pin<Box<MaybeDone<F>>>>);
 
 impl<F: Future> Future for JoinFew<F> {
@@ -85,7 +87,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn futures_run_side_by_side_and_their_outputs_keep_their_order() {
+    async fn join_few_runs_futures_concurrently_and_keeps_their_order() {
         let begun = Instant::now();
         let after = async |seconds| {
             sleep(Duration::from_secs(seconds)).await;

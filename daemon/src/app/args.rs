@@ -1,4 +1,4 @@
-//! The command line.
+//! Defines and parses the command line of `dsd`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -172,7 +172,7 @@ impl Args {
 }
 
 impl NodeArgs {
-    /// The flags that set configuration keys.
+    /// Returns the flags that set configuration keys.
     pub fn flags(&self) -> Vec<Flag> {
         flags([
             ("--node-type", Key::NodeType, &self.node_type),
@@ -183,7 +183,7 @@ impl NodeArgs {
 }
 
 impl HealthcheckArgs {
-    /// The flags that set configuration keys.
+    /// Returns the flags that set configuration keys.
     pub fn flags(&self) -> Vec<Flag> {
         flags([
             ("--node-type", Key::NodeType, &self.node_type),

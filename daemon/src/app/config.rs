@@ -1,4 +1,4 @@
-//! Reads flags, environment variables and `.env` files; nothing else does.
+//! Reads flags, environment variables and `.env` files. No other module reads them.
 //!
 //! `dsync_core::config` evaluates them.
 
@@ -33,7 +33,7 @@ pub struct Loaded {
 
 /// File with the generated name of a node with `NODE_ID=auto`.
 const NAME_FILE: &str = "node_id";
-/// Maximum size of that file.
+/// Maximum size of the file with the generated node name, in bytes.
 const NAME_FILE_MAX: usize = 256;
 
 /// Checks the format of the secrets, which the core does not know.
@@ -57,9 +57,9 @@ fn check_secrets(resolved: &Resolved) -> Result<(), Refused> {
 /// keeps the id `auto`.
 ///
 /// # Errors
-/// All problems.
+/// Returns all problems found in the configuration.
 pub fn check(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loaded, Refused> {
-    let mut inputs = gather(files, flags);
+    let mut inputs = gather_inputs(files, flags);
     let is_installed = |file: &&mut EnvFile| {
         std::path::absolute(&file.name).is_ok_and(|path| path.starts_with(installed::FOLDER))
     };
@@ -83,12 +83,12 @@ pub fn check(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loaded, Ref
     check_inputs(inputs)
 }
 
-/// The same if only the address of the node is needed: `NODE_TYPE` may be missing.
+/// Like [`check`], for callers that need only the node's address. `NODE_TYPE` may be missing.
 ///
 /// # Errors
-/// All other problems.
+/// Returns all other problems found in the configuration.
 pub fn check_address(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loaded, Refused> {
-    let mut inputs = gather(files, flags);
+    let mut inputs = gather_inputs(files, flags);
     // The rules for queue nodes are the least strict, and access control does not matter here.
     let default = [(Key::NodeType, Role::Queue.as_str()), (Key::DsyncInsecure, "true")];
     let line = |(key, value): (Key, &str)| EnvLine {
@@ -107,44 +107,44 @@ pub(super) fn check_inputs(inputs: Inputs) -> Result<Loaded, Refused> {
     check_secrets(&resolved)?;
     stored_name::restore_name_and_data_dir(&mut resolved);
     if resolved.needs_name()
-        && let Some(name) = kept_name(&resolved.config.data_dir)?
+        && let Some(name) = read_stored_name(&resolved.config.data_dir)?
     {
-        take_name(&mut resolved, &name)?;
+        apply_name(&mut resolved, &name)?;
     }
-    Ok(loaded(resolved))
+    Ok(finish_loading(resolved))
 }
 
 /// Reads the configuration of a node that will be started. If `NODE_ID=auto`, generates its name
 /// and stores it in the data directory.
 ///
 /// # Errors
-/// All problems.
+/// Returns all problems found in the configuration.
 pub fn load(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Result<Loaded, Refused> {
-    let mut resolved = config::resolve(gather(files, flags))?;
+    let mut resolved = config::resolve(gather_inputs(files, flags))?;
     check_secrets(&resolved)?;
     stored_name::restore_name_and_data_dir(&mut resolved);
     stored_name::record_default_data_dir(&resolved);
-    anchor_data_dir(&mut resolved);
+    make_data_dir_absolute(&mut resolved);
     stored_name::check_no_data_in_previous_dir(&resolved)?;
     if resolved.needs_name() {
         let dir = &resolved.config.data_dir;
-        if kept_name(dir)?.is_none() {
-            keep_name(dir, &resolved.new_name(rand::random()))?;
+        if read_stored_name(dir)?.is_none() {
+            store_name(dir, &resolved.new_name(rand::random()))?;
         }
-        let name = kept_name(dir)?.unwrap_or_default();
-        take_name(&mut resolved, &name)?;
+        let name = read_stored_name(dir)?.unwrap_or_default();
+        apply_name(&mut resolved, &name)?;
     }
-    Ok(loaded(resolved))
+    Ok(finish_loading(resolved))
 }
 
-/// What is valid of a configuration that was refused.
+/// Returns the valid settings of a configuration that was refused as a whole.
 pub fn salvage(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> NodeConfig {
-    config::salvage(&gather(files, flags))
+    config::salvage(&gather_inputs(files, flags))
 }
 
-/// Makes DATA_DIR absolute. A relative one names other data in another working directory, which nobody
-/// who reads of it in the log or at the doctor can know.
-fn anchor_data_dir(resolved: &mut Resolved) {
+/// Makes DATA_DIR absolute. A relative path depends on the working directory, which readers of the
+/// log or of the doctor's report do not know.
+fn make_data_dir_absolute(resolved: &mut Resolved) {
     let Ok(path) = std::path::absolute(&resolved.config.data_dir) else { return };
     let Some(path) = path.to_str() else { return };
     path.clone_into(&mut resolved.config.data_dir);
@@ -153,12 +153,12 @@ fn anchor_data_dir(resolved: &mut Resolved) {
     }
 }
 
-fn loaded(resolved: Resolved) -> Loaded {
+fn finish_loading(resolved: Resolved) -> Loaded {
     let modes = [Key::ClusterSecretFile, Key::TokensFile].map(|key| mode_of_file(&resolved, key));
     let mut warnings = resolved.warnings.clone();
     for (key, file) in config::secret_files(&resolved.settings) {
         if security::file_mode(file).is_some_and(config::is_exposed) {
-            let why = format!("all users of this machine can read {file}: {}", to_owner(file));
+            let why = format!("all users of this machine can read {file}: {}", restrict_to_owner_command(file));
             warnings.push(Warning::new(key, why));
         }
     }
@@ -194,15 +194,15 @@ fn loaded(resolved: Resolved) -> Loaded {
     Loaded { config: resolved.config, settings, warnings }
 }
 
-/// A command that restricts a file to this user, who must still be able to read it.
-fn to_owner(file: &str) -> String {
+/// Returns a shell command that makes `file` readable only by the current user.
+fn restrict_to_owner_command(file: &str) -> String {
     let me = rustix::process::geteuid().as_raw();
     let owner = std::fs::metadata(file).map_or(me, |data| data.uid());
     let chown = if owner == me { String::new() } else { format!("chown {me} {file} && ") };
     format!("{chown}chmod 600 {file}")
 }
 
-/// The mode of a file with secrets or tokens, for the doctor.
+/// Returns the mode of a secret or token file as a setting, so that the doctor can check it.
 fn mode_of_file(resolved: &Resolved, key: Key) -> Option<Setting> {
     let key = key.name();
     let file = resolved.settings.iter().find(|setting| setting.key == key)?;
@@ -217,7 +217,7 @@ pub(super) fn log_level() -> Option<String> {
     std::env::var(Key::LogLevel.name()).ok().filter(|level| !level.trim().is_empty())
 }
 
-fn gather(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Inputs {
+fn gather_inputs(files: &[impl AsRef<Path>], flags: Vec<Flag>) -> Inputs {
     let mut inputs = Inputs { flags, host_name: host_name(), ..Inputs::default() };
     for key in Key::ALL {
         let name = key.name();
@@ -254,15 +254,15 @@ const SECRET_FILE_MAX: usize = 4_096;
 
 fn read_secret(path: &Path) -> Result<String, String> {
     let bytes = read_bytes(path, SECRET_FILE_MAX)
-        .map_err(|error| format!("cannot be read: {}", cause(path, &error)))?;
+        .map_err(|error| format!("cannot be read: {}", describe_read_error(path, &error)))?;
     if bytes.len() > SECRET_FILE_MAX {
         return Err(format!("has more than {SECRET_FILE_MAX} bytes"));
     }
     text::decode(&bytes)
 }
 
-/// Why a file cannot be read: with its owner, if access is denied.
-fn cause(path: &Path, error: &io::Error) -> String {
+/// Describes why a file cannot be read. If access is denied, the text names the file's owner.
+fn describe_read_error(path: &Path, error: &io::Error) -> String {
     if error.kind() != io::ErrorKind::PermissionDenied {
         return error.to_string();
     }
@@ -287,7 +287,7 @@ fn read_file(path: &Path) -> Result<(EnvFile, Vec<Problem>), Problem> {
     let name = path.display().to_string();
     match read_bytes(path, dotenv::FILE_MAX) {
         Ok(bytes) => Ok(parse_file(&name, &bytes)),
-        Err(error) => Err(dotenv::unreadable(&name, cause(path, &error))),
+        Err(error) => Err(dotenv::unreadable(&name, describe_read_error(path, &error))),
     }
 }
 
@@ -306,18 +306,18 @@ fn read_bytes(path: &Path, most: usize) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn kept_name(dir: &str) -> Result<Option<String>, Refused> {
+fn read_stored_name(dir: &str) -> Result<Option<String>, Refused> {
     let path = Path::new(dir).join(NAME_FILE);
     match read_bytes(&path, NAME_FILE_MAX) {
         Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).trim().to_owned())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(refused(&path, &format!("cannot be read: {error}"))),
+        Err(error) => Err(name_file_error(&path, &format!("cannot be read: {error}"))),
     }
 }
 
 /// Stores the name atomically and durably: a node must never come back under another name. If two
 /// processes do this at the same time, one of them wins, and both use its name.
-fn keep_name(dir: &str, name: &str) -> Result<(), Refused> {
+fn store_name(dir: &str, name: &str) -> Result<(), Refused> {
     let dir = Path::new(dir);
     let path = dir.join(NAME_FILE);
     let temporary = dir.join(format!("{NAME_FILE}.{name}"));
@@ -343,15 +343,15 @@ fn keep_name(dir: &str, name: &str) -> Result<(), Refused> {
             Ok(()) => File::open(dir)?.sync_all(),
         }
     };
-    write().map_err(|error| refused(&path, &format!("cannot be written: {error}")))
+    write().map_err(|error| name_file_error(&path, &format!("cannot be written: {error}")))
 }
 
-fn take_name(resolved: &mut Resolved, name: &str) -> Result<(), Refused> {
+fn apply_name(resolved: &mut Resolved, name: &str) -> Result<(), Refused> {
     let path = Path::new(&resolved.config.data_dir).join(NAME_FILE);
-    resolved.name_node(name).map_err(|why| refused(&path, &why))
+    resolved.name_node(name).map_err(|why| name_file_error(&path, &why))
 }
 
-fn refused(path: &Path, message: &str) -> Refused {
+fn name_file_error(path: &Path, message: &str) -> Refused {
     let fix = "set DATA_DIR to a directory that this user can write, or NODE_ID to a name";
     let place = path.display().to_string();
     Refused { problems: vec![Problem::new(place, message, fix)], warnings: Vec::new() }

@@ -1,4 +1,4 @@
-//! Mistakes with DATA_DIR that only the machine of a node can show.
+//! Detects mistakes with DATA_DIR that are visible only on the node's own machine.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -14,28 +14,30 @@ use crate::app::exit_reason;
 use crate::raft::storage::fs::RealFs;
 use crate::raft::storage::identity::Owner;
 
-/// The note with the DATA_DIR that this node had at its last start.
-fn note(config: &NodeConfig) -> Option<PathBuf> {
+/// Returns the path of the file that records the node's DATA_DIR at its last start.
+fn note_path(config: &NodeConfig) -> Option<PathBuf> {
     let NodeConfig { node_id, port, store, .. } = config;
     notes::path(&format!("data-{node_id}-{port}"))
         .filter(|_| *store == Store::Raft || config.has_all_roles)
 }
 
-/// Notes the DATA_DIR of a node that has started.
-pub(super) fn remember(config: &NodeConfig) {
+/// Records the DATA_DIR of a node that has started.
+pub(super) fn record(config: &NodeConfig) {
     exit_reason::make_folder();
-    if let Some(note) = note(config) {
+    if let Some(note) = note_path(config) {
         drop(fs::write(note, &config.data_dir));
     }
 }
 
 /// Returns the DATA_DIR that this node had at its last start.
 pub(super) fn previous_data_dir(config: &NodeConfig) -> Option<String> {
-    fs::read_to_string(note(config)?).ok()
+    fs::read_to_string(note_path(config)?).ok()
 }
 
-/// A warning if the node begins without data, although what it had at its last start is still there. A whole cluster
-/// that is started in another working directory is healthy, and empty.
+/// Returns a warning if the node starts empty although the data of its last start still exists.
+///
+/// Otherwise a whole cluster that is started in another working directory would look healthy, but
+/// be empty.
 pub(super) fn left_behind(config: &NodeConfig) -> Option<Explanation> {
     let before = previous_data_dir(config)?;
     let now = &config.data_dir;
@@ -76,7 +78,8 @@ pub(super) fn node_type_mismatch(config: &NodeConfig) -> Option<Explanation> {
     ))))
 }
 
-/// Adds the key and the owner of the folder to an error of the system, which has neither.
+/// Adds advice to a file system error, which names neither the DATA_DIR setting nor the owner of
+/// the directory.
 pub(super) fn with_advice(config: &NodeConfig, why: Explanation) -> Explanation {
     let Condition::FileError { is_denied } = why.condition else { return why };
     let dir = Path::new(&config.data_dir);

@@ -25,7 +25,7 @@ const QUEUE_PORTS: [u16; 3] = [9001, 9002, 9003];
 const CACHE_PORTS: [u16; 3] = [7001, 7002, 7003];
 
 /// Time for the nodes to form their clusters before the start message is printed anyway.
-const SETTLING: Duration = Duration::from_secs(10);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Ports of all nodes in one process, by role.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -84,7 +84,7 @@ pub fn node(role: Role, number: usize, ports: &Ports, data_dir: &Path) -> NodeCo
     NodeConfig { data_dir: data_dir.join(&config.node_id).display().to_string(), ..config }
 }
 
-/// Configuration of the `number`-th lock node with these ports on this host, without other roles.
+/// Returns the configuration of the `number`-th node in a local cluster that has only lock nodes.
 pub fn lock_node(number: usize, ports: &[u16], data_dir: &Path) -> NodeConfig {
     let ports = Ports { lock: ports.to_vec(), ..Ports::default() };
     node(Role::Lock, number, &ports, data_dir)
@@ -123,7 +123,7 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// The folder of the user, or a temporary one.
+    /// Uses the `named` directory, or chooses a temporary one.
     pub fn new(named: Option<&Path>) -> Self {
         let process = format!("dsd-{}-{:08x}", std::process::id(), rand::random::<u32>());
         match named {
@@ -132,7 +132,7 @@ impl DataDir {
         }
     }
 
-    /// Its path.
+    /// Returns the path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -154,7 +154,7 @@ pub async fn run(args: &DevArgs, recent: Recent) -> ExitCode {
         queue: args.queue_ports.clone(),
         cache: args.cache_ports.clone(),
     };
-    if let Some(port) = named_twice(&ports) {
+    if let Some(port) = find_duplicate_port(&ports) {
         report::failure(format_args!("port {port} is given twice: each node needs its own"));
         return exit::USAGE.into();
     }
@@ -169,7 +169,7 @@ pub async fn run(args: &DevArgs, recent: Recent) -> ExitCode {
         Ok(started) => started,
         Err(exit) => return exit,
     };
-    let settling = settled(&nodes);
+    let settling = wait_until_serving(&nodes);
     let greeting = async {
         settling.await;
         let text = if args.json { addresses_as_json(&ports) } else { start_message(&ports, &data) };
@@ -191,7 +191,7 @@ pub async fn run(args: &DevArgs, recent: Recent) -> ExitCode {
             return exit::INTERNAL.into();
         }
         () = greeting => {}
-        () = end_of_input(), if args.until_eof => {}
+        () = wait_for_stdin_eof(), if args.until_eof => {}
     }
     let stopping = join_few(nodes.into_iter().map(RunningNode::stop));
     tokio::select! {
@@ -226,7 +226,7 @@ async fn wait_for_failure(nodes: &mut Vec<RunningNode>) -> String {
     "all nodes were removed".to_owned()
 }
 
-/// Starts the nodes on these ports, or on free ones.
+/// Starts the nodes on `ports`, or on free ports with `--free-ports`.
 async fn start(
     args: &DevArgs,
     mut ports: Ports,
@@ -244,7 +244,7 @@ async fn start(
         match start_all(&ports, &data, recent).await {
             Ok(nodes) => return Ok((ports, data, nodes)),
             Err(error) if error.exit == exit::UNAVAILABLE && tries > 1 => tries -= 1,
-            Err(error) => return Err(cannot_start(&error)),
+            Err(error) => return Err(report_start_failure(&error)),
         }
     }
 }
@@ -270,9 +270,10 @@ async fn start_all(
     Ok(nodes)
 }
 
-async fn end_of_input() {
+async fn wait_for_stdin_eof() {
     let (ended, end) = tokio::sync::oneshot::channel::<()>();
-    // Not in the runtime's pool, which would wait for this read when the process ends.
+    // Use a plain thread, because the runtime would wait for this read at shutdown if it ran in the
+    // blocking pool.
     std::thread::spawn(move || {
         drop(std::io::copy(&mut std::io::stdin(), &mut std::io::sink()));
         drop(ended);
@@ -280,23 +281,23 @@ async fn end_of_input() {
     end.await.unwrap_or_default();
 }
 
-/// Waits until all nodes serve: what they log until then would bury the start message.
-fn settled(nodes: &[RunningNode]) -> impl Future<Output = ()> + use<> {
+/// Waits until all nodes serve requests, so that their startup logs do not bury the start message.
+fn wait_until_serving(nodes: &[RunningNode]) -> impl Future<Output = ()> + use<> {
     let serves = |node: &RunningNode| {
         let mut reason = node.service().parts().telemetry.readiness.subscribe();
         async move { drop(reason.wait_for(Option::is_none).await) }
     };
     let all: Vec<_> = nodes.iter().map(serves).collect();
-    async { drop(tokio::time::timeout(SETTLING, join_few(all)).await) }
+    async { drop(tokio::time::timeout(SETTLE_TIMEOUT, join_few(all)).await) }
 }
 
-/// The first duplicate port.
-fn named_twice(ports: &Ports) -> Option<u16> {
+/// Returns the first port that is listed twice.
+fn find_duplicate_port(ports: &Ports) -> Option<u16> {
     let mut seen = std::collections::BTreeSet::new();
     ports.all().find(|port| !seen.insert(*port))
 }
 
-fn cannot_start(error: &CannotStart) -> ExitCode {
+fn report_start_failure(error: &CannotStart) -> ExitCode {
     if error.exit == exit::UNAVAILABLE {
         // The fix is different here than for a single configured node.
         let what = &error.what.summary;
@@ -353,13 +354,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_that_is_named_twice_is_found() {
+    fn duplicate_port_is_detected() {
         let ports = |lock: &[u16], queue: &[u16]| Ports {
             lock: lock.into(),
             queue: queue.into(),
             cache: vec![8],
         };
-        assert_eq!(named_twice(&ports(&[1, 2, 3], &[4, 2])), Some(2));
-        assert_eq!(named_twice(&ports(&[1, 2, 3], &[4])), None);
+        assert_eq!(find_duplicate_port(&ports(&[1, 2, 3], &[4, 2])), Some(2));
+        assert_eq!(find_duplicate_port(&ports(&[1, 2, 3], &[4])), None);
     }
 }

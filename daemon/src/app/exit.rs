@@ -1,4 +1,4 @@
-//! Exit codes of the daemon, after sysexits.h.
+//! Exit codes of the daemon, following sysexits.h.
 
 use std::io::ErrorKind;
 use std::process::ExitCode;
@@ -20,12 +20,12 @@ pub const REMOVED: Exit = Exit(77);
 /// The configuration is not valid, or needs a feature that this build lacks.
 pub const CONFIG: Exit = Exit(78);
 
-/// The exit code for a data directory that cannot be used.
+/// Returns the exit code for a data directory that cannot be used.
 ///
 /// If it belongs to another node or is not writable, this is a configuration error, which an
 /// operator must fix. A full or failing disk, damaged files, and a process that is still running
 /// are not configuration errors.
-pub const fn of_data(kind: ErrorKind) -> Exit {
+pub const fn for_data_dir_error(kind: ErrorKind) -> Exit {
     use ErrorKind::{AlreadyExists, InvalidInput, NotADirectory, NotFound, PermissionDenied};
     if matches!(kind, InvalidInput | PermissionDenied | NotADirectory | NotFound | AlreadyExists) {
         CONFIG
@@ -47,12 +47,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_is_no_matter_of_configuration() {
-        assert_eq!(of_data(ErrorKind::StorageFull), INTERNAL);
-        assert_eq!(of_data(ErrorKind::Other), INTERNAL, "EIO has no kind of its own");
-        assert_eq!(of_data(ErrorKind::InvalidData), INTERNAL);
-        assert_eq!(of_data(ErrorKind::WouldBlock), UNAVAILABLE);
-        assert_eq!(of_data(ErrorKind::InvalidInput), CONFIG);
-        assert_eq!(of_data(ErrorKind::PermissionDenied), CONFIG);
+    fn a_full_disk_is_not_a_configuration_error() {
+        assert_eq!(for_data_dir_error(ErrorKind::StorageFull), INTERNAL);
+        assert_eq!(for_data_dir_error(ErrorKind::Other), INTERNAL, "EIO has no kind of its own");
+        assert_eq!(for_data_dir_error(ErrorKind::InvalidData), INTERNAL);
+        assert_eq!(for_data_dir_error(ErrorKind::WouldBlock), UNAVAILABLE);
+        assert_eq!(for_data_dir_error(ErrorKind::InvalidInput), CONFIG);
+        assert_eq!(for_data_dir_error(ErrorKind::PermissionDenied), CONFIG);
     }
 }

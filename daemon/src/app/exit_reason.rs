@@ -1,5 +1,7 @@
-//! Leaves the reason why a node ends where the doctor finds it: at the other nodes, and on this machine, for
-//! when no other node runs or would believe it.
+//! Records why a node exits, so that the doctor can report it.
+//!
+//! The reason is sent to the other nodes. It is also written to a file on this machine, in case no
+//! other node is running or trusts this one.
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -21,50 +23,53 @@ use crate::cluster::directory::OwnHello;
 use crate::security::Security;
 use crate::task::join_few;
 
-/// Timeout of the check whether another process has the port.
-const LOOK: Duration = Duration::from_millis(200);
+/// Timeout for checking whether another process is using the node's port.
+const PORT_CHECK_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Leaves the reason. Whatever fails here is ignored: the reason is in the log already.
-pub(super) fn leave(mut config: NodeConfig, why: Explanation) {
-    let why = why.map_texts(|text| without_missing_files(&config, text));
+/// Records the exit reason locally and at the other nodes. Errors are ignored, because the reason
+/// is already in the log.
+pub(super) fn record(mut config: NodeConfig, why: Explanation) {
+    let why = why.map_texts(|text| mask_missing_files(&config, text));
     if config.node_id.is_empty() {
         UNNAMED.clone_into(&mut config.node_id);
     }
-    // The list of tokens may be what is wrong, and a connection to a node does not need it.
+    // The token file may be the cause of the exit, and connecting to other nodes does not need it.
     config.security.tokens_file = None;
-    // The node whose port it has taken is no peer any more, because the address seemed to be its own.
+    // Another node may hold our port. Its address was dropped from the peers as our own, so add it
+    // back.
     if why.condition == (Condition::CannotListen { is_in_use: true }) {
         config.peers.push(config.dial_self());
     }
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
         return;
     };
-    runtime.block_on(async { tokio::join!(note(&config, &why), tell(&config, &why)) });
-    // Does not wait for a name lookup that still runs.
+    runtime.block_on(async { tokio::join!(write_note(&config, &why), notify_peers(&config, &why)) });
+    // Do not wait for a DNS lookup that is still running.
     runtime.shutdown_background();
 }
 
-/// Removes the reason of an earlier process with that port.
+/// Removes the exit reason that an earlier process on `port` has recorded.
 pub(super) fn forget(port: u16) {
     if let Some(file) = notes::file(port) {
         drop(fs::remove_file(file));
     }
 }
 
-/// Makes the folder for notes, unless it is there.
+/// Creates the directory for the doctor's notes if it does not exist.
 pub(super) fn make_folder() {
     drop(notes::folder().map(|folder| DirBuilder::new().mode(0o700).create(folder)));
 }
 
-/// The name of a file that does not exist may be a secret that was meant to be in it.
-fn without_missing_files(config: &NodeConfig, why: &str) -> String {
+/// Masks the names of configured files that do not exist, because the operator may have entered a
+/// secret instead of a path.
+fn mask_missing_files(config: &NodeConfig, why: &str) -> String {
     let tls = config.security.tls.iter().flat_map(|tls| [&tls.ca, &tls.cert, &tls.key]);
     let tls = tls.chain(config.redis.iter().flat_map(|redis| &redis.tls_ca));
     let missing = tls.chain(&config.security.tokens_file).filter(|file| !Path::new(file).exists());
     missing.fold(why.to_owned(), |why, file| why.replace(file, MASKED))
 }
 
-async fn tell(config: &NodeConfig, why: &Explanation) -> Option<()> {
+async fn notify_peers(config: &NodeConfig, why: &Explanation) -> Option<()> {
     let net: Net = Arc::new(TcpNetwork);
     let secured = Security::open(config).ok()?.map(|security| security.dialing(Arc::clone(&net)));
     let net = secured.unwrap_or(net);
@@ -76,11 +81,12 @@ async fn tell(config: &NodeConfig, why: &Explanation) -> Option<()> {
     Some(())
 }
 
-async fn note(config: &NodeConfig, why: &Explanation) -> Option<()> {
+async fn write_note(config: &NodeConfig, why: &Explanation) -> Option<()> {
     let NodeConfig { node_id, role, advertise, port, .. } = config;
     let (net, hail): (Net, _) = (Arc::new(TcpNetwork), OwnHello::new(node_id).hail(Plane::Client));
-    // If a process has the port, these words would be taken for its own when it ends.
-    let there = dsync::dial::check(&net, &format!("127.0.0.1:{port}"), &hail, LOOK).await;
+    // Write no note if another process has the port, because the note would be mistaken for the
+    // exit reason of that process.
+    let there = dsync::dial::check(&net, &format!("127.0.0.1:{port}"), &hail, PORT_CHECK_TIMEOUT).await;
     (there.class == DialClass::Refused.as_str()).then_some(())?;
     make_folder();
     let node = node_id.clone();

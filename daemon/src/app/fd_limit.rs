@@ -1,4 +1,4 @@
-//! The limit of open files and sockets.
+//! Raises the process's limit on open files and sockets.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -14,7 +14,7 @@ pub fn raise() -> usize {
     {
         tracing::warn!(%error, "cannot raise the limit of open files");
     }
-    // None: there is no limit.
+    // `None` means that there is no limit.
     let now = getrlimit(Resource::Nofile).current;
     now.and_then(|most| usize::try_from(most).ok()).unwrap_or(usize::MAX)
 }

@@ -1,4 +1,4 @@
-//! Ports for a cluster in this process.
+//! Finds free ports for a cluster that runs in this process.
 
 use dsync::net::{Network as _, TcpNetwork};
 use rand::RngExt as _;
@@ -10,7 +10,7 @@ pub(super) const TRIES: usize = 5;
 /// Ports below the range that the system uses for outgoing connections.
 const RANGE: std::ops::Range<u16> = 21_000..32_000;
 
-/// Ports that are free now, for so many nodes of each role.
+/// Finds currently free ports for `nodes` nodes of each role.
 pub(super) async fn free_ports(nodes: usize) -> Result<Ports, String> {
     let mut ports = Vec::new();
     // Keep all ports open until all are chosen, so that none is chosen twice.

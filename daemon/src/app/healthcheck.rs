@@ -16,8 +16,8 @@ use crate::app::{config, exit, report};
 use crate::node::CATCHING_UP;
 use crate::security::Security;
 
-/// Timeout of the connection with its greeting, and again of the request.
-const LIMIT: Duration = Duration::from_secs(2);
+/// Timeout for connecting, including the handshake. The request then has the same timeout.
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// The state in which a node serves requests.
 const SERVING: &str = "serving";
 
@@ -37,21 +37,21 @@ pub enum Unhealthy {
         /// The `NODE_ID` that answered.
         found: String,
     },
-    /// It accepts connections but does not answer the request.
+    /// The node accepts connections but does not answer the request.
     #[error("the node accepts connections but does not answer: {0}")]
     Silent(#[from] CallError),
-    /// It cannot report its state.
+    /// The node cannot report its state.
     #[error("the node cannot report its state: {0}")]
     Refuses(#[from] Fault),
-    /// It sent an unexpected answer.
+    /// The node sent an unexpected answer.
     #[error("the node sent an unexpected answer; does it run another version?")]
     Odd,
-    /// It is alive but does not serve requests.
+    /// The node is alive but does not serve requests.
     #[error("not ready: {state}{problems}")]
     NotReady {
-        /// Its state.
+        /// The state that the node reports.
         state: String,
-        /// Its problems, after a colon.
+        /// The node's problems, preceded by a colon, or an empty string.
         problems: String,
     },
 }
@@ -106,7 +106,7 @@ pub async fn ask(net: &Net, config: &NodeConfig, ready: bool) -> Result<(), Unhe
         version: env!("CARGO_PKG_VERSION").to_owned(),
         auth: None,
     };
-    let connection = NodeConnection::open(net, &address, &hello, LIMIT).await?;
+    let connection = NodeConnection::open(net, &address, &hello, TIMEOUT).await?;
     let found = connection.greeting().id.clone();
     if config.node_id != AUTO && found != config.node_id {
         return Err(Unhealthy::Other { address, expected: config.node_id.clone(), found });
@@ -115,9 +115,10 @@ pub async fn ask(net: &Net, config: &NodeConfig, ready: bool) -> Result<(), Unhe
         return Ok(());
     }
     let head = RequestHeader { target: Some(found), ..RequestHeader::default() };
-    let answer = connection.admin(head, AdminRequest::NodeInfo, LIMIT).await?;
+    let answer = connection.admin(head, AdminRequest::NodeInfo, TIMEOUT).await?;
     let AdminReply::Node(info) = answer.result? else { return Err(Unhealthy::Odd) };
-    // A node that receives its log needs time, and no restart.
+    // A node that is catching up counts as ready, because it needs time and a restart would not
+    // help.
     if [SERVING, CATCHING_UP].contains(&&*info.state) { Ok(()) } else { Err(not_ready(&info)) }
 }
 

@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 
 use dsync::api::Setting;
 
-/// Prints to stderr why the process ends.
+/// Prints the reason for a failure to stderr.
 pub fn failure(why: impl Display) {
     crate::telemetry::write_to_stderr(&format!("dsd: {why}"));
 }

@@ -29,22 +29,22 @@ const STOP_LIMIT: Duration = Duration::from_secs(10);
 /// Runs one node until it is asked to stop, and returns the exit code.
 ///
 /// # Errors
-/// Why it could not start, or cannot go on.
+/// Returns why the node could not start, or cannot continue.
 ///
 /// # Cancel safety
 /// Not cancel safe: run it to its end.
 pub async fn run(loaded: Loaded, recent: &Recent) -> Result<ExitCode, CannotStart> {
-    let mut signals = outlive_hangups()
+    let mut signals = ignore_sighup()
         .and_then(|()| Signals::new())
         .map_err(|error| CannotStart::internal(format!("cannot listen for signals: {error}")))?;
     let config = loaded.config.clone();
     let (node, http) = start(loaded, recent, 1).await?;
     // These writes do not yield, so that a node that is killed right away has recorded its start.
     exit_reason::forget(config.port);
-    data_dir::remember(&config);
+    data_dir::record(&config);
     super::stored_name::record_address(&config);
     recent.starts.get_or_init(|| super::start_history::record(&config));
-    let code = until_stopped(node, &mut signals).await?;
+    let code = run_until_stopped(node, &mut signals).await?;
     if let Some(http) = http {
         http.stop().await;
     }
@@ -89,11 +89,12 @@ pub(super) async fn start(
     Ok((RunningNode::start(config, settings, telemetry, host).await?, http))
 }
 
-/// The environment of a node on this machine, for this many nodes in the process; lowers the
-/// requested limits if the system allows fewer files.
+/// Returns the real network, disk and limits for one of `nodes` nodes in this process. Lowers the
+/// requested limits if the system allows too few open files.
 pub fn real_host(nodes: usize, asked: &LimitsConfig) -> Host {
     const FEW_CLIENTS: usize = 256;
-    // With fewer, a node would refuse the others. Nodes that share a process rarely use their slots for nodes.
+    // With fewer descriptors, a node would refuse connections from its peers. Nodes that share a
+    // process rarely use their slots for peers, so these can be overcommitted.
     const SHARE_MIN: usize = 256;
     static WARNED: Once = Once::new();
     let all = fd_limit::raise();
@@ -102,11 +103,12 @@ pub fn real_host(nodes: usize, asked: &LimitsConfig) -> Host {
     let full = Limits::configured(asked);
     let mut limits = full.within(descriptors);
     if share < descriptors {
-        // Clients can use all of theirs, and would leave no file for the log.
+        // Clients can use all of their slots, which would leave no descriptor for the Raft log.
         limits.clients = (limits.clients * share / descriptors).max(1);
         limits.ungreeted_borrowed = limits.ungreeted_borrowed.min(limits.clients);
     }
-    // A cluster in one process is for a few clients, and says this once.
+    // A cluster in one process is meant for a few clients, so it warns only below that number, and
+    // only once.
     let (clients, peers) = if nodes > 1 { (FEW_CLIENTS, 0) } else { (full.clients, full.nodes) };
     if limits.clients < clients || limits.nodes < peers {
         WARNED.call_once(|| {
@@ -133,22 +135,22 @@ pub fn real_host(nodes: usize, asked: &LimitsConfig) -> Host {
 
 /// Why a node stops.
 enum StopReason {
-    /// By this signal.
+    /// The process received this signal.
     Asked(&'static str),
     /// The node has failed.
     Failed(Explanation),
-    /// It is no longer a member of its Raft group.
+    /// The node is no longer a member of its Raft group.
     Removed,
-    /// The others use this address for the node, which differs from the advertised one.
-    Called(String),
+    /// The other nodes know this node by this address, which differs from the advertised one.
+    AddressChanged(String),
 }
 
-async fn end_of(node: &RunningNode, signals: &mut Signals) -> StopReason {
+async fn wait_for_stop_reason(node: &RunningNode, signals: &mut Signals) -> StopReason {
     tokio::select! {
         signal = signals.next() => StopReason::Asked(signal),
         why = node.failed() => StopReason::Failed(why),
         () = node.removed() => StopReason::Removed,
-        address = node.observed_address() => StopReason::Called(address),
+        address = node.observed_address() => StopReason::AddressChanged(address),
     }
 }
 
@@ -169,8 +171,8 @@ fn removal_explanation(node: &RunningNode) -> Explanation {
 }
 
 /// Runs a node until a signal or a failure, then stops it.
-async fn until_stopped(node: RunningNode, signals: &mut Signals) -> Result<ExitCode, CannotStart> {
-    match end_of(&node, signals).await {
+async fn run_until_stopped(node: RunningNode, signals: &mut Signals) -> Result<ExitCode, CannotStart> {
+    match wait_for_stop_reason(&node, signals).await {
         StopReason::Asked(signal) => {
             tracing::info!(
                 event = %NodeEvent::NodeStopping,
@@ -189,17 +191,17 @@ async fn until_stopped(node: RunningNode, signals: &mut Signals) -> Result<ExitC
             stop(node, signals).await;
             Err(CannotStart::new(exit::REMOVED, what))
         }
-        StopReason::Called(address) => Err(again(node, signals, &address).await),
+        StopReason::AddressChanged(address) => Err(restart_with_address(node, signals, &address).await),
     }
 }
 
 /// Replaces this process by a new one, so that nothing uses the old address any more.
-async fn again(node: RunningNode, signals: &mut Signals, address: &str) -> CannotStart {
+async fn restart_with_address(node: RunningNode, signals: &mut Signals, address: &str) -> CannotStart {
     tracing::info!(
         "the other nodes know this node as {address}: restarting with that address (set \
          NODE_ADVERTISE={address} to avoid this)"
     );
-    // Whatever happens to the rest, it ends with this process image.
+    // The result of the stop does not matter, because `exec` ends all remaining tasks.
     stop(node, signals).await;
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_else(|| "dsd".into());
@@ -228,12 +230,12 @@ async fn stop(node: RunningNode, signals: &mut Signals) -> ExitCode {
 /// Ignores SIGHUP from now on, like Redis: it is sent when a terminal is closed or logs are
 /// rotated. There is no file to reopen, and systemd would not restart a node that it ended, because
 /// this counts as a clean exit.
-fn outlive_hangups() -> std::io::Result<()> {
+fn ignore_sighup() -> std::io::Result<()> {
     // The handler remains installed even if nobody listens.
     signal(SignalKind::hangup()).map(drop)
 }
 
-/// SIGINT and SIGTERM.
+/// Listeners for SIGINT and SIGTERM.
 #[derive(Debug)]
 pub struct Signals {
     interrupt: Signal,

@@ -1,6 +1,7 @@
-//! `dsd dev --sample`: the work of an imaginary shop, by the client library as any program would do it.
+//! `dsd dev --sample`: simulates the workload of an online shop, using only the client library.
 //!
-//! Each part begins again if it fails, because people who look at the page also release its locks and pause its queues.
+//! Each workload restarts if it fails, because users of the web page may release its locks and
+//! pause its queues.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -22,9 +23,9 @@ type Done = Result<(), Box<dyn Error + Send + Sync>>;
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
-static PATIENTLY: Acquire = Acquire::exclusive().wait(HOUR);
+static LONG_WAIT: Acquire = Acquire::exclusive().wait(HOUR);
 
-/// An owner, its note, its lock, and for how many seconds it keeps that.
+/// A sample lock holder: its owner, its note, the lock, and how many seconds it holds the lock.
 type Holder = (&'static str, &'static str, &'static str, u32);
 
 const HOLDERS: [Holder; 3] = [
@@ -33,7 +34,7 @@ const HOLDERS: [Holder; 3] = [
     ("indexer-1", "full rebuild", "search/index", 45),
 ];
 
-/// A queue, its jobs per second, its workers, and the milliseconds that a job takes.
+/// The sample queues: the name, jobs per second, number of workers, and milliseconds per job.
 const QUEUES: [(&str, f64, u32, u32); 4] = [
     ("mails", 12.0, 3, 150),
     ("thumbnails", 5.0, 2, 385),
@@ -41,21 +42,21 @@ const QUEUES: [(&str, f64, u32, u32); 4] = [
     ("reports", 0.1, 1, 8_000),
 ];
 
-/// Runs for ever.
+/// Runs all sample workloads forever.
 pub(super) async fn run(nodes: &[String], caches: &[String]) {
     let client = &client_of(nodes);
-    let mut parts = vec![again(|| schedule(client).boxed()), again(|| deploy(client).boxed())];
-    parts.extend(HOLDERS.map(|holder| again(move || hold(client, holder).boxed())));
+    let mut parts = vec![restart_forever(|| schedule(client).boxed()), restart_forever(|| deploy(client).boxed())];
+    parts.extend(HOLDERS.map(|holder| restart_forever(move || hold(client, holder).boxed())));
     for (queue, rate, workers, takes_ms) in QUEUES {
-        parts.push(again(move || produce(client, queue, rate).boxed()));
-        let worker = |number| again(move || work(client, queue, number, takes_ms).boxed());
+        parts.push(restart_forever(move || produce(client, queue, rate).boxed()));
+        let worker = |number| restart_forever(move || work(client, queue, number, takes_ms).boxed());
         parts.extend((1..=workers).map(worker));
     }
-    parts.extend(caches.iter().map(|node| again(move || browse(node).boxed())));
+    parts.extend(caches.iter().map(|node| restart_forever(move || browse(node).boxed())));
     join_few(parts).await;
 }
 
-fn again<'a>(part: impl Fn() -> BoxFuture<'a, Done> + Send + 'a) -> BoxFuture<'a, ()> {
+fn restart_forever<'a>(part: impl Fn() -> BoxFuture<'a, Done> + Send + 'a) -> BoxFuture<'a, ()> {
     Box::pin(async move {
         loop {
             if let Err(error) = part().await {
@@ -78,21 +79,22 @@ async fn session(client: &Client, owner: &str, note: &str) -> Result<Session, Lo
 
 async fn hold(client: &Client, (owner, note, lock, seconds): Holder) -> Done {
     let session = session(client, owner, note).await?;
-    let guard = session.acquire(lock, &PATIENTLY).await?;
+    let guard = session.acquire(lock, &LONG_WAIT).await?;
     drop(timeout(SECOND * seconds, guard.lost()).await);
     Ok(session.close().await?)
 }
 
-/// A deployment that is stuck, with two others in a chain behind it, until somebody releases a lock by force.
+/// Simulates a stuck deployment that blocks a chain of two other sessions, until a user
+/// force-releases a lock.
 async fn deploy(client: &Client) -> Done {
     let release = session(client, "ci-runner-1", "release 4.2").await?;
     let hotfix = session(client, "ci-runner-2", "hotfix of the cart").await?;
     let backup = session(client, "backup-1", "nightly dump").await?;
-    let _stuck = release.acquire("deploy/prod", &PATIENTLY).await?;
-    let _migrating = hotfix.acquire("db/migrate", &PATIENTLY).await?;
+    let _stuck = release.acquire("deploy/prod", &LONG_WAIT).await?;
+    let _migrating = hotfix.acquire("db/migrate", &LONG_WAIT).await?;
     let _next = tokio::select! {
-        granted = hotfix.acquire("deploy/prod", &PATIENTLY) => granted?,
-        granted = backup.acquire("db/migrate", &PATIENTLY) => granted?,
+        granted = hotfix.acquire("deploy/prod", &LONG_WAIT) => granted?,
+        granted = backup.acquire("db/migrate", &LONG_WAIT) => granted?,
     };
     sleep(SECOND * 30).await;
     for session in [release, hotfix, backup] {
@@ -124,7 +126,8 @@ async fn produce(client: &Client, queue: &str, rate: f64) -> Done {
             "webhooks" => json!({ "url": "https://example.org/hook", "order": number }),
             _ => json!({ "report": "invoice", "customer": number }),
         };
-        // A handler that is made to fail reads it, so that a redriven job fails in the same way.
+        // Workers decide by this header whether to fail, so that a redriven job fails in the same
+        // way.
         let job = Job::new(payload.to_string()).header("number", number.to_string());
         // With a time to live, the backlog of a paused queue is bounded.
         producer.push(job.max_attempts(3).backoff(SECOND, SECOND * 4).ttl(HOUR)).await?;

@@ -17,10 +17,10 @@ use dsync_core::protocol::name::Name;
 use crate::cluster::directory::OwnHello;
 use crate::task::join_few;
 
-/// Timeout, because a supervisor waits for the end of the node.
-const WITHIN: Duration = Duration::from_millis(500);
+/// Timeout for sending the notices. It is short because a supervisor may be waiting for the exit.
+const SEND_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The recipients and the sender.
+/// The sender and the recipients of a shutdown notice.
 #[derive(Debug, Clone)]
 pub struct ShutdownNotice {
     net: Net,
@@ -31,7 +31,8 @@ pub struct ShutdownNotice {
 }
 
 impl ShutdownNotice {
-    /// Creates a notice for a node with this configuration; `None`: its name is not valid.
+    /// Creates a notice for the node with this configuration. Returns `None` if its name is
+    /// invalid.
     pub fn of(config: &NodeConfig, net: &Net) -> Option<Self> {
         let node = Name::parse("NODE_ID", &config.node_id).ok()?;
         let to =
@@ -71,12 +72,12 @@ impl ShutdownNotice {
         let exit = ExitReport { node, role: self.role, address, ms_ago: 0, reason };
         let telling = to.iter().map(|address| async {
             // Unreachable nodes are skipped.
-            if let Ok(peer) = PeerConnection::open(&self.net, address, &hail, WITHIN).await
+            if let Ok(peer) = PeerConnection::open(&self.net, address, &hail, SEND_TIMEOUT).await
                 && peer.format() >= since
             {
-                drop(peer.ends(exit.clone(), WITHIN).await);
+                drop(peer.ends(exit.clone(), SEND_TIMEOUT).await);
             }
         });
-        drop(tokio::time::timeout(WITHIN, join_few(telling)).await);
+        drop(tokio::time::timeout(SEND_TIMEOUT, join_few(telling)).await);
     }
 }

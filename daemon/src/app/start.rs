@@ -34,17 +34,17 @@ pub fn start(args: Args) -> ExitCode {
 
 fn execute(args: Args) -> ExitCode {
     match args.command {
-        None => node(&args.node),
-        Some(Command::Dev(dev)) => cluster("info", config::log_level(), async |recent| {
+        None => run_node_command(&args.node),
+        Some(Command::Dev(dev)) => run_cluster_command("info", config::log_level(), async |recent| {
             Box::pin(dev::run(&dev, recent)).await
         }),
-        Some(Command::Demo) => cluster("error", None, demo::run),
+        Some(Command::Demo) => run_cluster_command("error", None, demo::run),
         Some(Command::Backup(args)) => backup(&args),
         Some(Command::Healthcheck(check)) => crate::app::healthcheck::run(&check),
     }
 }
 
-fn node(args: &NodeArgs) -> ExitCode {
+fn run_node_command(args: &NodeArgs) -> ExitCode {
     let refuse = |refused: Refused| {
         report::failure(refused);
         if args.env_file.is_empty() {
@@ -64,7 +64,7 @@ fn node(args: &NodeArgs) -> ExitCode {
                 if args.print_config {
                     report::settings(&loaded.settings);
                 } else {
-                    report::line(in_short(&loaded.config));
+                    report::line(summarize_config(&loaded.config));
                 }
                 let warnings = loaded.warnings.iter().map(ToString::to_string);
                 for warning in warnings {
@@ -87,7 +87,8 @@ fn node(args: &NodeArgs) -> ExitCode {
                 Ok(code) => return code,
                 Err(CannotStart { what, exit }) => {
                     let why = data_dir::with_advice(&config, *what);
-                    // Nobody misses it.
+                    // A removed node records no exit reason, because its cluster no longer expects
+                    // it to run.
                     if exit == exit::REMOVED {
                         return fail(exit, &why);
                     }
@@ -96,7 +97,7 @@ fn node(args: &NodeArgs) -> ExitCode {
             }
         }
     };
-    exit_reason::leave(config, why);
+    exit_reason::record(config, why);
     code
 }
 
@@ -124,7 +125,8 @@ fn run_node(loaded: Loaded) -> Result<ExitCode, CannotStart> {
     };
     let ended = runtime.block_on(work).unwrap_or_else(crashed);
     if ended.is_err() {
-        // Its greetings would make the others forget its last words, and its disk may hang.
+        // Do not wait for the node's tasks. Further hellos would make the other nodes discard its
+        // exit reason, and its disk may hang.
         runtime.shutdown_background();
     } else {
         // Dropping the runtime would wait forever for a write to a disk that hangs.
@@ -133,8 +135,8 @@ fn run_node(loaded: Loaded) -> Result<ExitCode, CannotStart> {
     ended
 }
 
-/// A summary of a configuration.
-fn in_short(config: &NodeConfig) -> String {
+/// Returns the one-line summary that `--check-config` prints for a valid configuration.
+fn summarize_config(config: &NodeConfig) -> String {
     let NodeConfig { node_id, role, advertise, peers, join, .. } = config;
     let others = match (peers.as_slice(), join.as_slice()) {
         ([], []) => "a cluster of one node".to_owned(),
@@ -149,7 +151,7 @@ fn in_short(config: &NodeConfig) -> String {
 
 /// Sets up logging and runs `work`, which starts a whole cluster in this process. If the user
 /// `asked` for no log level, `level` is used, and only warnings and errors are printed.
-fn cluster(
+fn run_cluster_command(
     level: &str,
     asked: Option<String>,
     work: impl AsyncFnOnce(Recent) -> ExitCode,
@@ -158,12 +160,12 @@ fn cluster(
     let init = if asked.is_some() { telemetry::init } else { telemetry::init_quiet };
     config.log_level = asked.unwrap_or_else(|| level.to_owned());
     match init(&config) {
-        Ok(recent) => in_runtime(work(recent)),
+        Ok(recent) => run_in_new_runtime(work(recent)),
         Err(error) => fail(exit::INTERNAL, error),
     }
 }
 
-/// Creates a backup, and prints its owner for `dsctl`.
+/// Writes a backup of a stopped node, and prints the node's name for `dsctl`.
 fn backup(args: &BackupArgs) -> ExitCode {
     if Owner::of(&RealFs, &args.from.join(Role::Lock.as_str())).is_ok() {
         let why = "belongs to a node with all roles: back up each of its folders (lock, queue \
@@ -189,7 +191,7 @@ fn empty_state_machine(role: Role) -> EmptyMachine {
     }
 }
 
-fn in_runtime(work: impl Future<Output = ExitCode>) -> ExitCode {
+fn run_in_new_runtime(work: impl Future<Output = ExitCode>) -> ExitCode {
     match runtime_builder().build() {
         Ok(runtime) => {
             let code = runtime.block_on(work);

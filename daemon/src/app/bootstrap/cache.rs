@@ -1,4 +1,4 @@
-//! Assembly of cache nodes, with either store.
+//! Builds and starts the cache role, on Raft or on Redis.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -29,8 +29,8 @@ use crate::roles::proposer::COMMAND_MAX;
 use crate::store::redis::{Problems, RedisStore};
 use crate::telemetry::Telemetry;
 
-/// The identity of this run of a cache node.
-fn member(config: &NodeConfig, incarnation: u64) -> Result<Member, CannotStart> {
+/// Returns the cache membership record for this incarnation of the node.
+fn own_member(config: &NodeConfig, incarnation: u64) -> Result<Member, CannotStart> {
     Ok(Member {
         node: Name::parse("NODE_ID", &config.node_id).map_err(CannotStart::invalid)?,
         incarnation,
@@ -40,13 +40,14 @@ fn member(config: &NodeConfig, incarnation: u64) -> Result<Member, CannotStart> 
     })
 }
 
-/// The journal of dirty keys.
-fn notes(config: &NodeConfig) -> PathBuf {
+/// Returns the path of the journal of dirty keys.
+fn journal_path(config: &NodeConfig) -> PathBuf {
     Path::new(&config.data_dir).join("cache-dirty.log")
 }
 
-/// Locks the folder of the journal: a second process would overwrite it.
-fn locked(config: &NodeConfig, host: &Host) -> Result<Option<Box<dyn FsLock>>, CannotStart> {
+/// Locks the data directory of a write-back node, so that a second process cannot overwrite the
+/// journal. Returns `None` with write-through, which has no journal.
+fn lock_journal_dir(config: &NodeConfig, host: &Host) -> Result<Option<Box<dyn FsLock>>, CannotStart> {
     if config.cache.write == WritePolicy::Through {
         return Ok(None);
     }
@@ -60,7 +61,7 @@ fn locked(config: &NodeConfig, host: &Host) -> Result<Option<Box<dyn FsLock>>, C
         } else {
             explain_file_error("use", dir, &error)
         };
-        CannotStart::new(exit::of_data(error.kind()), what)
+        CannotStart::new(exit::for_data_dir_error(error.kind()), what)
     })
 }
 
@@ -82,7 +83,7 @@ fn cache_config_within_budget(config: &NodeConfig) -> CacheConfig {
     cache
 }
 
-/// A cache node with its values in Raft.
+/// Starts a cache role that stores its values in Raft.
 pub(super) async fn on_raft(
     config: NodeConfig,
     telemetry: &Telemetry,
@@ -92,7 +93,7 @@ pub(super) async fn on_raft(
     let ground = RaftBase::open(config, telemetry, host)?;
     let config = &ground.config;
     let cache = cache_config_within_budget(config);
-    let me = member(config, ground.identity.lock().incarnation())?;
+    let me = own_member(config, ground.identity.lock().incarnation())?;
     let replicated = Replicated {
         machine: BackingState::new(),
         command_max: COMMAND_MAX,
@@ -114,7 +115,7 @@ pub(super) async fn on_raft(
         let backing = RaftBacking::start(to_leader, peers.clone(), budget, metrics);
         let backing = BackingStore::Raft(backing.keeping_directory(cache.keeps_directory));
         let stop = stop_role;
-        let notes = notes(config);
+        let notes = journal_path(config);
         let store_mismatch = Arc::default();
         let parts = Parts { me, backing, peers, forwarder, seed, stop, notes, store_mismatch };
         RunningRole::Cache(CacheRole::start(parts, cache))
@@ -122,19 +123,19 @@ pub(super) async fn on_raft(
     ground.start(replicated, host, stop, role).await
 }
 
-/// A cache node with its values in Redis.
+/// Starts a cache role that stores its values in Redis.
 pub(super) async fn on_redis(
     config: NodeConfig,
     host: &Host,
     stop: &CancellationToken,
 ) -> Result<(Common, Started), CannotStart> {
-    let lock = locked(&config, host)?;
+    let lock = lock_journal_dir(&config, host)?;
     let on_redis::Opened { common, link, store } = on_redis::open(config, host, stop).await?;
     let config = &common.config;
-    // Each run has a unique number; their order does not matter.
-    let me = member(config, host.seed | 1)?;
+    // The incarnation must be unique for each start, but need not increase.
+    let me = own_member(config, host.seed | 1)?;
     let cluster = link.cluster();
-    on_redis::introduce(&link, config, me.incarnation).await;
+    on_redis::announce_format(&link, config, me.incarnation).await;
     let backing = RedisBacking::new(link.clone()).map_err(CannotStart::invalid)?;
     let backing = backing.counting_from(config.count_from).limited_to(config.cache.memory_bytes);
     let backing = BackingStore::Redis(backing);
@@ -148,12 +149,12 @@ pub(super) async fn on_redis(
     let store_mismatch = Arc::<AtomicBool>::default();
     let mismatch = Arc::clone(&store_mismatch);
     let seed = host.seed;
-    let notes = notes(config);
+    let notes = journal_path(config);
     let parts = Parts { me, backing, peers, forwarder, seed, stop, notes, store_mismatch };
     let role = CacheRole::start(parts, cache_config_within_budget(config));
     let watched = role.clone();
     let problems: Problems = Box::new(move || {
-        // Held while the node is running.
+        // Capture the directory lock, so that it is held for as long as the node runs.
         let _held = &lock;
         watched.problems()
     });

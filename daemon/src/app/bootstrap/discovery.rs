@@ -1,4 +1,4 @@
-//! Sends greetings to the other nodes while the node is running.
+//! Runs discovery: sends hellos to the other nodes while this node is running.
 
 use std::time::Duration;
 
@@ -6,28 +6,31 @@ use tokio_util::sync::CancellationToken;
 
 use crate::node::RoleService;
 
-/// Interval of greetings while the cluster is being formed.
-const FORMING: Duration = Duration::from_millis(250);
-/// Interval of greetings afterwards.
-const STEADY: Duration = Duration::from_secs(2);
-/// That of a member whose file names former members: a node without peers listens only for a second.
-const WARNING: Duration = Duration::from_millis(500);
-/// The shortest interval, while nodes may be connected to different servers of Redis.
-const IN_DOUBT: Duration = Duration::from_millis(150);
+/// Interval between discovery rounds while the cluster is being formed.
+const FORMING_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval between discovery rounds once the cluster is formed.
+const STEADY_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval between discovery rounds while the configuration still lists former members. It is
+/// short because a node without peers listens for hellos only for a second.
+const FORMER_PEERS_INTERVAL: Duration = Duration::from_millis(500);
+/// Minimum interval between discovery rounds while nodes may be connected to different Redis
+/// servers.
+const STORE_MISMATCH_INTERVAL: Duration = Duration::from_millis(150);
 
-pub(super) async fn keep_greeting(service: RoleService, stop: CancellationToken) {
+pub(super) async fn run_discovery(service: RoleService, stop: CancellationToken) {
     while !stop.is_cancelled() {
         let redis = service.parts().storage.redis().map(|link| (link, link.data_id()));
         service.greet_round().await;
-        // A node at another server than its peers must know that before a lease of the cache has run out.
+        // A node that uses a different Redis server than its peers must find out before a cache
+        // lease expires.
         let in_doubt = async {
             let Some((link, compared)) = redis else { return std::future::pending().await };
-            tokio::time::sleep(IN_DOUBT).await;
+            tokio::time::sleep(STORE_MISMATCH_INTERVAL).await;
             link.needs_comparing(compared).await;
         };
-        // Send greetings early when the disk becomes nearly full or has space again. The leader
-        // keeps accepting data until it learns that a disk is full, and can fill a disk within one
-        // greeting interval.
+        // Send hellos early when the disk becomes nearly full or has space again. The leader keeps
+        // accepting data until it learns that a disk is full, and can fill a disk within one
+        // discovery interval.
         let space_changed = async {
             let Some(raft) = service.parts().storage.raft() else {
                 return std::future::pending().await;
@@ -37,9 +40,9 @@ pub(super) async fn keep_greeting(service: RoleService, stop: CancellationToken)
         let formed = service.parts().storage.initialized().await;
         let warns = !service.former_peers().is_empty();
         let pause = match (formed, warns) {
-            (false, _) => FORMING,
-            (true, true) => WARNING,
-            (true, false) => STEADY,
+            (false, _) => FORMING_INTERVAL,
+            (true, true) => FORMER_PEERS_INTERVAL,
+            (true, false) => STEADY_INTERVAL,
         };
         tokio::select! {
             () = tokio::time::sleep(pause) => {}

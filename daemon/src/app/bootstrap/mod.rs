@@ -52,25 +52,25 @@ mod running;
 pub use self::running::RunningNode;
 pub(super) use self::running::network_for_role;
 
-/// The environment of a node.
+/// The environment in which a node runs, which the simulation can replace.
 #[derive(Debug, Clone)]
 pub struct Host {
-    /// Its network and clock.
+    /// The network and clock.
     pub net: Net,
-    /// Its disk.
+    /// The file system.
     pub fs: Arc<dyn Fs>,
-    /// Options of its log.
+    /// Options of the Raft log.
     pub log: LogOptions,
-    /// Limits of its server.
+    /// Connection and request limits of the server.
     pub limits: Limits,
-    /// Options of its Raft engine.
+    /// Options of the Raft engine.
     pub engine: EngineOptions,
-    /// Access control; `None`: everybody has access.
+    /// Access control, or `None` if everybody has access.
     pub security: Option<Arc<Security>>,
     /// Random bits for unique names.
     pub seed: u64,
-    /// When this process started, in milliseconds since 1970, so that its greeting replaces an
-    /// earlier one even after it lost its data. Safety does not depend on it.
+    /// When this process started, in milliseconds since 1970. This lets its hello supersede an
+    /// earlier one even after the node has lost its data. Safety does not depend on it.
     pub started_ms: u64,
 }
 
@@ -109,7 +109,7 @@ impl CannotStart {
     /// Creates the error for a data directory that cannot be used.
     fn from_data_dir_error(error: impl Into<io::Error>) -> Self {
         let error = error.into();
-        Self::new(exit::of_data(error.kind()), crate::raft::explain(&error))
+        Self::new(exit::for_data_dir_error(error.kind()), crate::raft::explain(&error))
     }
 }
 
@@ -175,7 +175,7 @@ impl RaftBase {
     }
 }
 
-/// Parameters of a replicated machine.
+/// A state machine and the parameters for replicating it.
 struct Replicated<M: Machine> {
     machine: M,
     /// Maximum size of a command.
@@ -200,7 +200,7 @@ impl Started {
 }
 
 impl RaftBase {
-    /// Starts a Raft group for that machine, and the role on top of it.
+    /// Starts a Raft group for the state machine in `replicated`, and the role on top of it.
     async fn start<M: Machine>(
         self,
         replicated: Replicated<M>,
@@ -220,7 +220,7 @@ impl RaftBase {
         let engine = Engine::open(machine, log, snapshots, transport, (config.timers, options))
             .await
             .map_err(CannotStart::from_data_dir_error)?;
-        let leadership = look_after(&engine, &config, host, stop);
+        let leadership = spawn_engine_tasks(&engine, &config, host, stop);
         let raft =
             RaftGroup::new(&engine, &identity, leadership.clone(), config.role, host.seed, &noop);
         let to_leader = LeaderClient::new(
@@ -237,8 +237,9 @@ impl RaftBase {
     }
 }
 
-/// Starts what watches an engine, its log and its disk.
-fn look_after(
+/// Spawns the tasks that track leadership, compact the log and scrub the disk. Returns a receiver
+/// for the leadership.
+fn spawn_engine_tasks(
     engine: &Core,
     config: &NodeConfig,
     host: &Host,
@@ -337,7 +338,7 @@ async fn start_role(
             };
             RaftBase::open(config, telemetry, host)?.start(replicated, host, stop, role).await
         }
-        (Role::Queue, Store::Redis) => on_redis::queues(config, telemetry, host, stop).await,
+        (Role::Queue, Store::Redis) => on_redis::start_queue_role(config, telemetry, host, stop).await,
         (Role::Cache, Store::Raft) => cache::on_raft(config, telemetry, host, stop).await,
         (Role::Cache, Store::Redis) => cache::on_redis(config, host, stop).await,
     }

@@ -1,4 +1,4 @@
-//! Assembly of nodes whose store is Redis.
+//! Builds and starts the roles that store their state in Redis.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,11 +25,11 @@ use crate::telemetry::Telemetry;
 pub(super) struct Opened {
     pub(super) common: Common,
     pub(super) link: RedisLink,
-    /// Description of the store.
+    /// A description of the Redis store, for messages.
     pub(super) store: String,
 }
 
-/// Connects to the store.
+/// Connects to Redis, and creates the parts that all roles need.
 pub(super) async fn open(
     config: NodeConfig,
     host: &Host,
@@ -52,8 +52,8 @@ pub(super) async fn open(
     Ok(Opened { common, link, store })
 }
 
-/// Announces the node's format in its store, before its first heartbeat there.
-pub(super) async fn introduce(link: &RedisLink, config: &NodeConfig, incarnation: u64) {
+/// Announces the node's supported format in Redis. Call this before the node's first heartbeat.
+pub(super) async fn announce_format(link: &RedisLink, config: &NodeConfig, incarnation: u64) {
     let me = Announcement {
         role: config.role,
         node: config.node_id.clone(),
@@ -61,14 +61,14 @@ pub(super) async fn introduce(link: &RedisLink, config: &NodeConfig, incarnation
         incarnation,
         version: crate::version::get().to_owned(),
         address: config.advertise.clone(),
-        // No node has answered a greeting yet.
+        // No peer has answered a hello yet, so wait for all of them.
         waits_for: config.peers.clone(),
     };
     link.announce(me).await;
 }
 
-/// A queue node whose jobs are in Redis.
-pub(super) async fn queues(
+/// Starts a queue role that stores its jobs in Redis.
+pub(super) async fn start_queue_role(
     config: NodeConfig,
     telemetry: &Telemetry,
     host: &Host,
@@ -81,7 +81,7 @@ pub(super) async fn queues(
         incarnation: host.started_ms,
         address: config.advertise.clone(),
     };
-    introduce(&link, config, me.incarnation).await;
+    announce_format(&link, config, me.incarnation).await;
     let queues = RedisQueues::start(
         link.clone(),
         me,
@@ -94,7 +94,7 @@ pub(super) async fn queues(
     let watched = queues.clone();
     let problems: Problems = Box::new(move || watched.problems());
     // An operator can switch a single node with all roles and `JOIN` to Redis while its peers still
-    // use Raft. Assume such a mismatch until the first round of greetings.
+    // use Raft. Assume such a mismatch until the first discovery round.
     queues.store_mismatch.store(
         config.has_all_roles && config.has_join_addresses(),
         std::sync::atomic::Ordering::Relaxed,

@@ -1,4 +1,4 @@
-//! Notices that a node kept its data in the other store before, and does not serve that data now.
+//! Detects that a node has switched between Raft and Redis, and no longer serves its old data.
 
 use std::path::Path;
 
@@ -11,16 +11,16 @@ use crate::raft::storage::log::holds_log;
 use crate::store::redis::LastUsed;
 use crate::telemetry::Recent;
 
-/// Warns if the setting STORE was changed or lost: all jobs or values seem to be gone, and the node is
-/// healthy.
+/// Warns if the STORE setting was changed or lost. The node is then healthy, but all its jobs or
+/// values seem to be gone.
 pub(super) fn warn(config: &NodeConfig, fs: &dyn Fs, recent: &Recent) {
-    if let Some(why) = left_behind(config, fs) {
+    if let Some(why) = explain_store_change(config, fs) {
         tracing::warn!("{why}");
         recent.add_mistake(why);
     }
 }
 
-fn left_behind(config: &NodeConfig, fs: &dyn Fs) -> Option<Explanation> {
+fn explain_store_change(config: &NodeConfig, fs: &dyn Fs) -> Option<Explanation> {
     let what = match config.role {
         Role::Lock => return None,
         Role::Queue => "jobs",
@@ -34,7 +34,7 @@ fn left_behind(config: &NodeConfig, fs: &dyn Fs) -> Option<Explanation> {
         Store::Redis if has_log => Some(Explanation::new(format!(
             "this node keeps its {what} in Redis, but DATA_DIR {dir} still has {what} from an \
              earlier run with STORE=raft")).advise(Fix::restart("set STORE=raft to use them, or remove `identity`, `log` and `snapshots` there"))),
-        // Only at the first start, which creates the log.
+        // This matches only at the first start with Raft, because that start creates the log.
         Store::Raft if !has_log && used_redis(config, fs) => Some(Explanation::new(format!(
             "this node keeps its {what} in Raft from now on, but it has used Redis before (DATA_DIR \
              {dir}): the {what} in Redis are not copied")).advise(Fix::restart("set STORE=redis to use them"))),
@@ -54,7 +54,7 @@ mod tests {
     use crate::raft::storage::fs::{SimFs, replace};
 
     #[test]
-    fn data_in_the_other_store_is_noticed() {
+    fn data_left_in_the_other_store_causes_a_warning() {
         let told = |role, store, files: &[(&str, &str)]| {
             let fs = SimFs::new();
             for (dir, name) in files {
@@ -62,7 +62,7 @@ mod tests {
                 replace(&fs, Path::new(dir), name, b"x").unwrap();
             }
             let config = NodeConfig { role, store, ..lock_node(0, &[1], Path::new("/data")) };
-            left_behind(&config, &fs).unwrap_or_default().message
+            explain_store_change(&config, &fs).unwrap_or_default().message
         };
         let node = "/data/node-lock-1";
         let log = ("/data/node-lock-1/log", "log-0000000000000001.seg");

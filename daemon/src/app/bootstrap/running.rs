@@ -20,7 +20,7 @@ use tokio_util::task::TaskTracker;
 use tracing::Instrument as _;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{CannotStart, Host, build, greet};
+use super::{CannotStart, Host, build, discovery};
 use crate::app::shutdown_notice::ShutdownNotice;
 use crate::app::threads::DedicatedRuntime;
 use crate::node::{RoleDispatcher, RoleService, RunningRole, gauges};
@@ -41,9 +41,9 @@ pub struct RunningNode {
     config: NodeConfig,
     first: StartedRole,
     others: Vec<StartedRole>,
-    /// See [`Server::overflow`].
+    /// The runtime for [`Server::overflow`], if the process has dedicated threads.
     overflow: Option<DedicatedRuntime>,
-    /// See [`Server::mixed`].
+    /// The runtime for [`Server::mixed`], if the process has dedicated threads.
     mixed: Option<DedicatedRuntime>,
     shared: Shared,
     server: TaskTracker,
@@ -338,11 +338,11 @@ impl StartedRole {
         }
     }
 
-    /// Spawns the tasks that send greetings and update metrics until `until` is cancelled.
+    /// Spawns the tasks that run discovery and update metrics until `until` is cancelled.
     fn spawn_background_tasks(&self, until: &CancellationToken) {
         let _runtime = self.runtime.as_ref().map(|runtime| runtime.handle.enter());
         let _span = self.span().entered();
-        spawn(discovery::keep_greeting(self.service.clone(), until.clone()));
+        spawn(discovery::run_discovery(self.service.clone(), until.clone()));
         spawn(until.clone().run_until_cancelled_owned(gauges::update_metrics_on_each_scrape(
             self.service.clone(),
         )));

@@ -25,11 +25,11 @@ use crate::telemetry::Recent;
 /// Number of nodes in a cluster.
 pub(super) const NODES: usize = 3;
 /// Timeout for the election of a leader.
-const ELECTED_WITHIN: Duration = Duration::from_secs(15);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The nodes of one role, by number.
+/// The demo's nodes of one role, indexed by node number.
 #[derive(Debug)]
 pub(super) struct Cluster {
     role: Role,
@@ -81,7 +81,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts a node; if it ran before, with its old files.
+    /// Starts a node. A node that ran before keeps its files.
     pub(super) async fn start_node(&mut self, number: usize) -> Result<(), CannotStart> {
         let loaded = dev::load(self.role, number, &self.ports, &self.data)?;
         let node = LiveNode::start(loaded, self.recent.clone()).await?;
@@ -104,24 +104,25 @@ impl Cluster {
         ended.into_iter().collect()
     }
 
-    /// Names and addresses of the nodes.
+    /// Returns the name and address of each node.
     pub(super) fn nodes(&self) -> Vec<(String, String)> {
         let node = |number| dev::node(self.role, number, &self.ports, &self.data);
         (0..NODES).map(node).map(|node| (node.node_id, node.advertise)).collect()
     }
 
-    /// The number of the node with that name.
+    /// Returns the index of the node called `name`.
     pub(super) fn number(&self, name: &str) -> Result<usize, StepError> {
         let found = self.nodes().iter().position(|(node, _)| node == name);
         found.ok_or_else(|| StepError::new(format!("no node is named {name}")))
     }
 
-    /// The Raft status of each node.
+    /// Fetches the Raft status of each node.
     pub(super) async fn statuses(&self) -> Vec<Result<RaftStatus, Fault>> {
         join_few(self.asked.iter().map(status)).await
     }
 
-    /// The leader with the highest term, recently acknowledged by a quorum.
+    /// Waits for a leader of the highest term that a quorum has recently acknowledged, and returns
+    /// its status.
     pub(super) async fn leader(&self) -> Result<RaftStatus, StepError> {
         let begun = Instant::now();
         loop {
@@ -135,8 +136,8 @@ impl Cluster {
             if let Some(leader) = found {
                 return Ok(leader);
             }
-            if begun.elapsed() > ELECTED_WITHIN {
-                let limit = ELECTED_WITHIN.as_secs();
+            if begun.elapsed() > ELECTION_TIMEOUT {
+                let limit = ELECTION_TIMEOUT.as_secs();
                 return Err(StepError::new(format!("no leader was elected within {limit} s")));
             }
             sleep(POLL_INTERVAL).await;
@@ -153,7 +154,7 @@ async fn status(of: &Client) -> Result<RaftStatus, Fault> {
     Ok(*status)
 }
 
-/// A client for a single node.
+/// Creates a client that connects only to the node at `address`.
 pub(super) fn client_of(address: &str) -> Client {
     let config = ClientConfig {
         endpoints: vec![address.to_owned()],
@@ -163,7 +164,7 @@ pub(super) fn client_of(address: &str) -> Client {
     Client::new(config, Arc::new(TcpNetwork)).fail_fast()
 }
 
-/// How a node ends.
+/// Whether a node is stopped cleanly or killed.
 #[derive(Debug)]
 enum End {
     Stop,
@@ -186,7 +187,7 @@ impl LiveNode {
         };
         let thread = std::thread::Builder::new()
             .name(loaded.config.node_id.clone())
-            .spawn(move || live(loaded, &recent, up, ended))
+            .spawn(move || run_node_thread(loaded, &recent, up, ended))
             .map_err(|error| failed(&error))?;
         is_up.await.map_err(|gone| failed(&gone))??;
         Ok(Self { end: Some(end), thread: Some(thread) })
@@ -204,7 +205,7 @@ impl LiveNode {
 
     fn ask_to_end(&mut self, how: End) {
         if let Some(end) = self.end.take() {
-            // It has already stopped by itself.
+            // Sending fails only if the node has already stopped by itself.
             drop(end.send(how));
         }
     }
@@ -214,14 +215,14 @@ impl Drop for LiveNode {
     fn drop(&mut self) {
         self.ask_to_end(End::Kill);
         if let Some(thread) = self.thread.take() {
-            // Its own thread has logged the panic.
+            // If the node's thread panicked, it has already logged that.
             drop(thread.join());
         }
     }
 }
 
 /// Runs a node on its thread.
-fn live(
+fn run_node_thread(
     loaded: Loaded,
     recent: &Recent,
     up: oneshot::Sender<Result<(), CannotStart>>,
@@ -246,5 +247,5 @@ fn live(
             }
         }
     });
-    // The runtime is dropped here with all tasks of the node, which is a kill.
+    // Dropping the runtime here aborts all tasks of the node, which simulates a kill.
 }

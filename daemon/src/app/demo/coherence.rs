@@ -10,19 +10,19 @@ use super::narration::since;
 use super::{Narrator, Stage, StepError};
 
 const KEY: &str = "theme";
-/// Time for a request that waits for an election.
+/// Timeout of a request that has to wait for an election.
 const WAIT: Duration = Duration::from_secs(10);
 /// Polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A key is set at one node, and read at the others.
+/// Sets a key at one node, and reads it at the others.
 pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), StepError> {
     narrator.step("Every node serves every key, and the value is never stale");
     let nodes = clients(stage);
     let [first, second, third] = &nodes[..] else {
         return Err(StepError::new("expected three cache nodes"));
     };
-    all_serve(&nodes).await?;
+    wait_until_all_serve(&nodes).await?;
     for (color, writer, readers) in
         [("blue", first, [second, third]), ("green", third, [first, second])]
     {
@@ -44,7 +44,7 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
     Ok(())
 }
 
-/// The leader of the cache is killed: the values survive, reads go on until the leases end, and
+/// Kills the cache leader. The values survive, reads continue until the read leases expire, and
 /// writes wait for an election.
 pub(super) async fn lose_leader(
     stage: &mut Stage,
@@ -74,7 +74,7 @@ pub(super) async fn lose_leader(
         return Err(StepError::new(format!("a stale value: {read:?}")));
     }
     stage.caches.start_node(number).await.map_err(|error| StepError::new(error.what.message))?;
-    all_serve(&nodes).await?;
+    wait_until_all_serve(&nodes).await?;
     let back =
         nodes.get(number).ok_or_else(|| StepError::new("the killed cache node did not restart"))?;
     let read = back.get(KEY).await?;
@@ -91,7 +91,7 @@ fn clients(stage: &Stage) -> Vec<CacheClient> {
 }
 
 /// Waits until every node serves, in a view with all nodes.
-async fn all_serve(nodes: &[CacheClient]) -> Result<(), StepError> {
+async fn wait_until_all_serve(nodes: &[CacheClient]) -> Result<(), StepError> {
     loop {
         let mut serving = 0;
         for node in nodes {

@@ -1,4 +1,4 @@
-//! Two owners request the same lock.
+//! Demo step in which two owners request the same lock.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The leader is killed and restarted.
+//! Demo steps in which the leader is killed and restarted.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const TTL: Duration = Duration::from_secs(10);
 /// Polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The state after the kill.
+/// The killed node and the lock that is still held, which the restart step needs.
 pub(super) struct Killed {
     number: usize,
     name: String,
@@ -83,7 +83,7 @@ pub(super) async fn restart(
     start.map_err(|error| StepError::new(error.what.message))?;
     narrator.fact(format_args!("{name} restarts with its existing data"), since(begun));
     let leader = stage.cluster.leader().await?;
-    let back = caught_up(stage, number, leader.committed).await?;
+    let back = wait_until_caught_up(stage, number, leader.committed).await?;
     narrator.fact(
         format_args!("it follows {}", back.leader.clone().unwrap_or_default()),
         format_args!("all {} entries applied {} after the start", back.applied, since(begun)),
@@ -96,8 +96,8 @@ pub(super) async fn restart(
     Ok(())
 }
 
-/// Waits until a follower has applied that index.
-async fn caught_up(stage: &Stage, number: usize, index: u64) -> Result<RaftStatus, StepError> {
+/// Waits until node `number` is a follower and has applied `index`.
+async fn wait_until_caught_up(stage: &Stage, number: usize, index: u64) -> Result<RaftStatus, StepError> {
     loop {
         let said = stage.cluster.statuses().await.into_iter().nth(number);
         if let Some(Ok(status)) = said

@@ -1,4 +1,4 @@
-//! Two owners that would wait for each other forever.
+//! Demo step in which two owners would wait for each other forever.
 
 use std::time::Duration;
 

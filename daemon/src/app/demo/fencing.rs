@@ -1,4 +1,4 @@
-//! A holder that is paused for too long, and the cache that refuses its write.
+//! Demo step in which a lock holder is paused for too long, and the cache refuses its write.
 
 use std::sync::Arc;
 use std::sync::mpsc;
@@ -20,13 +20,13 @@ const LOCK: &str = "report/daily";
 const KEY: &str = "report";
 const TTL: Duration = Duration::from_secs(1);
 
-/// The observations of the paused program after it continues.
+/// What the paused lock holder observes before and after its pause.
 struct Woken {
-    /// Whether its lock was valid before the pause.
+    /// Whether the lock was valid before the pause.
     was_valid: bool,
-    /// Whether its lock was valid after the pause.
+    /// Whether the lock was valid after the pause.
     is_valid: bool,
-    /// The answer of the cache to its write.
+    /// The result of the holder's cache write after the pause.
     written: Result<(), CacheError>,
 }
 
@@ -39,7 +39,7 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
     let (wake, sleeping) = mpsc::channel::<()>();
     let program = {
         let client = stage.client.clone();
-        tokio::task::spawn_blocking(move || paused_program(&client, &node.1, has, &sleeping))
+        tokio::task::spawn_blocking(move || run_paused_holder(&client, &node.1, has, &sleeping))
     };
     let old = took.await.map_err(|_| StepError::new("dave's program ended early"))??;
     let paused = Instant::now();
@@ -63,7 +63,7 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
     narrator.fact(format_args!("erin sets the key {KEY} in the cache, with her token"), "accepted");
     drop(wake);
     let woken = program.await.map_err(|e| StepError::new(e.to_string()))??;
-    narrator.fact("dave wakes up and sets it with his token", said(&woken.written));
+    narrator.fact("dave wakes up and sets it with his token", describe_write(&woken.written));
     let is_refused = matches!(woken.written, Err(CacheError::StaleFence { .. }));
     let fenced = is_refused && cache.get(KEY).await?.as_bytes() == Some(b"by erin");
     if !woken.was_valid || !fenced {
@@ -81,16 +81,16 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
     Ok(())
 }
 
-fn said(written: &Result<(), CacheError>) -> String {
+fn describe_write(written: &Result<(), CacheError>) -> String {
     match written {
         Ok(()) => "accepted".to_owned(),
         Err(stale) => format!("refused: {stale}"),
     }
 }
 
-/// A program with its own runtime, which does not run during the pause: no keep-alives and no
-/// timers, like a suspended process.
-fn paused_program(
+/// Runs a lock holder on its own runtime, which is idle during the pause. As in a suspended
+/// process, no keep-alives are sent and no timers fire.
+fn run_paused_holder(
     client: &Client,
     cache_node: &str,
     has: oneshot::Sender<Result<Token, LockError>>,
@@ -101,7 +101,7 @@ fn paused_program(
         .build()
         .map_err(|error| StepError::new(error.to_string()))?;
     let got = runtime.block_on(async {
-        // It needs its own client, because the connections belong to this runtime.
+        // Create a separate client, because connections belong to the runtime that opened them.
         let client = Client::new(client.config().clone(), Arc::clone(client.net()));
         let session = Session::open(&client, SessionOptions::new("dave").ttl(TTL)).await?;
         let guard = session.acquire(LOCK, &Acquire::exclusive()).await?;

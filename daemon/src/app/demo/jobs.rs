@@ -1,4 +1,4 @@
-//! Jobs survive the death of a consumer and of a leader.
+//! Demo step in which a job survives the death of its consumer and of the leader.
 
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ pub(super) async fn show(stage: &mut Stage, narrator: &mut Narrator) -> Result<(
     }
     let queue = Name::parse("queue", QUEUE)?;
     let late = Command::ack(vec![old]);
-    let answer = run(&stage.client, &queue, late).await?;
+    let answer = run_command(&stage.client, &queue, late).await?;
     if answer != Outcome::Settled(vec![Settled::Stale]) {
         return Err(StepError::new(format!("a stale receipt was accepted: {answer:?}")));
     }
@@ -92,13 +92,13 @@ pub(super) fn queue() -> Result<Name, StepError> {
     Ok(Name::parse("queue", QUEUE)?)
 }
 
-/// The counts of a queue as text.
+/// Formats the job counts of a queue.
 pub(super) fn counts(stats: &Stats) -> String {
     let Stats { ready, delayed, leased, dead, .. } = stats;
     format!("{ready} ready, {delayed} delayed, {leased} leased, {dead} dead")
 }
 
-pub(super) async fn run(
+pub(super) async fn run_command(
     client: &Client,
     queue: &Name,
     command: Command,
@@ -111,7 +111,7 @@ pub(super) async fn run(
     Err(StepError::new(format!("unexpected reply: {reply:?}")))
 }
 
-pub(super) async fn look(client: &Client, query: Query) -> Result<QueryResult, StepError> {
+pub(super) async fn read_queue(client: &Client, query: Query) -> Result<QueryResult, StepError> {
     let reply = client.queue(QueueRequest::Read(query), CallOptions::default()).await?.result?;
     if let QueueReply::Seen { seen, .. } = reply {
         return Ok(seen);
@@ -120,7 +120,7 @@ pub(super) async fn look(client: &Client, query: Query) -> Result<QueryResult, S
 }
 
 pub(super) async fn stats(client: &Client, queue: &Name) -> Result<Stats, StepError> {
-    let seen = look(client, Query::Stats { queue: queue.clone() }).await?;
+    let seen = read_queue(client, Query::Stats { queue: queue.clone() }).await?;
     if let QueryResult::Stats(Some(stats)) = seen {
         return Ok(stats);
     }

@@ -122,31 +122,31 @@ pub async fn run(recent: Recent) -> ExitCode {
 }
 
 async fn tour(narrator: &mut Narrator, data: &DataDir, recent: &Recent) -> Result<(), StepError> {
-    let mut stage = within(Box::pin(open(narrator, data, recent))).await?;
-    within(Box::pin(contend::show(&stage, narrator))).await?;
-    within(Box::pin(readers::show(&stage, narrator))).await?;
-    within(Box::pin(deadlock::show(&stage, narrator))).await?;
-    let killed = within(Box::pin(crash::kill(&mut stage, narrator))).await?;
-    within(Box::pin(fencing::show(&stage, narrator))).await?;
-    within(Box::pin(crash::restart(&mut stage, narrator, killed))).await?;
-    within(Box::pin(jobs::show(&mut stage, narrator))).await?;
-    within(Box::pin(retries::show(&stage, narrator))).await?;
-    within(Box::pin(coherence::show(&stage, narrator))).await?;
-    within(Box::pin(coherence::lose_leader(&mut stage, narrator))).await?;
-    within(Box::pin(peers::show(&stage, narrator))).await?;
-    within(Box::pin(stage.caches.stop())).await?;
-    within(Box::pin(stage.queues.stop())).await?;
-    within(Box::pin(stage.cluster.stop())).await
+    let mut stage = with_step_timeout(Box::pin(start_clusters(narrator, data, recent))).await?;
+    with_step_timeout(Box::pin(contend::show(&stage, narrator))).await?;
+    with_step_timeout(Box::pin(readers::show(&stage, narrator))).await?;
+    with_step_timeout(Box::pin(deadlock::show(&stage, narrator))).await?;
+    let killed = with_step_timeout(Box::pin(crash::kill(&mut stage, narrator))).await?;
+    with_step_timeout(Box::pin(fencing::show(&stage, narrator))).await?;
+    with_step_timeout(Box::pin(crash::restart(&mut stage, narrator, killed))).await?;
+    with_step_timeout(Box::pin(jobs::show(&mut stage, narrator))).await?;
+    with_step_timeout(Box::pin(retries::show(&stage, narrator))).await?;
+    with_step_timeout(Box::pin(coherence::show(&stage, narrator))).await?;
+    with_step_timeout(Box::pin(coherence::lose_leader(&mut stage, narrator))).await?;
+    with_step_timeout(Box::pin(peers::show(&stage, narrator))).await?;
+    with_step_timeout(Box::pin(stage.caches.stop())).await?;
+    with_step_timeout(Box::pin(stage.queues.stop())).await?;
+    with_step_timeout(Box::pin(stage.cluster.stop())).await
 }
 
 /// Runs a step with a timeout.
-async fn within<T>(step: impl Future<Output = Result<T, StepError>>) -> Result<T, StepError> {
+async fn with_step_timeout<T>(step: impl Future<Output = Result<T, StepError>>) -> Result<T, StepError> {
     tokio::time::timeout(STEP_LIMIT, step).await.unwrap_or_else(|_| {
         Err(StepError::new(format!("it did not finish within {} s", STEP_LIMIT.as_secs())))
     })
 }
 
-async fn open(
+async fn start_clusters(
     narrator: &mut Narrator,
     data: &DataDir,
     recent: &Recent,

@@ -43,7 +43,7 @@ impl Narrator {
         report::line(format_args!("   {:<66} {seen}", self.last));
     }
 
-    /// The current step and the last printed line.
+    /// Describes the current step and the last printed line, for a failure message.
     pub(super) fn place(&self) -> String {
         format!("step {} ({}), after \"{}\"", self.steps, self.title, self.last.trim())
     }
@@ -58,7 +58,7 @@ impl Narrator {
     }
 }
 
-/// Formats the time since then.
+/// Formats the time elapsed since `then`.
 pub(super) fn since(then: Instant) -> String {
     let micros = then.elapsed().as_micros();
     match micros {

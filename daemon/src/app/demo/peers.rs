@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Prints the status of every node, and checks that all have computed the same state.
 pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), StepError> {
     narrator.step("The state of the cluster");
-    let all = same_index(stage).await?;
+    let all = wait_for_same_index(stage).await?;
     narrator.say(format_args!(
         "{:<12} {:<16} {:<9} {:>4} {:>6} {:>9} {:>7}  STATE HASH",
         "NODE", "ADDRESS", "STATE", "TERM", "LOG", "COMMITTED", "APPLIED"
@@ -45,8 +45,8 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
     Ok(())
 }
 
-/// The statuses, once all nodes have applied the same entries.
-async fn same_index(stage: &Stage) -> Result<Vec<RaftStatus>, StepError> {
+/// Waits until all nodes have applied the same entries, and returns their statuses.
+async fn wait_for_same_index(stage: &Stage) -> Result<Vec<RaftStatus>, StepError> {
     loop {
         let all: Result<Vec<_>, _> = stage.cluster.statuses().await.into_iter().collect();
         if let Ok(all) = all {
@@ -59,7 +59,7 @@ async fn same_index(stage: &Stage) -> Result<Vec<RaftStatus>, StepError> {
     }
 }
 
-/// The lock, once it has this many waiters.
+/// Waits until `lock` has exactly `waiters` waiters, and returns its state.
 pub(super) async fn lock_with_waiters(
     stage: &Stage,
     lock: &str,

@@ -1,4 +1,4 @@
-//! Shared and exclusive locks, in the order of requests.
+//! Demo step in which shared and exclusive locks are granted in request order.
 
 use std::time::Duration;
 
@@ -26,9 +26,9 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
         return Err(StepError::new("the two readers do not share the lock"));
     }
 
-    let writer = wait_for(stage.session("writer", TTL).await?, Acquire::exclusive());
+    let writer = spawn_acquire(stage.session("writer", TTL).await?, Acquire::exclusive());
     peers::lock_with_waiters(stage, LOCK, 1).await?;
-    let late = wait_for(stage.session("reader-3", TTL).await?, Acquire::shared());
+    let late = spawn_acquire(stage.session("reader-3", TTL).await?, Acquire::shared());
     let view = peers::lock_with_waiters(stage, LOCK, 2).await?;
     let queue: Vec<String> =
         view.waiters.iter().map(|w| format!("{}. {}", w.position, w.owner)).collect();
@@ -56,6 +56,6 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
 
 type Waiting = JoinHandle<Result<LockGuard, dsync::lock::LockError>>;
 
-fn wait_for(session: Session, how: Acquire) -> Waiting {
+fn spawn_acquire(session: Session, how: Acquire) -> Waiting {
     tokio::spawn(async move { session.acquire(LOCK, &how).await })
 }

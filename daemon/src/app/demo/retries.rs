@@ -1,4 +1,4 @@
-//! Jobs with priorities, a delay, and permanent failure.
+//! Demo step for jobs with priorities, a delay, and a permanent failure.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use dsync::queue::Job;
 use dsync_core::queue::{Query, QueryResult, State};
 use tokio::time::Instant;
 
-use super::jobs::{consumer, counts, look, producer, queue, stats};
+use super::jobs::{consumer, counts, producer, queue, read_queue, stats};
 use super::narration::since;
 use super::{Narrator, Stage, StepError};
 
@@ -56,7 +56,7 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
     }
     let queue = queue()?;
     let peek = Query::Peek { queue: queue.clone(), state: State::Dead, skip: 0, limit: 10 };
-    let QueryResult::Jobs { items, .. } = look(&stage.client, peek).await? else {
+    let QueryResult::Jobs { items, .. } = read_queue(&stage.client, peek).await? else {
         return Err(StepError::new("the dead letters cannot be listed"));
     };
     let [dead] = items.as_slice() else {
@@ -67,7 +67,7 @@ pub(super) async fn show(stage: &Stage, narrator: &mut Narrator) -> Result<(), S
         format_args!("\"{}\"", dead.errors.last().map(String::as_str).unwrap_or_default()),
     );
     let QueryResult::Audit(found) =
-        look(&stage.client, Query::Audit { queue: queue.clone() }).await?
+        read_queue(&stage.client, Query::Audit { queue: queue.clone() }).await?
     else {
         return Err(StepError::new("the queue cannot be audited"));
     };
