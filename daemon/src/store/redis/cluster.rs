@@ -1,13 +1,14 @@
 //! Connections to the masters of a Redis Cluster.
 //!
-//! The cluster client of the `redis` crate does not fit: while it asks a frozen server for the slots, all
-//! requests wait, and it sends a command again without telling that the first one may have been executed.
+//! The cluster client of the `redis` crate is unsuitable. It blocks all requests while it asks a
+//! frozen server for the slots, and it resends a command without reporting that the first attempt
+//! may have been executed.
 //!
 //! # Rules
-//! - Each master has its own connection. While one does not answer, commands for its slots fail at once
-//!   and without effect, and the others do not notice.
-//! - A command is sent again only after a redirection, which says that it was not executed.
-//! - The servers that the cluster has named are asked for the slots, whatever became of the seeds.
+//! - Each master has its own connection. While a master does not answer, commands for its slots
+//!   fail immediately and without effect, and other masters are not affected.
+//! - A command is resent only after a redirection, which proves that it was not executed.
+//! - The slots are read from the servers that the cluster has reported, even if the seeds are gone.
 
 mod topology;
 
@@ -30,13 +31,14 @@ use dsync_core::redis::errors::KnownError;
 
 pub(super) use self::topology::hash_tag;
 use self::topology::{Topology, slot_of, slot_of_command};
-use super::connect::{self, ANSWER};
+use super::connect::{self, RESPONSE_TIMEOUT};
 use super::fault::error_message;
 use crate::task::{join_few, spawn};
 
 /// Interval at which the slots are read, so that new servers are known before they are needed.
 const REFRESH: Duration = Duration::from_secs(2);
-/// The shortest such interval, which is used after a redirection and while a master is down.
+/// Minimum interval between reads of the slots. It applies after a redirection, and while a master
+/// is down.
 const REFRESH_MIN: Duration = Duration::from_millis(100);
 /// Maximum number of redirections of one command.
 const REDIRECTIONS: usize = 3;
@@ -45,9 +47,9 @@ const REDIRECTIONS: usize = 3;
 #[derive(Clone)]
 pub(super) struct Cluster {
     shared: Arc<Shared>,
-    /// Where commands without a key go; `None`: to any master.
+    /// The slot to which commands without a key are routed. `None` routes them to any master.
     slot: Option<u16>,
-    /// Ends the refreshing with the last clone.
+    /// Stops the topology refresh task when the last clone is dropped.
     _refreshing: Arc<DropGuard>,
 }
 
@@ -63,12 +65,13 @@ struct Shared {
 #[derive(Clone)]
 struct Master {
     connection: MultiplexedConnection,
-    /// Cancelled when it is no longer used.
+    /// Cancelled when the connection is no longer used.
     closed: CancellationToken,
 }
 
 impl Cluster {
-    /// Connects to all masters that answer. `learned`: servers to ask for the slots if no seed knows them.
+    /// Connects to all masters that answer. The `learned` servers are asked for the slots if no
+    /// seed reports them.
     pub(super) async fn open(redis: &Redis, learned: &[String]) -> RedisResult<Self> {
         let topology = match discover(redis, &redis.cluster).await {
             Ok(topology) => topology,
@@ -80,16 +83,16 @@ impl Cluster {
         let shared = Arc::new(shared);
         shared.connect_all().await;
         let dropped = CancellationToken::new();
-        spawn(dropped.clone().run_until_cancelled_owned(Arc::clone(&shared).keep_fresh()));
+        spawn(dropped.clone().run_until_cancelled_owned(Arc::clone(&shared).refresh_forever()));
         Ok(Self { shared, slot: None, _refreshing: Arc::new(dropped.drop_guard()) })
     }
 
-    /// A handle for this cluster that sends commands without a key to the master of `key`.
-    pub(super) fn toward(&self, key: &[u8]) -> Self {
+    /// Returns a handle that sends commands without a key to the master of `key`.
+    pub(super) fn routed_to(&self, key: &[u8]) -> Self {
         Self { slot: Some(slot_of(key)), ..self.clone() }
     }
 
-    /// The addresses of all masters and replicas.
+    /// Returns the addresses of all masters and replicas.
     pub(super) fn servers(&self) -> Vec<String> {
         self.shared.topology.lock().servers()
     }
@@ -98,16 +101,17 @@ impl Cluster {
     pub(super) fn outages(&self) -> Vec<CausedFault> {
         let masters = self.shared.masters.lock();
         let down = masters.iter().filter_map(|(at, master)| Some((at, master.as_ref().err()?)));
-        down.map(|(address, why)| outage(address, why)).collect()
+        down.map(|(address, why)| master_down_fault(address, why)).collect()
     }
 
-    /// The error if no master answers.
-    pub(super) fn silence(&self) -> RedisError {
+    /// Returns the error for a master that does not answer, or for a cluster without masters.
+    pub(super) fn outage_error(&self) -> RedisError {
         let first = self.outages().into_iter().next();
-        first.map_or_else(|| not_sent("the cluster has no master"), not_sent)
+        first.map_or_else(|| not_sent_error("the cluster has no master"), not_sent_error)
     }
 
-    /// A master that answers, and a token that is cancelled when it no longer does.
+    /// Returns the address of a connected master, and a token that is cancelled when that
+    /// connection closes.
     pub(super) fn any_master(&self) -> Option<(String, CancellationToken)> {
         self.shared.connected().into_iter().next().map(|(address, one)| (address, one.closed))
     }
@@ -124,19 +128,19 @@ impl Cluster {
     fn master_for(&self, command: Option<&Cmd>) -> RedisResult<String> {
         let Some(slot) = command.and_then(slot_of_command).or(self.slot) else {
             let any = self.any_master().map(|(address, _)| address);
-            return any.ok_or_else(|| self.silence());
+            return any.ok_or_else(|| self.outage_error());
         };
         let master = self.shared.topology.lock().master_of(slot).cloned();
-        master.ok_or_else(|| not_sent(format!("no master has slot {slot}")))
+        master.ok_or_else(|| not_sent_error(format!("no master has slot {slot}")))
     }
 
     async fn route(&self, command: &Cmd) -> RedisResult<Value> {
         let mut address = self.master_for(Some(command))?;
         let mut answer = self.shared.send(&address, command, false).await?;
         for _ in 0..REDIRECTIONS {
-            let Some((is_for_good, slot, to)) = redirection(&answer, &address) else { break };
+            let Some((is_for_good, slot, to)) = parse_redirection(&answer, &address) else { break };
             if is_for_good {
-                self.shared.topology.lock().moved(slot, to.clone());
+                self.shared.topology.lock().record_move(slot, to.clone());
                 self.shared.outdated.notify_one();
             }
             address = to;
@@ -151,7 +155,7 @@ impl ConnectionLike for Cluster {
         Box::pin(self.route(command))
     }
 
-    /// Goes to the master of the first command, and follows no redirection.
+    /// Sends the pipeline to the master of its first command. Redirections are not followed.
     fn req_packed_commands<'a>(
         &'a mut self,
         commands: &'a Pipeline,
@@ -177,18 +181,19 @@ impl Shared {
         masters.iter().filter_map(|(at, one)| Some((at.clone(), one.clone().ok()?))).collect()
     }
 
-    /// The connection to a master. One that is new is connected here; one that is down, in the background.
+    /// Returns the connection to a master. An unknown master is connected now, whereas one that is
+    /// down is reconnected in the background.
     async fn master(&self, address: &str) -> RedisResult<Master> {
         let known = self.masters.lock().get(address).cloned();
         let master = match known {
             Some(master) => master,
             None => self.connect(address).await,
         };
-        master.map_err(|why| not_sent(outage(address, &why)))
+        master.map_err(|why| not_sent_error(master_down_fault(address, &why)))
     }
 
     async fn connect(&self, address: &str) -> Result<Master, String> {
-        let connection = connect::at(&self.redis, address, ANSWER).await;
+        let connection = connect::connect_to_address(&self.redis, address, RESPONSE_TIMEOUT).await;
         let new =
             connection.map(|connection| Master { connection, closed: CancellationToken::new() });
         let mut masters = self.masters.lock();
@@ -199,7 +204,8 @@ impl Shared {
         there.clone()
     }
 
-    /// `asking`: the slot is being migrated to this server.
+    /// Sends a command to one server. If `asking` is set, `ASKING` is sent first, because the slot
+    /// is being migrated to that server.
     async fn send(&self, address: &str, command: &Cmd, asking: bool) -> RedisResult<Value> {
         let mut master = self.master(address).await?;
         let answer = if asking {
@@ -220,7 +226,7 @@ impl Shared {
         answer
     }
 
-    /// Gives up a connection that has failed, unless that was done before.
+    /// Closes a failed connection and triggers a topology refresh, unless it is already closed.
     fn close(&self, address: &str, master: &Master, why: String) {
         let mut masters = self.masters.lock();
         if !master.closed.is_cancelled() {
@@ -230,7 +236,8 @@ impl Shared {
         }
     }
 
-    /// Connects to the masters of the topology, and to no others.
+    /// Connects to all masters of the current topology, and closes the connections to other
+    /// servers.
     async fn connect_all(&self) {
         let mut wanted = self.topology.lock().masters();
         self.masters.lock().retain(|address, master| {
@@ -245,10 +252,10 @@ impl Shared {
         join_few(wanted.iter().map(|address| self.connect(address))).await;
     }
 
-    async fn keep_fresh(self: Arc<Self>) {
+    async fn refresh_forever(self: Arc<Self>) {
         loop {
             if self.masters.lock().values().all(Result::is_ok) {
-                // With or without a notification, it is time.
+                // Refresh after a notification or after the timeout, whichever comes first.
                 drop(tokio::time::timeout(REFRESH, self.outdated.notified()).await);
             }
             if let Ok(topology) = self.read_topology().await {
@@ -259,10 +266,11 @@ impl Shared {
         }
     }
 
-    /// Asks the connected masters first: a master that was replaced while it was down may not know that yet.
+    /// Reads the topology, preferring the connected masters. A master that was replaced while it
+    /// was down may still report the old topology.
     async fn read_topology(&self) -> RedisResult<Topology> {
         let connected = self.connected().into_iter();
-        let answers = connected.map(|(at, one)| async move { slots(one.connection, &at).await });
+        let answers = connected.map(|(at, one)| async move { query_slots(one.connection, &at).await });
         if let Ok(topology) = first_answer(answers.collect()).await {
             return Ok(topology);
         }
@@ -275,7 +283,7 @@ impl Shared {
 /// Reads the topology from the first of these servers that answers.
 async fn discover(redis: &Redis, servers: &[String]) -> RedisResult<Topology> {
     let answers = servers.iter().map(|address| async move {
-        slots(connect::at(redis, address, ANSWER).await?, address).await
+        query_slots(connect::connect_to_address(redis, address, RESPONSE_TIMEOUT).await?, address).await
     });
     first_answer(answers.collect()).await
 }
@@ -284,7 +292,7 @@ async fn discover(redis: &Redis, servers: &[String]) -> RedisResult<Topology> {
 async fn first_answer(
     mut answers: FuturesUnordered<impl Future<Output = RedisResult<Topology>>>,
 ) -> RedisResult<Topology> {
-    let mut failure = not_sent("the cluster has no servers".to_owned());
+    let mut failure = not_sent_error("the cluster has no servers".to_owned());
     while let Some(answer) = answers.next().await {
         match answer {
             Ok(topology) => return Ok(topology),
@@ -295,16 +303,16 @@ async fn first_answer(
     Err(failure)
 }
 
-async fn slots(mut connection: MultiplexedConnection, address: &str) -> RedisResult<Topology> {
+async fn query_slots(mut connection: MultiplexedConnection, address: &str) -> RedisResult<Topology> {
     let mut slots = redis::cmd("CLUSTER");
     let answer: Vec<Vec<Value>> = slots.arg("SLOTS").query_async(&mut connection).await?;
     Topology::read(&answer, address).ok_or_else(|| {
-        not_sent(format!("{address} reports no hash slots: it has not joined a cluster yet"))
+        not_sent_error(format!("{address} reports no hash slots: it has not joined a cluster yet"))
     })
 }
 
 /// Parses a redirection: whether it is permanent (`MOVED`), the slot, and its server.
-fn redirection(answer: &Value, asked: &str) -> Option<(bool, u16, String)> {
+fn parse_redirection(answer: &Value, asked: &str) -> Option<(bool, u16, String)> {
     let Value::ServerError(error) = answer else { return None };
     let is_for_good = match error.code() {
         "MOVED" => true,
@@ -316,13 +324,13 @@ fn redirection(answer: &Value, asked: &str) -> Option<(bool, u16, String)> {
     Some((is_for_good, slot.parse().ok()?, topology::address(host, port, asked)))
 }
 
-fn outage(address: &str, why: &str) -> CausedFault {
+fn master_down_fault(address: &str, why: &str) -> CausedFault {
     let failure = KnownError::MasterDown.at(address);
     CausedFault::unavailable(format!("{failure}, so its queues are unavailable: {why}"))
         .because(failure)
 }
 
-/// The error of a command that no server has seen, like that of a refused connection.
-fn not_sent(why: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> RedisError {
+/// Returns the error for a command that reached no server. It is treated like a refused connection.
+fn not_sent_error(why: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> RedisError {
     io::Error::new(io::ErrorKind::ConnectionRefused, why).into()
 }

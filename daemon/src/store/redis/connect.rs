@@ -28,10 +28,10 @@ use super::losses;
 use super::sentinel;
 use super::server::Server;
 
-/// Connection timeout.
-const CONNECT: Duration = Duration::from_secs(1);
-/// Response timeout.
-pub(super) const ANSWER: Duration = Duration::from_secs(2);
+/// Timeout for connecting to a server.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for the reply to a command.
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without an acknowledgement after which the system closes a connection.
 const USER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -74,7 +74,7 @@ fn refusal_error(failure: RedisFailure, message: String) -> CannotConnect {
     CannotConnect::Refused(CausedFault::new(Code::Unavailable, message).because(failure))
 }
 
-/// A single server or a Redis Cluster.
+/// A connection to a single server or to a Redis Cluster.
 #[derive(Clone)]
 pub(super) enum RedisConnection {
     One(MultiplexedConnection),
@@ -82,11 +82,11 @@ pub(super) enum RedisConnection {
 }
 
 impl RedisConnection {
-    /// The same, whose commands without a key go to the server of this one.
-    pub(super) fn toward(&self, key: &[u8]) -> Self {
+    /// Returns a connection that sends commands without a key to the server that owns `key`.
+    pub(super) fn routed_to(&self, key: &[u8]) -> Self {
         match self {
             Self::One(_) => self.clone(),
-            Self::Cluster(all) => Self::Cluster(all.toward(key)),
+            Self::Cluster(all) => Self::Cluster(all.routed_to(key)),
         }
     }
 }
@@ -119,18 +119,18 @@ impl ConnectionLike for RedisConnection {
     }
 }
 
-/// A connection to a checked server.
+/// A connection to a server that has passed the safety checks.
 #[derive(Clone)]
 pub(super) struct CheckedConnection {
     pub(super) wire: RedisConnection,
-    /// Description of its address.
+    /// The server's address, or the cluster's seeds, for messages.
     pub(super) address: String,
     pub(super) server: Server,
-    /// Number of the store.
+    /// The id of the store.
     pub(super) store: u64,
-    /// The run of the server that has this number.
+    /// The run id of the server that holds the store id.
     pub(super) home: String,
-    /// See [`history::promotion`].
+    /// The replication id if the server was promoted. See [`history::promotion`].
     pub(super) promotion: String,
     pub(super) standing: StoreState,
 }
@@ -142,8 +142,8 @@ pub(super) struct LastKnownStore {
     pub(super) standing: Option<StoreState>,
 }
 
-/// The address of the server.
-pub(super) async fn find(redis: &Redis) -> Result<(String, u16), CannotConnect> {
+/// Returns the host and port of the master, asking the Sentinels if there are any.
+pub(super) async fn find_master(redis: &Redis) -> Result<(String, u16), CannotConnect> {
     if redis.sentinels.is_empty() {
         return Ok((redis.host.clone(), redis.port));
     }
@@ -161,7 +161,7 @@ pub(super) fn settings(redis: &Redis) -> RedisConnectionInfo {
     settings
 }
 
-fn tcp() -> TcpSettings {
+fn tcp_settings() -> TcpSettings {
     let keepalive = socket2::TcpKeepalive::new()
         .with_time(Duration::from_secs(5))
         .with_interval(Duration::from_secs(2));
@@ -169,57 +169,57 @@ fn tcp() -> TcpSettings {
     crate::platform::with_user_timeout(settings, USER_TIMEOUT)
 }
 
-/// A client for the current master, with a description of its address.
+/// Returns a client for the current master, and that master's address.
 pub(super) async fn client(redis: &Redis) -> Result<(Client, String), CannotConnect> {
-    let (host, port) = find(redis).await?;
+    let (host, port) = find_master(redis).await?;
     let address = format!("{host}:{port}");
-    let client = open(redis, host, port).map_err(|error| not_now(&address, &error))?;
+    let client = open(redis, host, port).map_err(|error| temporary_error(&address, &error))?;
     Ok((client, address))
 }
 
-/// A client for that server, which is not connected yet.
+/// Creates a client for the given server, without connecting yet.
 pub(super) fn open(redis: &Redis, host: String, port: u16) -> RedisResult<Client> {
-    let info = place(redis, host, port).into_connection_info()?;
-    let info = info.set_redis_settings(settings(redis)).set_tcp_settings(tcp());
+    let info = connection_address(redis, host, port).into_connection_info()?;
+    let info = info.set_redis_settings(settings(redis)).set_tcp_settings(tcp_settings());
     if redis.tls { Client::build_with_tls(info, certificates(redis)?) } else { Client::open(info) }
 }
 
-fn place(redis: &Redis, host: String, port: u16) -> ConnectionAddr {
+fn connection_address(redis: &Redis, host: String, port: u16) -> ConnectionAddr {
     if redis.tls {
         return ConnectionAddr::TcpTls { host, port, insecure: false, tls_params: None };
     }
     ConnectionAddr::Tcp(host, port)
 }
 
-/// The trusted CAs: those of the system, or those in a file.
+/// Returns the trusted CAs: those in `REDIS_TLS_CA` if it is set, otherwise those of the system.
 fn certificates(redis: &Redis) -> RedisResult<TlsCertificates> {
     let root_cert = redis.tls_ca.as_deref().map(crate::security::read_pem).transpose()?;
     Ok(TlsCertificates { client_tls: None, root_cert })
 }
 
-/// A connection to the current master with this response timeout, and a description of its address.
-pub(super) async fn one(
+/// Connects to the current master with the response timeout `answer`. Also returns its address.
+pub(super) async fn connect_to_master(
     redis: &Redis,
     answer: Duration,
 ) -> Result<(MultiplexedConnection, String), CannotConnect> {
     let (client, address) = client(redis).await?;
-    let config = options(redis, CONNECT, answer);
+    let config = options(redis, CONNECT_TIMEOUT, answer);
     let connection = client.get_multiplexed_async_connection_with_config(&config).await;
-    Ok((connection.map_err(|error| not_now(&address, &error))?, address))
+    Ok((connection.map_err(|error| temporary_error(&address, &error))?, address))
 }
 
-/// A connection to the server at `host:port`, with this response timeout.
-pub(super) async fn at(
+/// Connects to the server at `address` (`host:port`), with the response timeout `answer`.
+pub(super) async fn connect_to_address(
     redis: &Redis,
     address: &str,
     answer: Duration,
 ) -> RedisResult<MultiplexedConnection> {
     let (host, port) = sentinel::split(address).unwrap_or_default();
-    let config = options(redis, CONNECT, answer);
+    let config = options(redis, CONNECT_TIMEOUT, answer);
     open(redis, host, port)?.get_multiplexed_async_connection_with_config(&config).await
 }
 
-/// How to connect to one server, with these timeouts.
+/// Returns the options for connecting to one server with the given timeouts.
 pub(super) fn options(redis: &Redis, connect: Duration, answer: Duration) -> AsyncConnectionConfig {
     AsyncConnectionConfig::new()
         .set_connection_timeout(Some(connect))
@@ -227,15 +227,16 @@ pub(super) fn options(redis: &Redis, connect: Duration, answer: Duration) -> Asy
         .set_dns_resolver(Names::of(redis))
 }
 
-/// A node speaks the protocol of Redis, but runs none of the scripts.
-pub(super) fn own_node(address: &str, said: &str) -> CannotConnect {
+/// Returns the error for a Redis address that leads to a dsync node. A node speaks the Redis
+/// protocol, but cannot run our scripts.
+pub(super) fn dsync_node_error(address: &str, said: &str) -> CannotConnect {
     let fix = "set REDIS_HOST and REDIS_PORT to those of a Redis server, or STORE=raft";
     let message = format!("{address} is the port of a dsync node ({said}): {fix}");
     refusal_error(KnownError::Foreign.at(address), message).with_fix(fix)
 }
 
-/// An error before any request was sent, so it had no effect.
-fn not_now(address: &str, error: &redis::RedisError) -> CannotConnect {
+/// Converts an error that occurred before any request was sent, and therefore had no effect.
+fn temporary_error(address: &str, error: &redis::RedisError) -> CannotConnect {
     if error.kind() == redis::ErrorKind::AuthenticationFailed {
         return CannotConnect::NotNow(denied(address, &error_message(error)));
     }
@@ -258,8 +259,8 @@ fn not_now(address: &str, error: &redis::RedisError) -> CannotConnect {
     CannotConnect::NotNow(fault)
 }
 
-/// Connects to Redis, and refuses an unsafe server. `seed` becomes the number of a new store.
-/// `learned`: the servers that a Redis Cluster had when it was last seen.
+/// Connects to Redis, and refuses an unsafe server. `seed` becomes the id of a new store. `learned`
+/// lists the servers that a Redis Cluster had when it was last seen.
 pub(super) async fn connect(
     redis: &Redis,
     seed: u64,
@@ -273,16 +274,16 @@ pub(super) async fn connect(
         })?;
     }
     let (mut wire, address) = if redis.cluster.is_empty() {
-        let (connection, address) = one(redis, ANSWER).await?;
+        let (connection, address) = connect_to_master(redis, RESPONSE_TIMEOUT).await?;
         (RedisConnection::One(connection), address)
     } else {
         let address = format!("cluster {}", redis.cluster.join(","));
         let cluster = Cluster::open(redis, learned).await;
-        (RedisConnection::Cluster(cluster.map_err(|error| not_now(&address, &error))?), address)
+        (RedisConnection::Cluster(cluster.map_err(|error| temporary_error(&address, &error))?), address)
     };
-    let server = look(&mut wire).await.map_err(|error| not_now(&address, &error))?;
-    if let Some(what) = server.as_dsync() {
-        return Err(own_node(&address, &what));
+    let server = query_server(&mut wire).await.map_err(|error| temporary_error(&address, &error))?;
+    if let Some(what) = server.describe_if_dsync_node() {
+        return Err(dsync_node_error(&address, &what));
     }
     if let Some(said) = server.describe_if_sentinel() {
         return Err(CannotConnect::NotNow(
@@ -301,19 +302,19 @@ pub(super) async fn connect(
     }
     check_script_support(&mut wire, &address).await?;
     let identify = async {
-        let store = losses::number(&mut wire, known.number, seed | 1).await?;
-        RedisResult::Ok((store, losses::home(&wire).await?, history::promotion(&mut wire).await?))
+        let store = losses::get_or_create_store_id(&mut wire, known.number, seed | 1).await?;
+        RedisResult::Ok((store, losses::store_run_id(&wire).await?, history::promotion(&mut wire).await?))
     };
-    let (store, home, promotion) = identify.await.map_err(|error| not_now(&address, &error))?;
+    let (store, home, promotion) = identify.await.map_err(|error| temporary_error(&address, &error))?;
     let store = store.parse().map_err(|_| {
         let text =
             format!("dsync:store in {REDIS_AT}{address} is {store:?}: it was not written by dsync");
         refusal_error(KnownError::Rejected.at(&address), text)
     })?;
-    // The state of another store is irrelevant.
+    // The remembered state applies only if this is still the same store.
     let before = known.standing.filter(|_| known.number == Some(store));
-    let standing = format::standing(&mut wire, before).await;
-    let standing = standing.map_err(|error| not_now(&address, &error))?;
+    let standing = format::read_store_state(&mut wire, before).await;
+    let standing = standing.map_err(|error| temporary_error(&address, &error))?;
     let standing = standing.map_err(|layout| unknown_layout(&address, &layout))?;
     Ok(CheckedConnection { wire, address, server, store, home, promotion, standing })
 }
@@ -326,16 +327,17 @@ async fn check_script_support(
 ) -> Result<(), CannotConnect> {
     let Err(error) = redis::cmd("EVALSHA").exec_async(wire).await else { return Ok(()) };
     let kind = classify(address, &error).fault.redis().map(|failure| failure.kind);
-    if kind == Some(KnownError::MissingCommand) { Err(not_now(address, &error)) } else { Ok(()) }
+    if kind == Some(KnownError::MissingCommand) { Err(temporary_error(address, &error)) } else { Ok(()) }
 }
 
-/// Information about the server; for several servers, the weakest values.
-pub(super) async fn look(wire: &mut RedisConnection) -> RedisResult<Server> {
-    each(wire).await.map(weakest)
+/// Queries the settings and state of the server. For a Redis Cluster, returns the least safe values
+/// of all masters.
+pub(super) async fn query_server(wire: &mut RedisConnection) -> RedisResult<Server> {
+    query_each_server(wire).await.map(weakest)
 }
 
-/// Information about each server.
-async fn each(wire: &mut RedisConnection) -> RedisResult<Vec<Server>> {
+/// Queries the settings and state of the single server, or of each master of a Redis Cluster.
+async fn query_each_server(wire: &mut RedisConnection) -> RedisResult<Vec<Server>> {
     let mut fsync = redis::cmd("CONFIG");
     // One pattern for both settings, because versions before 7 accept only one.
     fsync.arg("GET").arg("*appendfsync*");
@@ -347,7 +349,7 @@ async fn each(wire: &mut RedisConnection) -> RedisResult<Vec<Server>> {
             Ok(vec![Server::read(&info, &pairs)])
         }
         RedisConnection::Cluster(all) => {
-            let infos = infos(all).await?;
+            let infos = query_master_infos(all).await?;
             let policies = all.ask_all(&fsync).await;
             let policies = policies.iter().filter_map(|(_, policy)| policy.as_ref().ok());
             let texts_of_all: Vec<String> = policies.flat_map(texts).collect();
@@ -368,27 +370,28 @@ async fn each(wire: &mut RedisConnection) -> RedisResult<Vec<Server>> {
     }
 }
 
-/// The address and the output of `INFO` of each master of a Redis Cluster that answers; an error if none does.
-pub(super) async fn infos(all: &mut Cluster) -> RedisResult<Vec<(String, String)>> {
+/// Returns the address and the `INFO` output of each master of a Redis Cluster that answers. Fails
+/// if none does.
+pub(super) async fn query_master_infos(all: &mut Cluster) -> RedisResult<Vec<(String, String)>> {
     let mut info = redis::cmd("INFO");
     info.arg("everything");
     let mut infos = Vec::new();
     let mut failure = None;
     for (address, answer) in all.ask_all(&info).await {
         match answer.map(|info| texts(&info).concat()) {
-            // Its replica has just taken over.
+            // Skip a former master whose replica has just taken over.
             Ok(info) if info.contains("role:slave") => {}
             Ok(info) => infos.push((address, info)),
             Err(error) => failure = Some(error),
         }
     }
     if infos.is_empty() {
-        return Err(failure.unwrap_or_else(|| all.silence()));
+        return Err(failure.unwrap_or_else(|| all.outage_error()));
     }
     Ok(infos)
 }
 
-/// All strings in a value, at any depth.
+/// Returns the strings in a reply, at any depth.
 #[expect(clippy::wildcard_enum_match_arm, reason = "whatever else there is holds no text")]
 fn texts(value: &Value) -> Vec<String> {
     match value {
@@ -400,7 +403,7 @@ fn texts(value: &Value) -> Vec<String> {
     }
 }
 
-/// The weakest values of several servers.
+/// Combines several servers into one description with the least safe value of each property.
 fn weakest(servers: Vec<Server>) -> Server {
     let all = servers.into_iter().reduce(|a, b| Server {
         mode: None,

@@ -1,5 +1,5 @@
-//! The host names of Redis, looked up like those of nodes: the last known addresses are used while DNS is
-//! slow or down, and a final dot keeps search domains out.
+//! Resolves Redis host names in the same way as node names. The last known addresses are used while
+//! DNS is slow or down, and a trailing dot disables search domains.
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,7 +10,7 @@ use dsync_core::config::Redis;
 use redis::RedisFuture;
 use redis::io::AsyncDNSResolver;
 
-/// Looks up the servers of one Redis.
+/// A DNS resolver for the configured Redis servers.
 #[derive(Debug)]
 pub(super) struct Names(Net);
 
@@ -19,7 +19,7 @@ impl Names {
         Self(dsync::dial::with_absolute_names(Arc::new(TcpNetwork), &redis.absolute_names))
     }
 
-    /// The addresses of a server.
+    /// Resolves `host` to its socket addresses.
     pub(super) async fn find(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         let address =
             if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };

@@ -1,8 +1,9 @@
 //! Holds writes back while Sentinel replaces the master.
 //!
-//! Sentinel promotes a replica without telling the old master, which goes on accepting writes that are then
-//! lost. But it announces the failover at least two ticks of its timer (100 ms) earlier. Only the Sentinel
-//! that leads the failover does so, so the node listens to all, also to those that are not configured.
+//! Sentinel promotes a replica without notifying the old master, which keeps accepting writes that
+//! are then lost. However, it announces the failover at least two ticks of its timer (100 ms)
+//! earlier. Only the Sentinel that leads the failover does so, so the node subscribes to all
+//! Sentinels, including those that are not configured.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,17 +21,18 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::sentinel::{self, Event, MasterInfo, SentinelError};
 use crate::task::spawn;
 
-/// Interval at which a Sentinel is asked how its failover goes.
+/// Interval at which a Sentinel is polled for the progress of its failover.
 const POLL: Duration = Duration::from_millis(100);
-/// Time without an answer after which the failover of a Sentinel counts as given up.
-const SILENCE: Duration = Duration::from_secs(5);
-/// How long a failover is waited for if its Sentinel does not say how it goes.
+/// How long a Sentinel may be unresponsive before its failover counts as aborted.
+const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for a failover whose Sentinel does not report its progress.
 const SILENT_FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the word of the leading Sentinel counts: the others name the old master for seconds more.
-const TRUST: Duration = Duration::from_secs(10);
+/// How long to trust the master named by the Sentinel that led a failover. The other Sentinels keep
+/// reporting the old master for several seconds.
+const PROMOTION_TRUST_PERIOD: Duration = Duration::from_secs(10);
 /// Pause before subscribing again.
-const AGAIN: Duration = Duration::from_secs(1);
-/// Interval at which the Sentinels are asked for each other.
+const RESUBSCRIBE_DELAY: Duration = Duration::from_secs(1);
+/// Interval at which the configured Sentinels are asked for the addresses of the other Sentinels.
 const DISCOVER: Duration = Duration::from_secs(5);
 
 /// The failovers that Sentinels have announced. Cheap to clone.
@@ -38,22 +40,22 @@ const DISCOVER: Duration = Duration::from_secs(5);
 pub(super) struct Failovers {
     state: watch::Sender<State>,
     switched: Arc<Notify>,
-    /// Why Sentinels that refuse this node cannot be followed, by address.
+    /// The error from each Sentinel that denies this node access, by address.
     unheard: Arc<Mutex<BTreeMap<String, CausedFault>>>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// How many have begun.
+    /// The number of failovers that have begun.
     begun: u64,
     /// The Sentinels whose failover has no result yet.
     pending: BTreeSet<String>,
-    /// The result of the last one, and when it came.
+    /// The master promoted by the last failover, and when this node learned of it.
     promoted: Option<(MasterInfo, Instant)>,
 }
 
 impl Failovers {
-    /// Listens to the Sentinels of these settings, if there are any, until `stop`.
+    /// Subscribes to the configured Sentinels, if there are any, until `stop` is cancelled.
     pub(super) fn follow(redis: &Redis, stop: &CancellationToken) -> Self {
         let failovers = Self::default();
         if !redis.sentinels.is_empty() {
@@ -63,32 +65,34 @@ impl Failovers {
         failovers
     }
 
-    /// How many have begun so far. A connection is only used while this stays the same.
+    /// Returns the number of failovers that have begun. A connection is used only while this number
+    /// stays the same.
     pub(super) fn begun(&self) -> u64 {
         self.state.borrow().begun
     }
 
-    /// Waits until more than `count` have begun.
+    /// Waits until more than `count` failovers have begun.
     pub(super) async fn begins_after(&self, count: u64) {
         // The sender is in `self`, so this cannot fail.
         drop(self.state.subscribe().wait_for(|state| state.begun > count).await);
     }
 
-    /// Waits until none is pending. Returns how many have begun.
+    /// Waits until no failover is pending, and returns the number that have begun.
     pub(super) async fn settled(&self) -> u64 {
         let mut state = self.state.subscribe();
         state.wait_for(|state| state.pending.is_empty()).await.map_or(0, |state| state.begun)
     }
 
-    /// The master that was promoted a moment ago. Until all Sentinels know it, none of them is asked.
+    /// Returns the master that was promoted recently, if any. Callers use it instead of asking the
+    /// Sentinels, which may not all know it yet.
     pub(super) fn promoted(&self) -> Option<(String, u16)> {
         let state = self.state.borrow();
-        let (known, _) = state.promoted.as_ref().filter(|(_, at)| at.elapsed() < TRUST)?;
+        let (known, _) = state.promoted.as_ref().filter(|(_, at)| at.elapsed() < PROMOTION_TRUST_PERIOD)?;
         Some(known.master.clone())
     }
 
-    /// Describes each Sentinel that refuses this node.
-    pub(super) fn unheard(&self) -> Vec<CausedFault> {
+    /// Returns an error for each Sentinel that denies this node access.
+    pub(super) fn refusals(&self) -> Vec<CausedFault> {
         self.unheard.lock().values().cloned().collect()
     }
 
@@ -102,7 +106,8 @@ impl Failovers {
         let mut all: BTreeSet<String> = redis.sentinels.iter().cloned().collect();
         let mut pause = Duration::ZERO;
         loop {
-            // One that is in the middle of a failover is followed to its end.
+            // Keep following a Sentinel until its failover has ended, even if it is no longer
+            // listed.
             let pending = self.state.borrow().pending.clone();
             following.retain(|address, _| all.contains(address) || pending.contains(address));
             self.unheard.lock().retain(|address, _| all.contains(address));
@@ -115,7 +120,7 @@ impl Failovers {
                 });
             }
             sleep(std::mem::replace(&mut pause, DISCOVER)).await;
-            if let Some(others) = sentinel::others(&redis).await {
+            if let Some(others) = sentinel::discover_sentinels(&redis).await {
                 all = redis.sentinels.iter().cloned().chain(others).collect();
             }
         }
@@ -124,26 +129,27 @@ impl Failovers {
     async fn follow_one(self, redis: Arc<Redis>, address: String) {
         loop {
             let events = sentinel::events(&address, &redis).await;
-            // It may have begun while nobody listened.
+            // A failover may have begun before the subscription.
             let known = sentinel::ask(&address, &redis).await;
-            self.note(&address, events.as_ref().err().or(known.as_ref().err()));
+            self.record_refusal(&address, events.as_ref().err().or(known.as_ref().err()));
             if let Some(known) = known.ok().filter(|known| known.promotes) {
-                self.hold(&redis, &address, &known.master).await;
+                self.track_failover(&redis, &address, &known.master).await;
             }
             if let Ok(mut events) = events {
                 while let Some(event) = events.next().await {
                     match event {
-                        Event::Begins(old) => self.hold(&redis, &address, &old).await,
+                        Event::Begins(old) => self.track_failover(&redis, &address, &old).await,
                         Event::Switched => self.switched.notify_one(),
                     }
                 }
             }
-            sleep(AGAIN).await;
+            sleep(RESUBSCRIBE_DELAY).await;
         }
     }
 
-    /// Remembers why a Sentinel refuses this node, or that it does not. One that is down leads no failover.
-    fn note(&self, address: &str, failure: Option<&SentinelError>) {
+    /// Records whether a Sentinel denies this node access. A Sentinel that is down is not recorded,
+    /// because it cannot lead a failover.
+    fn record_refusal(&self, address: &str, failure: Option<&SentinelError>) {
         let mut unheard = self.unheard.lock();
         let Some(why) = failure.filter(|why| matches!(why, SentinelError::Refused(_))) else {
             unheard.remove(address);
@@ -160,8 +166,9 @@ impl Failovers {
         }
     }
 
-    /// Counts as pending until that Sentinel has replaced the `old` master, or has given up.
-    async fn hold(&self, redis: &Redis, address: &str, old: &(String, u16)) {
+    /// Marks a failover as pending until the Sentinel at `address` has replaced the `old` master,
+    /// or has given up.
+    async fn track_failover(&self, redis: &Redis, address: &str, old: &(String, u16)) {
         self.state.send_modify(|state| {
             state.begun += 1;
             state.pending.insert(address.to_owned());
@@ -171,18 +178,18 @@ impl Failovers {
             match sentinel::ask(address, redis).await {
                 Ok(known) if known.promotes => heard = Instant::now(),
                 Ok(known) if known.master != *old => break Some(known),
-                Ok(known) if known.is_mute && heard.elapsed() < SILENT_FAILOVER_TIMEOUT => {}
+                Ok(known) if known.hides_progress && heard.elapsed() < SILENT_FAILOVER_TIMEOUT => {}
                 Ok(_) => break None,
-                Err(_) if heard.elapsed() >= SILENCE => break None,
+                Err(_) if heard.elapsed() >= UNRESPONSIVE_TIMEOUT => break None,
                 Err(_) => {}
             }
             sleep(POLL).await;
         };
         self.state.send_modify(|state| {
             state.pending.remove(address);
-            let last = state.promoted.as_ref().filter(|(_, at)| at.elapsed() < TRUST);
+            let last = state.promoted.as_ref().filter(|(_, at)| at.elapsed() < PROMOTION_TRUST_PERIOD);
             let is_later = |new: &MasterInfo| {
-                last.is_none_or(|(last, _)| new.is_mute || new.epoch >= last.epoch)
+                last.is_none_or(|(last, _)| new.hides_progress || new.epoch >= last.epoch)
             };
             if let Some(new) = promoted.filter(is_later) {
                 state.promoted = Some((new, Instant::now()));

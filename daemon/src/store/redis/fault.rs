@@ -21,7 +21,7 @@ pub(super) struct ErrorClass {
     pub(super) no_script: bool,
 }
 
-/// Errors after which the connection leads to the wrong server, or is of no use.
+/// Error codes that mean that the connection leads to the wrong server, or is unusable.
 const BREAKING: [&str; 11] = [
     "READONLY",
     "REPLACED",
@@ -52,7 +52,8 @@ pub(super) fn classify(server: &str, error: &RedisError) -> ErrorClass {
     let missing = by_words.filter(|kind| *kind == KnownError::MissingCommand);
     let (fault, broken) = match KnownError::of_code(code).or(missing) {
         Some(known) => {
-            // An operator must mend rights, passwords and commands: a retry does not help.
+            // Retrying does not help with permissions, passwords or missing commands, which an
+            // operator must fix.
             let retryable = !matches!(known.check_id(), "DS-REDIS-003" | "DS-REDIS-006");
             (
                 CausedFault { retryable, ..outage_fault_with_hint(known.at(server)).detail(said) },
@@ -121,12 +122,13 @@ fn outage_fault_with_hint(failure: RedisFailure) -> CausedFault {
     CausedFault::outage(failure).hint(fix)
 }
 
-/// The memory of Redis is full.
+/// Returns the error for a server that has reached its memory limit.
 pub(super) fn out_of_memory(server: &str) -> CausedFault {
     outage_fault_with_hint(KnownError::OutOfMemory.at(server))
 }
 
-/// A retry does not help: an operator must fix this.
+/// Returns the error for failed authentication. It is not retryable, because an operator must fix
+/// the credentials.
 pub(super) fn denied(server: &str, said: &str) -> CausedFault {
     CausedFault {
         retryable: false,
@@ -139,7 +141,7 @@ pub(super) fn server_restarted_fault(server: &str) -> CausedFault {
     unavailable(KnownError::Silent.at(server), "was restarted, or is a different server")
 }
 
-/// The message of Redis, or of the system.
+/// Returns the error text from Redis, including its code, or the text of the system error.
 pub(super) fn error_message(error: &RedisError) -> String {
     match (error.code(), error.detail()) {
         (Some(code), Some(detail)) => format!("{code} {detail}"),
@@ -152,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_of_ours_keeps_its_kind_through_the_client_library() {
+    fn wrapped_fault_keeps_its_kind_through_the_client_library() {
         let kind = |error: io::Error| classify("r:1", &error.into()).fault.redis().unwrap().kind;
         let refused = io::ErrorKind::ConnectionRefused;
         let outage =
@@ -163,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_in_a_script_is_known_from_every_version() {
+    fn script_errors_of_all_redis_versions_are_classified() {
         let error_class = |answer: &str| {
             let value = redis::parse_redis_value(format!("-{answer}\r\n").as_bytes()).unwrap();
             let fault = classify("r:6379", &value.extract_error().unwrap_err()).fault;
@@ -174,7 +176,7 @@ mod tests {
         let of_6_2 = "ERR Error running script (call to f_0): @user_script:7: -OOM command not \
                       allowed when used memory > 'maxmemory'.";
         assert_eq!(error_class(of_6_2), full);
-        // Of versions 6.2, 7.0 and 7.2.
+        // Permission errors as worded by Redis 6.2, 7.0 and 7.2.
         for rights in [
             "ERR Error running script (call to f_0): @user_script:7: -NOPERM this user has no permissions",
             "ERR The user executing the script can't run this command or subcommand script: f0, on @user_script:9.",

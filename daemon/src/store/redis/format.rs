@@ -1,4 +1,4 @@
-//! The format of a store, as described in [`dsync_core::redis::formats`].
+//! Reads and writes the format of a Redis store, as described in [`dsync_core::redis::formats`].
 
 use dsync_core::compat::format::Format;
 use dsync_core::redis::fence::FENCED;
@@ -11,10 +11,10 @@ use super::connect::RedisConnection;
 /// all are deleted; live nodes announce themselves again within seconds.
 const ANNOUNCED_MAX: usize = 1_024;
 
-/// The state of a store.
+/// The format state of a Redis store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct StoreState {
-    /// Its format.
+    /// The active format.
     pub(super) format: Format,
     /// True if the format is raised automatically.
     pub(super) young: bool,
@@ -67,19 +67,20 @@ async fn write_even_if_full(
     }
 }
 
-/// The state of a store, or its layout if this program does not support it.
+/// Reads the format state of a store. Returns its layout string as the inner error if this program
+/// does not support that layout.
 ///
 /// An empty store starts at the first format. If a store lost its data while nodes used it, it
 /// continues at the format in `before`, so that no node is rejected that was accepted before.
-pub(super) async fn standing(
+pub(super) async fn read_store_state(
     connection: &mut RedisConnection,
     before: Option<StoreState>,
 ) -> RedisResult<Result<StoreState, String>> {
     let mut layout = get(connection, LAYOUT).await?;
     if layout.is_none() {
         let start = before.unwrap_or(StoreState { format: Format::FIRST, young: true });
-        // This comes first, because a node of the first format may write the layout meanwhile: then
-        // this is detected, and the format is no longer raised automatically.
+        // Set this key before the layout, because a node of the first format may write the layout
+        // in between. That node is then detected, and the format is no longer raised automatically.
         if start.young {
             set(connection, YOUNG, "1", false).await?;
         }
@@ -91,16 +92,18 @@ pub(super) async fn standing(
     else {
         return Ok(Err(layout));
     };
-    // The format never falls: this may have been written by a node that did not know the higher one
-    // yet.
+    // The format must never decrease. The lower one may have been written by a node that did not
+    // know of the higher one yet.
     if let Some(before) = before.filter(|before| before.format > format) {
         return match set(connection, LAYOUT, &formats::layout(before.format), false).await {
-            // A full Redis must be usable, or no job could leave it. The next check writes it.
+            // A full Redis must stay usable, or no job could be removed from it. The next check
+            // retries the write.
             Err(error) if error.code() != Some("OOM") => Err(error),
             Ok(()) | Err(_) => Ok(Ok(before)),
         };
     }
-    // A mark that a raise has left behind must not end a later upgrade.
+    // Ignore a key that an interrupted raise has left behind, so that it cannot finish a later
+    // upgrade automatically.
     let young = format == Format::FIRST && get(connection, YOUNG).await?.is_some();
     Ok(Ok(StoreState { format, young }))
 }
@@ -142,7 +145,7 @@ pub(super) async fn raise(connection: &mut RedisConnection, format: Format) -> R
     stop_auto_upgrade(connection).await
 }
 
-/// Whether nodes of formats before this one are fenced out of all keys.
+/// Returns whether all keys are fenced against nodes with a format before `format`.
 pub(super) async fn is_fenced(
     connection: &mut RedisConnection,
     format: Format,
@@ -150,14 +153,15 @@ pub(super) async fn is_fenced(
     Ok(get(connection, FENCED).await? == Some(format.to_string()))
 }
 
-/// Makes the keys be fenced again, because a server's data may have been replaced.
+/// Clears the record of the completed fence, so that the keys are fenced again. This is needed when
+/// a server's data may have been replaced.
 pub(super) async fn forget_fenced(connection: &mut RedisConnection) -> RedisResult<()> {
     let mut del = redis::cmd("DEL");
     del.arg(FENCED).exec_async(connection).await
 }
 
-/// Notes that they are.
-pub(super) async fn note_fenced(
+/// Records that all keys are fenced for `format`.
+pub(super) async fn record_fenced(
     connection: &mut RedisConnection,
     format: Format,
 ) -> RedisResult<()> {
@@ -165,7 +169,7 @@ pub(super) async fn note_fenced(
 }
 
 /// Reads the heartbeats of a role, before or after they were fenced.
-pub(super) async fn signs(
+pub(super) async fn read_heartbeats(
     connection: &mut RedisConnection,
     [before, after]: [&str; 2],
 ) -> RedisResult<Value> {
@@ -175,7 +179,7 @@ pub(super) async fn signs(
     hash(connection, if is_fenced { after } else { before }).await
 }
 
-/// From now on, the format is only raised on request.
+/// Disables the automatic upgrade, so that the format is raised only on request.
 pub(super) async fn stop_auto_upgrade(connection: &mut RedisConnection) -> RedisResult<()> {
     let mut del = redis::cmd("DEL");
     del.arg(YOUNG);

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 use super::cluster::Cluster;
-use super::connect::{client, find, infos, options};
+use super::connect::{client, find_master, options, query_master_infos};
 use super::dns::Names;
 use super::fault::error_message;
 use super::losses::store;
@@ -31,8 +31,8 @@ const SCRATCH: &str = "dsync:doctor";
 const DISK: [&str; 3] =
     ["aof_last_write_status", "aof_last_bgrewrite_status", "rdb_last_bgsave_status"];
 
-/// Examines Redis within this time. `writes`: also test a write. `servers`: those of a Redis Cluster that
-/// are known beside its seeds.
+/// Examines Redis within `limit`. If `writes` is set, also tests a write. `servers` are the known
+/// servers of a Redis Cluster besides its seeds.
 ///
 /// # Cancel safety
 /// Cancel safe.
@@ -43,7 +43,7 @@ pub async fn inspect(
     limit: Duration,
 ) -> RedisObservation {
     let named = name(redis);
-    match timeout(limit, look(redis, servers, writes, limit)).await {
+    match timeout(limit, observe(redis, servers, writes, limit)).await {
         Ok(look) => look,
         Err(_) => RedisObservation {
             address: named,
@@ -67,7 +67,7 @@ pub(super) fn name(redis: &Redis) -> String {
     format!("{}:{}", redis.host, redis.port)
 }
 
-async fn look(
+async fn observe(
     redis: &Redis,
     servers: &[String],
     writes: bool,
@@ -79,7 +79,7 @@ async fn look(
         observed.detail = detail;
     };
     let is_cluster = !redis.cluster.is_empty();
-    let found = if is_cluster { seed(redis, servers).await } else { place(redis).await };
+    let found = if is_cluster { locate_cluster_server(redis, servers).await } else { locate_server(redis).await };
     let one = match found {
         Ok(one) => one,
         Err((class, why)) => {
@@ -100,16 +100,16 @@ async fn look(
     let config = options(redis, limit, limit);
     let asked = async {
         let mut to = client.get_multiplexed_async_connection_with_config(&config).await?;
-        ask(&mut to, &mut observed).await?;
+        inspect_server(&mut to, &mut observed).await?;
         if observed.class == RedisClass::Foreign {
             return Ok(());
         }
         if is_cluster {
             let mut all = Cluster::open(redis, servers).await?;
-            ask_all(&mut all, &mut observed).await?;
-            return if writes { write(&mut all, &mut observed).await } else { Ok(()) };
+            inspect_cluster(&mut all, &mut observed).await?;
+            return if writes { test_write(&mut all, &mut observed).await } else { Ok(()) };
         }
-        if writes { write(&mut to, &mut observed).await } else { Ok(()) }
+        if writes { test_write(&mut to, &mut observed).await } else { Ok(()) }
     };
     if let Err(error) = asked.await {
         let (class, detail) = classify(&error);
@@ -122,27 +122,29 @@ async fn look(
 /// Why Redis cannot be examined.
 type InspectError = (RedisClass, String);
 
-/// The settings with the current address of the server, which answers there.
-async fn place(redis: &Redis) -> Result<Redis, InspectError> {
-    let found = find(redis).await.map_err(|why| (RedisClass::Other, why.to_string()))?;
+/// Finds the current address of the server, and checks that it answers there. Returns the settings
+/// with that address.
+async fn locate_server(redis: &Redis) -> Result<Redis, InspectError> {
+    let found = find_master(redis).await.map_err(|why| (RedisClass::Other, why.to_string()))?;
     let (host, port) = found;
     let stream = connect(redis, &host, port).await?;
-    // If it answers with TLS, it has presented a certificate.
+    // Skip the plaintext PING with TLS, where the server identifies itself with a certificate.
     if !redis.tls {
-        greet(stream).await?;
+        check_ping_reply(stream).await?;
     }
     Ok(Redis { host, port, sentinels: Vec::new(), ..redis.clone() })
 }
 
-/// The same for the first server of a Redis Cluster that answers: the others may be down.
-async fn seed(redis: &Redis, learned: &[String]) -> Result<Redis, InspectError> {
+/// Returns the settings for the first server of a Redis Cluster that answers. The others may be
+/// down.
+async fn locate_cluster_server(redis: &Redis, learned: &[String]) -> Result<Redis, InspectError> {
     let servers = redis.cluster.iter().chain(learned).filter_map(|server| split(server));
     let one = |(host, port)| Redis { host, port, cluster: Vec::new(), ..redis.clone() };
     let servers: Vec<Redis> = servers.map(one).collect();
     if servers.is_empty() {
         return Err((RedisClass::Dns, "REDIS_CLUSTER has no address".to_owned()));
     }
-    let greeted = select_ok(servers.iter().map(|one| Box::pin(place(one))));
+    let greeted = select_ok(servers.iter().map(|one| Box::pin(locate_server(one))));
     Ok(greeted.await?.0)
 }
 
@@ -158,9 +160,12 @@ async fn connect(redis: &Redis, host: &str, port: u16) -> Result<TcpStream, Insp
     })
 }
 
-/// The address and the words of a node of dsync that stands in the place of Redis. The client library drops the error
-/// with which such a node closes the connection, or takes it for a wrong password.
-pub(super) async fn dsync_node(redis: &Redis) -> Option<(String, String)> {
+/// Checks whether the Redis address leads to a dsync node, and returns the address and the node's
+/// message.
+///
+/// This uses a raw socket, because the client library drops the error with which such a node closes
+/// the connection, or mistakes it for a wrong password.
+pub(super) async fn detect_dsync_node(redis: &Redis) -> Option<(String, String)> {
     let asking = async {
         let first = redis.cluster.first().or(redis.sentinels.first());
         let (host, port) =
@@ -169,12 +174,12 @@ pub(super) async fn dsync_node(redis: &Redis) -> Option<(String, String)> {
             exchange(connect(redis, &host, port).await.ok()?, b"INFO server\r\n").await.ok()?;
         let refusal = is_error_from_dsync_node(&said);
         let refusal = refusal.then(|| said.trim_start_matches("-ERR").trim().to_owned());
-        Some((format!("{host}:{port}"), refusal.or_else(|| Server::read(&said, &[]).as_dsync())?))
+        Some((format!("{host}:{port}"), refusal.or_else(|| Server::read(&said, &[]).describe_if_dsync_node())?))
     };
     timeout(Duration::from_millis(500), asking).await.ok()?
 }
 
-/// The beginning of the answer to a command.
+/// Sends a raw command, and returns the first bytes of the reply.
 async fn exchange(mut to: TcpStream, command: &[u8]) -> std::io::Result<String> {
     to.write_all(command).await?;
     let mut answer = vec![0; 512];
@@ -183,9 +188,9 @@ async fn exchange(mut to: TcpStream, command: &[u8]) -> std::io::Result<String> 
     Ok(String::from_utf8_lossy(&answer).into_owned())
 }
 
-/// Sends PING, and checks by the first line of the answer whether it is an accessible Redis. The
-/// client library would treat any answer as one of Redis.
-async fn greet(to: TcpStream) -> Result<(), InspectError> {
+/// Sends PING, and checks from the first line of the reply that the server is an accessible Redis.
+/// The client library would assume that any reply comes from Redis.
+async fn check_ping_reply(to: TcpStream) -> Result<(), InspectError> {
     let answer = exchange(to, b"*1\r\n$4\r\nPING\r\n").await;
     let answer = answer.map_err(|error| (RedisClass::Other, error.to_string()))?;
     let first = answer.lines().next().unwrap_or_default().to_owned();
@@ -196,8 +201,8 @@ async fn greet(to: TcpStream) -> Result<(), InspectError> {
             Err((RedisClass::Protected, what.to_owned()))
         }
         "-LOADING" => Err((RedisClass::Loading, first)),
-        // The next steps check the password, and why Redis refuses writes, in which case it also
-        // answers PING like this.
+        // Later steps check the password and whether Redis accepts writes. A server that refuses
+        // writes also answers PING with `MISCONF`.
         "+PONG" | "-NOAUTH" | "-NOPERM" | "-MISCONF" => Ok(()),
         "" => Err((
             RedisClass::Foreign,
@@ -209,7 +214,7 @@ async fn greet(to: TcpStream) -> Result<(), InspectError> {
     }
 }
 
-async fn ask(
+async fn inspect_server(
     to: &mut MultiplexedConnection,
     observed: &mut RedisObservation,
 ) -> Result<(), RedisError> {
@@ -229,11 +234,11 @@ async fn ask(
         (observed.class, observed.detail) = (RedisClass::Other, said);
         return Ok(());
     }
-    if let Some(what) = server.as_dsync() {
+    if let Some(what) = server.describe_if_dsync_node() {
         (observed.class, observed.detail) = (RedisClass::Foreign, what);
         return Ok(());
     }
-    read(&info, observed);
+    parse_info(&info, observed);
     observed.class = RedisClass::Ok;
     observed.detail = pong;
     let mut config = redis::cmd("CONFIG");
@@ -256,16 +261,16 @@ async fn ask(
     Ok(())
 }
 
-/// Examines all masters of a Redis Cluster. The weakest values count, because each has some of the
-/// keys.
-async fn ask_all(all: &mut Cluster, observed: &mut RedisObservation) -> Result<(), RedisError> {
+/// Examines all masters of a Redis Cluster. Reports the least safe values, because each master
+/// holds some of the keys.
+async fn inspect_cluster(all: &mut Cluster, observed: &mut RedisObservation) -> Result<(), RedisError> {
     if !all.outages().is_empty() {
-        return Err(all.silence());
+        return Err(all.outage_error());
     }
-    let servers = infos(all).await?;
+    let servers = query_master_infos(all).await?;
     let servers = servers.iter().map(|(_, info)| {
         let mut one = RedisObservation::default();
-        read(info, &mut one);
+        parse_info(info, &mut one);
         one
     });
     if let Some(weakest) = servers.reduce(|a, b| weaker(&a, &b)) {
@@ -290,7 +295,7 @@ async fn describe_migrating_slot(all: &Cluster) -> Option<String> {
     })
 }
 
-/// The weaker values of two servers.
+/// Combines two observations, keeping the less safe value of each property.
 fn weaker(a: &RedisObservation, b: &RedisObservation) -> RedisObservation {
     let evicts =
         |one: &RedisObservation| one.eviction.as_deref().is_some_and(|how| how != "noeviction");
@@ -315,7 +320,7 @@ fn weaker(a: &RedisObservation, b: &RedisObservation) -> RedisObservation {
 }
 
 /// Tests whether Redis accepts a write.
-async fn write(
+async fn test_write(
     to: &mut impl ConnectionLike,
     observed: &mut RedisObservation,
 ) -> Result<(), RedisError> {
@@ -330,8 +335,8 @@ async fn write(
     Ok(())
 }
 
-/// Reads the fields of `INFO`.
-fn read(info: &str, observed: &mut RedisObservation) {
+/// Copies the fields of `INFO` into `observed`.
+fn parse_info(info: &str, observed: &mut RedisObservation) {
     let fields: VecMap<&str, &str> =
         info.lines().filter_map(|line| line.trim_end().split_once(':')).collect();
     let get = |name: &str| fields.get(name).map(|value| (*value).to_owned());
@@ -368,25 +373,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_info_tells() {
+    fn info_fields_are_parsed_and_missing_ones_stay_unknown() {
         let mut observed = RedisObservation::default();
         let info = "redis_version:7.0.15\r\nrun_id:0f\r\nrole:slave\r\naof_enabled:0\r\nused_memory:10\r\n\
                     maxmemory:20\r\nmaxmemory_policy:noeviction\r\naof_last_write_status:err\r\n";
-        read(info, &mut observed);
+        parse_info(info, &mut observed);
         assert_eq!((observed.replica, observed.aof), (Some(true), Some(false)));
         assert_eq!((observed.used, observed.limit), (Some(10), Some(20)));
         assert_eq!(observed.disk_fault.as_deref(), Some("aof_last_write_status:err"));
         let mut silent = RedisObservation::default();
-        read("", &mut silent);
+        parse_info("", &mut silent);
         assert_eq!(silent, RedisObservation::default(), "what is not told is not known");
     }
 
-    /// One server of a Redis Cluster that is badly set up is enough to lose data.
+    /// A single misconfigured server of a Redis Cluster is enough to lose data.
     #[test]
-    fn of_several_servers_the_weakest_values_count() {
+    fn cluster_observation_keeps_the_least_safe_values() {
         let server = |info: &str| {
             let mut observed = RedisObservation::default();
-            read(info, &mut observed);
+            parse_info(info, &mut observed);
             observed
         };
         let good = server(

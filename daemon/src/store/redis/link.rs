@@ -40,9 +40,9 @@ mod slot_migration;
 pub use self::data_loss::LastUsed;
 use self::durable_write::Durable;
 pub use self::durable_write::{CONFIRM, Written};
-use self::slot_migration::with_absent;
+use self::slot_migration::with_absent_key;
 
-/// How long replicas have to confirm what was written as a failover began.
+/// How long replicas have to confirm a write that was sent just as a failover began.
 const REPLICATED_MS: u64 = 200;
 
 /// A connection that is restored whenever it breaks. Cheap to clone.
@@ -78,18 +78,19 @@ enum State {
 /// A connection, and a token that is cancelled when it is no longer usable.
 type CancellableConnection<'a> = (&'a Up, &'a CancellationToken);
 
-/// A connection in use.
+/// An established connection and the state that belongs to it.
 struct Up {
-    met: CheckedConnection,
-    /// The last information about the server.
+    checked: CheckedConnection,
+    /// The most recently read settings and state of the server.
     server: Mutex<Server>,
     full: AtomicBool,
-    /// The connections that wait for a disk or a replica: a wait blocks all later commands.
+    /// Separate connections for waiting on the disk or a replica, because such a wait blocks all
+    /// later commands on its connection.
     durable: tokio::sync::Mutex<Option<Durable>>,
     broken: CancellationToken,
-    /// How many failovers had begun before it was made.
+    /// The number of failovers that had begun when this connection was opened.
     failovers: u64,
-    /// This node knew another store at this address.
+    /// Whether this node previously used a different store at this address.
     replaces: bool,
     since: Instant,
 }
@@ -103,17 +104,17 @@ impl fmt::Debug for RedisLink {
 impl Up {
     /// Classifies an error. A Redis Cluster restores the connections to its masters by itself.
     fn classify(&self, error: &RedisError) -> ErrorClass {
-        let error_class = classify(&self.met.address, error);
+        let error_class = classify(&self.checked.address, error);
         ErrorClass {
-            broken: error_class.broken && matches!(self.met.wire, RedisConnection::One(_)),
+            broken: error_class.broken && matches!(self.checked.wire, RedisConnection::One(_)),
             ..error_class
         }
     }
 }
 
 impl RedisLink {
-    /// Tries to connect once, and then retries in the background. `seed` becomes the number of a
-    /// new store; one that was `last_used` and is empty now keeps its number.
+    /// Tries to connect once, and then retries in the background. `seed` becomes the id of a new
+    /// store. If the `last_used` store is empty now, it keeps its id.
     ///
     /// # Errors
     /// [`CannotConnect::Refused`]: the server must not be used.
@@ -131,9 +132,9 @@ impl RedisLink {
         let servers = last_used.as_ref().map(|last| last.servers(&place)).unwrap_or_default();
         let first = connect::connect(&redis, seed, known, &servers).await;
         if matches!(first, Err(CannotConnect::NotNow(_)))
-            && let Some((address, said)) = inspect::dsync_node(&redis).await
+            && let Some((address, said)) = inspect::detect_dsync_node(&redis).await
         {
-            return Err(connect::own_node(&address, &said));
+            return Err(connect::dsync_node_error(&address, &said));
         }
         if let Err(refused @ CannotConnect::Refused(_)) = first {
             return Err(refused);
@@ -156,8 +157,8 @@ impl RedisLink {
             stop: stop.clone(),
         };
         let link = Self { shared: Arc::new(shared) };
-        link.enter(first, 0);
-        spawn(stop.run_until_cancelled_owned(link.clone().keep()));
+        link.apply_connect_result(first, 0);
+        spawn(stop.run_until_cancelled_owned(link.clone().maintain_connection()));
         Ok(link)
     }
 
@@ -170,7 +171,7 @@ impl RedisLink {
         }
     }
 
-    /// Why Redis cannot be used, if it cannot.
+    /// Returns why Redis cannot be used, or `None` while it is connected.
     pub fn problem(&self) -> Option<CausedFault> {
         self.up().err()
     }
@@ -180,13 +181,13 @@ impl RedisLink {
         let Ok(up) = self.up() else { return Vec::new() };
         let found = up.server.lock().unsafe_settings().into_iter();
         found
-            .map(|(kind, text)| CausedFault::unavailable(text).because(kind.at(&up.met.address)))
+            .map(|(kind, text)| CausedFault::unavailable(text).because(kind.at(&up.checked.address)))
             .collect()
     }
 
     /// Sets the cause of `fault` to a failure of the given kind on this Redis server.
     pub fn attach_cause(&self, kind: KnownError, fault: CausedFault) -> CausedFault {
-        let address = self.up().map(|up| up.met.address.clone());
+        let address = self.up().map(|up| up.checked.address.clone());
         fault.because(kind.at(address.unwrap_or_else(|_| inspect::name(self.redis()))))
     }
 
@@ -196,35 +197,35 @@ impl RedisLink {
         self.attach_cause(KnownError::Silent, kind(format!("{} {what}", self.name())))
     }
 
-    /// Information about the server, while it is connected.
+    /// Returns the settings and state of the server, or `None` while disconnected.
     pub fn server(&self) -> Option<Server> {
         self.up().ok().map(|up| up.server.lock().clone())
     }
 
-    /// True if its memory is full.
+    /// Returns whether Redis has reached its memory limit.
     pub fn is_full(&self) -> bool {
         self.up().is_ok_and(|up| up.full.load(Ordering::Relaxed))
     }
 
-    /// Number of the store, while it is connected.
+    /// Returns the id of the store, or `None` while disconnected.
     pub fn store(&self) -> Option<u64> {
-        self.up().ok().map(|up| up.met.store)
+        self.up().ok().map(|up| up.checked.store)
     }
 
-    /// Identifies the server and database in use, for comparison with other nodes; 0: there is none, or there
-    /// are several.
+    /// Returns an id of the server and database in use, for comparison with other nodes. Returns 0
+    /// if the server is unknown, and for a Redis Cluster.
     pub fn data_id(&self) -> u64 {
-        let up = self.up().ok().filter(|up| !self.is_cluster() && !up.met.home.is_empty());
-        up.map_or(0, |up| data_id(&up.met.home, self.shared.redis.db))
+        let up = self.up().ok().filter(|up| !self.is_cluster() && !up.checked.home.is_empty());
+        up.map_or(0, |up| data_id(&up.checked.home, self.shared.redis.db))
     }
 
-    /// Notes that a peer has greeted from another store.
+    /// Signals that a peer's hello has reported a different store.
     pub fn peer_differs(&self) {
         self.shared.peer_differs.notify_one();
     }
 
-    /// Waits until a peer has greeted from another store, or this node's [`data_id`](Self::data_id) is no longer
-    /// the `compared` one.
+    /// Waits until a peer reports a different store, or this node's [`data_id`](Self::data_id)
+    /// differs from `compared`.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -238,16 +239,18 @@ impl RedisLink {
         }
     }
 
-    /// The address of a master that answers, and a token that is cancelled when it no longer does.
+    /// Returns the address of a connected master, and a token that is cancelled when that
+    /// connection breaks.
     pub(super) fn any_master(&self) -> Option<(String, CancellationToken)> {
         let up = self.up().ok()?;
-        match &up.met.wire {
-            RedisConnection::One(_) => Some((up.met.address.clone(), up.broken.clone())),
+        match &up.checked.wire {
+            RedisConnection::One(_) => Some((up.checked.address.clone(), up.broken.clone())),
             RedisConnection::Cluster(all) => all.any_master(),
         }
     }
 
-    /// The number of the store, if it is known: clients use it as the id of the cluster.
+    /// Returns a receiver for the id of the store, once it is known. Clients use it as the cluster
+    /// id.
     pub fn cluster(&self) -> watch::Receiver<Option<ClusterId>> {
         let (sender, receiver) = watch::channel(self.store().map(ClusterId));
         let link = self.clone();
@@ -278,21 +281,22 @@ impl RedisLink {
         &self.shared.redis
     }
 
-    /// The server for error messages: the current address, or the configured one.
+    /// Returns the server's name for error messages: the current address, or else the configured
+    /// one.
     pub fn name(&self) -> String {
         match self.up() {
-            Ok(up) => format!("{REDIS_AT}{}", up.met.address),
+            Ok(up) => format!("{REDIS_AT}{}", up.checked.address),
             Err(_) => self.shared.redis.in_words(),
         }
     }
 
-    /// The error if Redis is out of memory.
+    /// Returns the error for a Redis that is out of memory.
     pub fn out_of_memory(&self) -> CausedFault {
-        let address = self.up().map(|up| up.met.address.clone()).unwrap_or_default();
+        let address = self.up().map(|up| up.checked.address.clone()).unwrap_or_default();
         out_of_memory(&address)
     }
 
-    /// Cancelled when the node stops.
+    /// Returns the token that is cancelled when the node stops.
     pub fn stopped(&self) -> &CancellationToken {
         &self.shared.stop
     }
@@ -306,16 +310,19 @@ impl RedisLink {
     /// The script may still be executed.
     pub async fn run(&self, script: &Script, call: &Call) -> Result<Reply, CausedFault> {
         let up = self.up()?;
-        let mut connection = up.met.wire.clone();
+        let mut connection = up.checked.wire.clone();
         self.call((&up, &up.broken), &mut connection, script, call).await.map(reply)
     }
 
-    /// Calls a [guarded](Script::guarded) script at one run of the server: `wanted`, or the current one.
-    /// Returns the run, which ends when the server is restarted or becomes a replica.
+    /// Calls a [guarded](Script::guarded) script, but only on the `wanted` server run if one is
+    /// given.
+    ///
+    /// Also returns the id of the run. A run ends when the server is restarted or becomes a
+    /// replica.
     ///
     /// # Errors
-    /// See [`run`](Self::run). `Unavailable` with effect `None`: it is a different run, or one of
-    /// several servers.
+    /// See [`run`](Self::run). Also returns `Unavailable` with effect `None` if the run differs
+    /// from `wanted`, or if Redis is a cluster.
     ///
     /// # Cancel safety
     /// See [`run`](Self::run).
@@ -326,30 +333,30 @@ impl RedisLink {
         call: &Call,
     ) -> Result<(Reply, String), CausedFault> {
         let up = self.up()?;
-        let CheckedConnection { home, promotion, .. } = &up.met;
-        let run = self.run_of(&up.met);
+        let CheckedConnection { home, promotion, .. } = &up.checked;
+        let run = self.run_id(&up.checked);
         if self.is_cluster() || home.is_empty() || wanted.is_some_and(|wanted| wanted != run) {
-            return Err(server_restarted_fault(&up.met.address));
+            return Err(server_restarted_fault(&up.checked.address));
         }
-        let mut connection = up.met.wire.clone();
+        let mut connection = up.checked.wire.clone();
         let mut command = script.call(&call.keys, &call.args);
         command.arg(promotion);
         let value = self.execute((&up, &up.broken), &mut connection, script, &command).await?;
         Ok((reply(value), run))
     }
 
-    /// The run of the server that [`run_at`](Self::run_at) reaches now.
+    /// Returns the id of the server run that [`run_at`](Self::run_at) currently reaches.
     pub fn current_run(&self) -> Option<String> {
-        self.up().ok().map(|up| self.run_of(&up.met))
+        self.up().ok().map(|up| self.run_id(&up.checked))
     }
 
-    fn run_of(&self, met: &CheckedConnection) -> String {
+    fn run_id(&self, checked: &CheckedConnection) -> String {
         let promotion =
-            if self.format().has(Rule::RedisPromotions) { met.promotion.as_str() } else { "" };
-        format!("{}{promotion}", met.home)
+            if self.format().has(Rule::RedisPromotions) { checked.promotion.as_str() } else { "" };
+        format!("{}{promotion}", checked.home)
     }
 
-    /// True if the keys are distributed over several servers.
+    /// Returns whether the store is a Redis Cluster.
     pub fn is_cluster(&self) -> bool {
         !self.shared.redis.cluster.is_empty()
     }
@@ -361,8 +368,8 @@ impl RedisLink {
         script: &Script,
         call: &Call,
     ) -> Result<Value, CausedFault> {
-        let keys = if self.is_cluster() { with_absent(&call.keys) } else { call.keys.clone() };
-        let mut connection = connection.toward(keys.first().map_or(&[], Vec::as_slice));
+        let keys = if self.is_cluster() { with_absent_key(&call.keys) } else { call.keys.clone() };
+        let mut connection = connection.routed_to(keys.first().map_or(&[], Vec::as_slice));
         self.execute(up, &mut connection, script, &script.call(&keys, &call.args)).await
     }
 
@@ -377,7 +384,7 @@ impl RedisLink {
         let (up, _) = way;
         let is_deposed = || self.shared.failovers.begun() != up.failovers;
         if is_deposed() {
-            return Err(sentinel::replacing(&up.met.address));
+            return Err(sentinel::failover_fault(&up.checked.address));
         }
         let answer = match self.send(way, connection, command).await {
             Err((_, true)) => {
@@ -390,13 +397,14 @@ impl RedisLink {
         if is_deposed() && !self.is_replicated(way, connection).await {
             return Err(CausedFault {
                 effect: Effect::Unknown,
-                ..sentinel::replacing(&up.met.address)
+                ..sentinel::failover_fault(&up.checked.address)
             });
         }
         Ok(value)
     }
 
-    /// Whether all replicas have what this connection has written, and so the one that will be promoted.
+    /// Returns whether all replicas, including the one that will be promoted, have received this
+    /// connection's writes.
     async fn is_replicated(
         &self,
         way: CancellableConnection<'_>,
@@ -408,7 +416,8 @@ impl RedisLink {
         matches!(answer, Ok(Value::Int(count)) if count >= replicas.into())
     }
 
-    /// Sends a command; an error includes whether the server no longer has the script.
+    /// Sends a command. The flag in an error says whether the script is missing from the server's
+    /// cache.
     async fn send(
         &self,
         (up, broken): CancellableConnection<'_>,
@@ -434,16 +443,16 @@ impl RedisLink {
         let mut publish = redis::cmd("PUBLISH");
         publish.arg(super::notifications::CHANNEL).arg(queue);
         tokio::spawn(async move {
-            let mut connection = up.met.wire.clone();
+            let mut connection = up.checked.wire.clone();
             drop(publish.query_async::<Value>(&mut connection).await);
         });
     }
 }
 
-/// Logs the connection, and settings that may lose data.
-fn report(met: &CheckedConnection) {
-    let server = &met.server;
-    let redis = &met.address;
+/// Logs a new connection, and warns about server settings that may lose data.
+fn log_connection(checked: &CheckedConnection) {
+    let server = &checked.server;
+    let redis = &checked.address;
     let version = server.release.as_str();
     let aof = server.aof;
     let replicas = server.replicas;

@@ -1,13 +1,13 @@
-//! Detects that servers have lost all their data. A server cannot tell, but its nodes can: a key that
-//! they always write is missing.
+//! Detects that Redis servers have lost all their data. A server cannot detect this itself, but the
+//! nodes can, because a key that they always write is missing.
 //!
 //! | key | type | content |
 //! |---|---|---|
-//! | `dsync:store` | string | the number of the store, by which nodes and clients identify it |
-//! | `dsync:created` | string | the run of the server in which that number was drawn |
-//! | `dsync:lost` | set | the runs in which servers were found without their data |
+//! | `dsync:store` | string | the id of the store, by which nodes and clients identify it |
+//! | `dsync:created` | string | the run id of the server when the store id was generated |
+//! | `dsync:lost` | set | the run ids of the servers that were found without their data |
 //! | `dsync:{pNNN}:mark` | string | only in a Redis Cluster: exists in each partition of the queues, so that each server with jobs has some |
-//! | `dsync:marked:{dsync:store}` | string | all marks were written; it is on the server that has the number |
+//! | `dsync:marked:{dsync:store}` | string | all marks were written; it is on the server that has the store id |
 
 use std::collections::BTreeSet;
 
@@ -25,18 +25,18 @@ const STORE: &str = "dsync:store";
 const CREATED: &str = "dsync:created";
 const LOST: &str = "dsync:lost";
 const MARKED: &str = "dsync:marked:{dsync:store}";
-/// Number of checks in which every mark is read once. One check reads marks in all parts of the
-/// cluster, so that it usually covers each server.
+/// Number of checks that it takes to read every mark once. Each check reads marks from all over the
+/// cluster, so that it usually covers every server.
 const CHECKS: u16 = 16;
 
-/// The number of the store, if a node has used it before.
+/// Returns the id of the store, if a node has used the store before.
 pub(super) async fn store(to: &mut impl ConnectionLike) -> RedisResult<Option<String>> {
     redis::cmd("GET").arg(STORE).query_async(to).await
 }
 
-/// The number of the store. If it is missing, writes the `known` one, so that nodes and clients
-/// continue to identify the store by it, or the `new` one.
-pub(super) async fn number(
+/// Returns the id of the store. If it is missing, writes the `known` id, so that nodes and clients
+/// still recognize the store, or else the `new` id.
+pub(super) async fn get_or_create_store_id(
     connection: &mut RedisConnection,
     known: Option<u64>,
     new: u64,
@@ -46,38 +46,37 @@ pub(super) async fn number(
         return Ok(there);
     }
     if known.is_some() {
-        // Report first: any node that sees the number again must also see the loss.
-        report(connection, &[STORE.to_owned()]).await?;
+        // Report the loss first, so that any node that sees the id again also sees the loss.
+        record_loss(connection, &[STORE.to_owned()]).await?;
         if matches!(connection, RedisConnection::Cluster(_)) {
             renew_marks(connection, true).await?;
         }
     } else {
         let mut set = redis::cmd("SET");
         set.arg(CREATED)
-            .arg(home(connection).await?)
+            .arg(store_run_id(connection).await?)
             .query_async::<Value>(&mut *connection)
             .await?;
     }
     let mut set = redis::cmd("SET");
     set.arg(STORE).arg(known.unwrap_or(new)).arg("NX");
     set.query_async::<Value>(&mut *connection).await?;
-    // It was written just now: if it is missing again, this fails, and is repeated.
+    // The id was just written. If it is missing again, this call fails and is retried later.
     redis::cmd("GET").arg(STORE).query_async(connection).await
 }
 
-/// Called if the store's number has changed. If the new one was generated in this run of the
-/// server, the server was found empty, and all nodes are notified. Otherwise it came with data: a
-/// backup was restored.
+/// Handles a changed store id. If the id was generated in the server's current run, the server was
+/// found empty, so all nodes are notified. Otherwise the id came with a restored backup.
 pub(super) async fn report_if_new(connection: &mut RedisConnection) -> RedisResult<()> {
     let mut get = redis::cmd("GET");
     let created: Option<String> = get.arg(CREATED).query_async(&mut *connection).await?;
-    if created == Some(home(connection).await?) {
-        report(connection, &[STORE.to_owned()]).await?;
+    if created == Some(store_run_id(connection).await?) {
+        record_loss(connection, &[STORE.to_owned()]).await?;
     }
     Ok(())
 }
 
-/// Checks some of the marks in a Redis Cluster: other ones with each `count`.
+/// Checks a subset of the marks in a Redis Cluster. `count` selects the subset.
 pub(super) async fn check_marks(connection: &mut RedisConnection, count: u16) -> RedisResult<()> {
     if matches!(connection, RedisConnection::One(_)) {
         return Ok(());
@@ -87,39 +86,40 @@ pub(super) async fn check_marks(connection: &mut RedisConnection, count: u16) ->
     let (number, marked): (Option<String>, Option<String>) =
         get.query_async(&mut *connection).await?;
     if number.is_none() {
-        // It was just emptied: the node that writes the number again checks all marks.
+        // The store was just emptied. The node that rewrites the store id checks all marks.
         return Ok(());
     }
     let marked = marked.is_some();
     let some = (count % CHECKS..PARTITIONS).step_by(CHECKS.into());
-    if marked && missing(connection, some).await.0.is_empty() {
+    if marked && find_missing_marks(connection, some).await.0.is_empty() {
         return Ok(());
     }
     renew_marks(connection, marked).await
 }
 
-/// Writes all marks that are missing. If they were `marked`, their servers have lost their data.
+/// Writes all missing marks. If `marked` says that all marks existed before, also reports that the
+/// servers with missing marks have lost their data.
 async fn renew_marks(connection: &mut RedisConnection, marked: bool) -> RedisResult<()> {
-    let (missing, all_answered) = missing(connection, 0..PARTITIONS).await;
+    let (missing, all_answered) = find_missing_marks(connection, 0..PARTITIONS).await;
     if !missing.is_empty() {
         if marked {
-            report(connection, &missing).await?;
-            // They have lost their fences too.
+            record_loss(connection, &missing).await?;
+            // These servers have lost their format fences too.
             format::forget_fenced(connection).await?;
         }
-        try_join_all(missing.iter().map(|key| mark(connection.clone(), key))).await?;
+        try_join_all(missing.iter().map(|key| write_mark(connection.clone(), key))).await?;
     }
     all_answered?;
-    mark(connection.clone(), MARKED).await
+    write_mark(connection.clone(), MARKED).await
 }
 
-async fn mark(mut connection: RedisConnection, key: &str) -> RedisResult<()> {
+async fn write_mark(mut connection: RedisConnection, key: &str) -> RedisResult<()> {
     let mut set = redis::cmd("SET");
     set.arg(key).arg(1).exec_async(&mut connection).await
 }
 
-/// The missing marks of these partitions, and the error of a server that did not answer.
-async fn missing(
+/// Returns the missing marks of these partitions, and an error if any server did not answer.
+async fn find_missing_marks(
     connection: &RedisConnection,
     partitions: impl Iterator<Item = u16>,
 ) -> (Vec<String>, RedisResult<()>) {
@@ -139,27 +139,27 @@ async fn missing(
     (missing, all_answered)
 }
 
-/// Tells all nodes that the servers of these keys have lost their data.
-async fn report(connection: &mut RedisConnection, keys: &[String]) -> RedisResult<()> {
-    let runs = try_join_all(keys.iter().map(|key| run_of(connection, key))).await?;
+/// Records in Redis, for all nodes to see, that the servers of these keys have lost their data.
+async fn record_loss(connection: &mut RedisConnection, keys: &[String]) -> RedisResult<()> {
+    let runs = try_join_all(keys.iter().map(|key| run_id_for_key(connection, key))).await?;
     let mut add = redis::cmd("SADD");
     add.arg(LOST).arg(runs).query_async::<Value>(connection).await.map(drop)
 }
 
-/// The run of the server that has the number of the store.
-pub(super) async fn home(connection: &RedisConnection) -> RedisResult<String> {
-    run_of(connection, STORE).await
+/// Returns the run id of the server that holds the store id.
+pub(super) async fn store_run_id(connection: &RedisConnection) -> RedisResult<String> {
+    run_id_for_key(connection, STORE).await
 }
 
-async fn run_of(connection: &RedisConnection, key: &str) -> RedisResult<String> {
+async fn run_id_for_key(connection: &RedisConnection, key: &str) -> RedisResult<String> {
     let mut info = redis::cmd("INFO");
     let info: String =
-        info.arg("server").query_async(&mut connection.toward(key.as_bytes())).await?;
+        info.arg("server").query_async(&mut connection.routed_to(key.as_bytes())).await?;
     Ok(Server::read(&info, &[]).runs.into_keys().next().unwrap_or_default())
 }
 
-/// The runs in which servers were found without their data, also those that have ended.
-pub(super) async fn lost(connection: &mut RedisConnection) -> RedisResult<BTreeSet<String>> {
+/// Returns the run ids of all servers that were found without their data, including past runs.
+pub(super) async fn lost_run_ids(connection: &mut RedisConnection) -> RedisResult<BTreeSet<String>> {
     let mut members = redis::cmd("SMEMBERS");
     members.arg(LOST).query_async(connection).await
 }

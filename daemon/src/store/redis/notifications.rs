@@ -16,13 +16,13 @@ use crate::task::spawn;
 /// The channel with names of changed queues.
 pub(super) const CHANNEL: &str = "dsync:wake";
 /// Pause before subscribing again.
-const AGAIN: Duration = Duration::from_millis(500);
+const RESUBSCRIBE_DELAY: Duration = Duration::from_millis(500);
 /// Maximum number of unprocessed names; more are dropped, because correctness does not depend on
 /// them.
 const BACKLOG: usize = 1_024;
 
 impl RedisLink {
-    /// The names of changed queues, while this link exists.
+    /// Returns a receiver for the names of changed queues, which works until the node stops.
     ///
     /// # Guarantees
     /// None: notifications are lost while nobody listens. Also check each queue periodically.
@@ -33,9 +33,10 @@ impl RedisLink {
             let stop = link.stopped().clone();
             stop.run_until_cancelled(async {
                 while !sender.is_closed() {
-                    // The link itself reports why it failed, because it uses the same server.
+                    // Ignore errors here, because the link uses the same server and reports them
+                    // itself.
                     link.listen(&sender).await.unwrap_or_default();
-                    tokio::time::sleep(AGAIN).await;
+                    tokio::time::sleep(RESUBSCRIBE_DELAY).await;
                 }
             })
             .await;
@@ -56,26 +57,27 @@ impl RedisLink {
                 () = closed.cancelled() => return None,
             };
             if let Ok(queue) = message.get_payload::<String>() {
-                // If it is full, the receiver checks all queues anyway.
+                // If the channel is full, the receiver checks all queues anyway.
                 drop(sender.try_send(queue));
             }
         }
     }
 
-    /// The token is cancelled when the server no longer answers.
+    /// Subscribes at any connected master. The returned token is cancelled when that server no
+    /// longer answers.
     async fn subscribe(&self) -> Option<(PubSub, CancellationToken)> {
         // A Redis Cluster forwards messages to all its servers, so any of them will do.
         let (address, closed) = self.any_master()?;
         let (host, port) = sentinel::split(&address)?;
-        Some((subscribed(connect::open(self.redis(), host, port).ok()?).await?, closed))
+        Some((subscribe_with_timeout(connect::open(self.redis(), host, port).ok()?).await?, closed))
     }
 }
 
-async fn subscribed(client: Client) -> Option<PubSub> {
+async fn subscribe_with_timeout(client: Client) -> Option<PubSub> {
     let subscribe = async {
         let mut pubsub = client.get_async_pubsub().await?;
         pubsub.subscribe(CHANNEL).await?;
         RedisResult::Ok(pubsub)
     };
-    tokio::time::timeout(connect::ANSWER, subscribe).await.ok()?.ok()
+    tokio::time::timeout(connect::RESPONSE_TIMEOUT, subscribe).await.ok()?.ok()
 }

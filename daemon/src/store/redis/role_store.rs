@@ -21,8 +21,9 @@ use tokio::time::Instant;
 use super::RedisLink;
 use crate::cluster::discovery::Discovery;
 
-/// How long nodes may be at different servers before that is reported: they follow a failover one by one.
-const SETTLE: Duration = Duration::from_millis(1_500);
+/// How long nodes may use different Redis servers before that is reported, because they follow a
+/// failover one by one.
+const MISMATCH_GRACE: Duration = Duration::from_millis(1_500);
 
 /// Returns the reasons why a node does not serve; empty if it does.
 pub type Problems = Box<dyn Fn() -> Vec<Problem> + Send + Sync>;
@@ -31,23 +32,26 @@ pub type Problems = Box<dyn Fn() -> Vec<Problem> + Send + Sync>;
 pub struct RedisStore {
     cluster: watch::Receiver<Option<ClusterId>>,
     problems: Problems,
-    /// Description of the store.
+    /// A description of the Redis store, for messages.
     store: String,
     link: RedisLink,
     role: Role,
-    /// Peers with different stores; they do not prevent this node from serving.
+    /// Reports about peers that use a different store. They do not by themselves stop this node
+    /// from serving.
     others: Mutex<Vec<Explanation>>,
-    /// Since when there are such peers.
+    /// When a peer with a different store was first seen, if there still is one.
     differs_since: Mutex<Option<Instant>>,
     agreement: Mutex<Agreement>,
     /// Set while the role must refuse requests because its peers may use a different store.
     store_mismatch: Arc<AtomicBool>,
-    /// Nodes of this store that answer, but do not support its format: they have no heartbeat.
+    /// Reachable nodes of this store that do not support its format, and so have no heartbeat in
+    /// it.
     behind: Mutex<Vec<String>>,
 }
 
 impl RedisStore {
-    /// `cluster` is the number of the store behind `link`, which `store` describes.
+    /// Creates the store of `role`. `cluster` is the id of the store behind `link`, and `store`
+    /// describes it for messages.
     pub fn new(
         cluster: watch::Receiver<Option<ClusterId>>,
         problems: Problems,
@@ -104,14 +108,15 @@ impl RedisStore {
         messages.join("; ")
     }
 
-    /// Checks whether the peers use the same store as this node, after a round of greetings.
+    /// Checks whether the peers use the same store as this node, after a discovery round.
     pub fn check_peers_use_same_store(&self, me: &Hello, answers: &[PeerAnswer]) {
         let earlier = answers.iter().filter(|answer| answer.format < self.link.format());
         let earlier = earlier.filter_map(|answer| answer.hello.as_ref().ok());
         let behind = earlier
             .filter(|peer| peer.role == me.role && me.other_store(peer, &self.store).is_none());
         *self.behind.lock() = behind.map(|peer| peer.node.to_string()).collect();
-        // Others are only greeted to learn their format: their store is not this node's concern.
+        // Some nodes get a hello only so that their format is known. Their store does not matter
+        // here.
         let counts = |answer: &&PeerAnswer| {
             let is_alike = |peer: &Hello| peer.version == me.version || peer.cluster == me.cluster;
             me.members.contains(&answer.address) || answer.hello.as_ref().is_ok_and(is_alike)
@@ -136,7 +141,7 @@ impl RedisStore {
         }
         let mut since = self.differs_since.lock();
         *since = (!found.is_empty()).then(|| since.unwrap_or_else(Instant::now));
-        if since.is_some_and(|since| since.elapsed() < SETTLE) {
+        if since.is_some_and(|since| since.elapsed() < MISMATCH_GRACE) {
             return;
         }
         let mut known = self.others.lock();
@@ -155,7 +160,7 @@ impl RedisStore {
         all
     }
 
-    /// Updates the store's upgrade state after a round of greetings, and raises the format if the
+    /// Updates the store's upgrade state after a discovery round, and raises the format if the
     /// store upgrades automatically and all nodes are ready.
     pub async fn advance_upgrade(&self, discovery: &Discovery) {
         if self.link.format() >= Format::LATEST {

@@ -22,12 +22,13 @@ impl Script {
         Self { text: text.into(), hash: redis::Script::new(text).get_hash().to_owned() }
     }
 
-    /// A script for [`run_at`](super::RedisLink::run_at), which fails if the server has other data by now.
+    /// Creates a script for [`run_at`](super::RedisLink::run_at) that fails if the server's data
+    /// may have been replaced by replication.
     pub fn guarded(text: &str) -> Self {
         Self::new(&format!("{GUARD}{text}"))
     }
 
-    /// The command that calls it.
+    /// Returns the `EVALSHA` command that calls this script.
     pub(super) fn call(&self, keys: &[Vec<u8>], args: &[Vec<u8>]) -> Cmd {
         let mut call = redis::cmd("EVALSHA");
         call.arg(&self.hash).arg(keys.len());
@@ -37,7 +38,7 @@ impl Script {
         call
     }
 
-    /// The command that loads it into the server.
+    /// Returns the command that loads this script into the server.
     pub(super) fn load(&self) -> Cmd {
         let mut load = redis::cmd("SCRIPT");
         load.arg("LOAD").arg(&*self.text);

@@ -16,11 +16,11 @@ use super::connect;
 use super::fault::error_message;
 use crate::task::join_few;
 
-/// Timeout of one Sentinel.
+/// Timeout for connecting to one Sentinel, and for its reply.
 const SENTINEL_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Ends the error of a Sentinel that answers, but refuses this node.
-const SHUT: &str = "; a sentinel must have no password, or the same one as Redis \
+/// Advice that is appended to the error of a Sentinel that denies this node access.
+const ACCESS_ADVICE: &str = "; a sentinel must have no password, or the same one as Redis \
     (REDIS_PASSWORD), and allow the commands listed under \"Failovers of Redis\" in \
     docs/operate/redis.md";
 
@@ -28,7 +28,7 @@ const SHUT: &str = "; a sentinel must have no password, or the same one as Redis
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SentinelError {
     /// The Sentinel is reachable, but denies this node access.
-    #[error("{0}{SHUT}")]
+    #[error("{0}{ACCESS_ADVICE}")]
     Refused(String),
     #[error("{0}")]
     Other(String),
@@ -38,13 +38,14 @@ pub(super) enum SentinelError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MasterInfo {
     pub(super) master: (String, u16),
-    /// It is about to promote a replica, or may have done so.
+    /// Whether the Sentinel is about to promote a replica, or may have done so.
     pub(super) promotes: bool,
-    /// It refuses the command that would show whether it does.
-    pub(super) is_mute: bool,
-    /// It cannot reach this master, so it may have missed a failover.
+    /// Whether the Sentinel refuses `SENTINEL master`, so that the progress of a failover is
+    /// unknown.
+    pub(super) hides_progress: bool,
+    /// Whether the Sentinel cannot reach this master, and so may have missed a failover.
     blind: bool,
-    /// Number of the last failover that it knows of.
+    /// The configuration epoch of the last failover that the Sentinel knows of.
     pub(super) epoch: u64,
 }
 
@@ -54,31 +55,32 @@ impl MasterInfo {
         let get = |name: &str| fields.get(name).map(String::as_str).unwrap_or_default();
         let epoch = get("config-epoch").parse().unwrap_or(0);
         let has = |flag| get("flags").split(',').any(|one| one == flag);
-        // One that waits for the votes of the others may never get them, and the later states have a result.
+        // A Sentinel in `wait_start` may never get the votes of the others, unless the failover is
+        // forced. In the states after `wait_promotion`, the new master is known.
         let promotes = match get("failover-state") {
             "wait_start" => has("force_failover"),
             "select_slave" | "send_slaveof_noone" | "wait_promotion" => true,
             _ => false,
         };
-        // It is also "disconnected" for a moment from a master that it has just switched to.
+        // Ignore the "disconnected" flag, which is also set briefly after a switch to a new master.
         let blind = has("s_down") || has("o_down");
-        Self { master, promotes, is_mute: fields.is_empty(), blind, epoch }
+        Self { master, promotes, hides_progress: fields.is_empty(), blind, epoch }
     }
 }
 
 /// What a Sentinel announces about the master.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Event {
-    /// It begins to replace this master.
+    /// The Sentinel has begun to replace the master at this address.
     Begins((String, u16)),
-    /// It names another master.
+    /// The Sentinel has switched to a new master.
     Switched,
 }
 
 impl Event {
     const CHANNELS: [&str; 3] = ["+try-failover", "+elected-leader", "+switch-master"];
 
-    /// `None`: it is about another master than that of this `name`.
+    /// Parses a Sentinel message. Returns `None` unless it is about the master called `name`.
     fn read(channel: &str, text: &str, name: &str) -> Option<Self> {
         match (channel, text.split(' ').collect::<Vec<_>>().as_slice()) {
             ("+switch-master", [of, ..]) => (*of == name).then_some(Self::Switched),
@@ -90,13 +92,15 @@ impl Event {
     }
 }
 
-/// Why the master at that address gets no writes.
-pub(super) fn replacing(address: &str) -> CausedFault {
+/// Returns the error for a write to the master at `address` while a failover is replacing it.
+pub(super) fn failover_fault(address: &str) -> CausedFault {
     CausedFault::outage(KnownError::Failover.at(address)).detail("writes wait for the new master")
 }
 
-/// The address of the master. One Sentinel is not enough: if it is cut off from the others, or has
-/// the wrong password of the servers, it still names the master of before the last failover.
+/// Asks all configured Sentinels for the address of the master.
+///
+/// One Sentinel is not enough. If it is cut off from the others, or has the wrong password for the
+/// servers, it still reports the master from before the last failover.
 pub(super) async fn master(redis: &Redis) -> Result<(String, u16), CausedFault> {
     let answers = redis.sentinels.iter().map(|sentinel| async move {
         ask(sentinel, redis).await.map_err(|why| format!("{sentinel}: {why}"))
@@ -109,43 +113,46 @@ pub(super) async fn master(redis: &Redis) -> Result<(String, u16), CausedFault> 
         }
     }
     if let Some(MasterInfo { master: (host, port), .. }) = known.iter().find(|one| one.promotes) {
-        return Err(replacing(&format!("{host}:{port}")));
+        return Err(failover_fault(&format!("{host}:{port}")));
     }
-    latest(known).ok_or_else(|| {
+    choose_master(known).ok_or_else(|| {
         CausedFault::outage(KnownError::NoMaster.at(&redis.sentinel_master))
             .detail(failures.join("; "))
     })
 }
 
-/// The address in the latest answer; of equal ones, the first. Those of blind Sentinels count only if
-/// there are no others: then the master is down, or no Sentinel has the password of the servers.
-fn latest(known: Vec<MasterInfo>) -> Option<(String, u16)> {
+/// Returns the address from the first answer with the highest epoch.
+///
+/// Sentinels that cannot reach their master count only if there are no others. In that case the
+/// master is down, or no Sentinel has the password for the servers.
+fn choose_master(known: Vec<MasterInfo>) -> Option<(String, u16)> {
     let latest = known.into_iter().rev().max_by_key(|one| (!one.blind, one.epoch));
     latest.map(|one| one.master)
 }
 
-/// What the Sentinel at that address knows about the master.
+/// Asks the Sentinel at the given address what it knows about the master.
 pub(super) async fn ask(sentinel: &str, redis: &Redis) -> Result<MasterInfo, SentinelError> {
-    let found = logged_in(sentinel, redis, ask_as).await?;
+    let found = try_credentials(sentinel, redis, query_master_info).await?;
     found.ok_or_else(|| {
         SentinelError::Other("this Sentinel does not know a master of that name".to_owned())
     })
 }
 
-/// The addresses of the Sentinels that the configured ones know; `None`: none of them has answered.
-pub(super) async fn others(redis: &Redis) -> Option<BTreeSet<String>> {
+/// Returns the addresses of the Sentinels that the configured ones know, or `None` if none of them
+/// answers.
+pub(super) async fn discover_sentinels(redis: &Redis) -> Option<BTreeSet<String>> {
     let ask = async |place, redis: Redis| -> RedisResult<Vec<BTreeMap<String, String>>> {
         let mut question = redis::cmd("SENTINEL");
         question.arg("sentinels").arg(&redis.sentinel_master);
         question.query_async(&mut connection(place, &redis).await?).await
     };
-    let answers = redis.sentinels.iter().map(|sentinel| logged_in(sentinel, redis, ask));
+    let answers = redis.sentinels.iter().map(|sentinel| try_credentials(sentinel, redis, ask));
     let lists: Vec<_> = join_few(answers).await.into_iter().flatten().collect();
     let address = |one: &BTreeMap<_, _>| Some(format!("{}:{}", one.get("ip")?, one.get("port")?));
     (!lists.is_empty()).then(|| lists.iter().flatten().filter_map(address).collect())
 }
 
-/// What the Sentinel at that address announces from now on, until the connection ends.
+/// Subscribes to the failover events of a Sentinel. The stream ends when the connection closes.
 pub(super) async fn events(
     sentinel: &str,
     redis: &Redis,
@@ -158,7 +165,7 @@ pub(super) async fn events(
         let subscribed = tokio::time::timeout(SENTINEL_TIMEOUT * 2, subscribed).await;
         subscribed.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
     };
-    let messages = logged_in(sentinel, redis, subscribe).await?.into_on_message();
+    let messages = try_credentials(sentinel, redis, subscribe).await?.into_on_message();
     let name = redis.sentinel_master.clone();
     let events = messages.filter_map(move |message| {
         let text: String = message.get_payload().unwrap_or_default();
@@ -167,10 +174,11 @@ pub(super) async fn events(
     Ok(events.boxed())
 }
 
-/// Tries without a password first, because most Sentinels need none; then with the user of the
-/// servers, and then with only the password, because a Sentinel with `requirepass` has no other
-/// users.
-async fn logged_in<T, F: Future<Output = RedisResult<T>>>(
+/// Runs `attempt` with each set of credentials until the Sentinel accepts one.
+///
+/// It tries no password first, because most Sentinels need none. Then it tries the user of the
+/// servers, and then only the password, because a Sentinel with `requirepass` has no other users.
+async fn try_credentials<T, F: Future<Output = RedisResult<T>>>(
     sentinel: &str,
     redis: &Redis,
     attempt: impl Fn((String, u16), Redis) -> F,
@@ -184,19 +192,19 @@ async fn logged_in<T, F: Future<Output = RedisResult<T>>>(
     let mut found = attempt(place.clone(), nobody).await;
     let known = [Some(of_servers), redis.username.as_ref().map(|_| by_password)];
     for caller in known.into_iter().flatten().filter(|caller| caller.password.is_some()) {
-        if !found.as_ref().is_err_and(is_shut) {
+        if !found.as_ref().is_err_and(is_access_denied) {
             break;
         }
         found = attempt(place.clone(), caller).await;
     }
     found.map_err(|error| {
         let said = error_message(&error);
-        if is_shut(&error) { SentinelError::Refused(said) } else { SentinelError::Other(said) }
+        if is_access_denied(&error) { SentinelError::Refused(said) } else { SentinelError::Other(said) }
     })
 }
 
-/// True if it requires a password, or a different one.
-fn is_shut(error: &RedisError) -> bool {
+/// Returns whether the Sentinel has denied access, because of the credentials or their permissions.
+fn is_access_denied(error: &RedisError) -> bool {
     matches!(error.code(), Some("NOAUTH" | "WRONGPASS" | "NOPERM"))
         || error.kind() == ErrorKind::AuthenticationFailed
 }
@@ -209,10 +217,11 @@ async fn connection(
     connect::open(redis, host, port)?.get_multiplexed_async_connection_with_config(&config).await
 }
 
-async fn ask_as(place: (String, u16), redis: Redis) -> RedisResult<Option<MasterInfo>> {
+async fn query_master_info(place: (String, u16), redis: Redis) -> RedisResult<Option<MasterInfo>> {
     let mut connection = connection(place, &redis).await?;
-    // Its fields have another address while a failover is in progress, so only the rest is used. They are
-    // read first: if they say that a failover has its result, the address is the new one.
+    // During a failover, `SENTINEL master` reports a different address, so only its other fields
+    // are used. They are read before the address, so that the address is the new one if they show a
+    // finished failover.
     let mut question = redis::cmd("SENTINEL");
     question.arg("master").arg(&redis.sentinel_master);
     let fields = match question.query_async(&mut connection).await {
@@ -237,13 +246,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_latest_sentinel_that_sees_the_master_is_believed() {
+    fn newest_answer_of_a_sentinel_that_reaches_the_master_wins() {
         let says = |port: u16, flags: &str, epoch: &str| {
             let fields = [("flags", flags), ("config-epoch", epoch)];
             let fields = fields.map(|(name, value)| (name.to_owned(), value.to_owned()));
             MasterInfo::read(("r".to_owned(), port), &fields.into())
         };
-        let port = |known: &[MasterInfo]| latest(known.to_vec()).map(|(_, port)| port);
+        let port = |known: &[MasterInfo]| choose_master(known.to_vec()).map(|(_, port)| port);
         let blind = says(1, "s_down,master,disconnected", "0");
         let late = says(1, "master", "0");
         let new = says(2, "master", "1");

@@ -23,60 +23,62 @@ pub enum Flush {
 /// Whether a server is rewriting its append-only file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Rewrite {
-    /// It does not.
+    /// No rewrite is running.
     #[default]
     No,
-    /// It does, or is about to.
+    /// A rewrite is running or scheduled.
     Running,
-    /// The file was just turned on: a restart finds nothing of it until this has ended.
+    /// The append-only file was just enabled, so a restart cannot use it until this rewrite has
+    /// ended.
     First,
 }
 
 /// The state of the append-only file at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct AppendOnlyFile {
-    /// Its size, if nothing waits to be written or synced, and no child process runs.
+    /// The file's size, if no data waits to be written or synced, and no child process is running.
     pub at_rest: Option<u64>,
     /// True unless the server says that no sync runs and that the last one succeeded.
     pub syncing: bool,
-    /// How often the server put off its next sync: for a slow disk, or for a rewrite.
+    /// How often the server has postponed a sync, because of a slow disk or a rewrite.
     pub delays: u64,
 }
 
-/// Information about a server, as far as known.
+/// The settings and state of a Redis server, as far as they are known.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Server {
-    /// Its Redis version, or the one that it is compatible with: major, minor, patch.
+    /// The Redis version that the server has or is compatible with: major, minor, patch.
     pub version: (u32, u32, u32),
-    /// Its own version, as in `7.0.15` or `9.1.0 (Valkey)`.
+    /// The server's own version, such as `7.0.15` or `9.1.0 (Valkey)`.
     pub release: String,
-    /// True if it is the master.
+    /// True if the server is a master.
     pub master: bool,
-    /// The NODE_ID of a node of dsync, which is no Redis at all.
+    /// The NODE_ID, if the server is a dsync node instead of Redis.
     pub dsync_node: Option<String>,
     /// The server mode reported by `INFO`: `standalone`, `cluster` or `sentinel`.
     pub mode: Option<String>,
-    /// Its `maxmemory-policy`.
+    /// The server's `maxmemory-policy`.
     pub eviction: String,
-    /// True if it has an append-only file.
+    /// True if the server has an append-only file.
     pub aof: bool,
-    /// When it writes its data to disk.
+    /// When the server writes its data to disk.
     pub flush: Flush,
-    /// Whether it is rewriting its append-only file.
+    /// Whether the server is rewriting its append-only file.
     pub rewrite: Rewrite,
-    /// The state of that file.
+    /// The state of the append-only file.
     pub file: AppendOnlyFile,
     /// Number of connected replicas.
     pub replicas: u32,
     /// Used memory and memory limit in bytes, if there is a limit.
     pub memory: Option<(u64, u64)>,
-    /// Run id, which changes with every restart, and address. Several servers have several.
+    /// Maps the run id, which changes with every restart, to the address. A Redis Cluster has one
+    /// entry per master.
     pub runs: BTreeMap<String, String>,
 }
 
-/// Minimum version for the scripts.
+/// The oldest Redis version that can run our scripts.
 const OLDEST: (u32, u32, u32) = (6, 2, 0);
-/// Free memory from which a full server counts as usable again.
+/// Free bytes at which a full server counts as usable again, unless 1 % of its limit is less.
 const FREED: u64 = 1 << 20;
 
 impl Server {
@@ -139,12 +141,12 @@ impl Server {
             .then(|| "INFO has redis_mode:sentinel".to_owned())
     }
 
-    /// What it is, if it is a node of dsync.
-    pub(super) fn as_dsync(&self) -> Option<String> {
+    /// If the server is a dsync node, returns its description for use in an error message.
+    pub(super) fn describe_if_dsync_node(&self) -> Option<String> {
         self.dsync_node.as_ref().map(|node| format!("this is dsd {node}, {NOT_REDIS}"))
     }
 
-    /// The same server, with its address.
+    /// Sets the server's address.
     pub(super) fn at(mut self, address: &str) -> Self {
         for there in self.runs.values_mut() {
             address.clone_into(there);
@@ -152,8 +154,8 @@ impl Server {
         self
     }
 
-    /// Combines this with the state `before`: `INFO` does not distinguish the first rewrite from
-    /// later ones.
+    /// Marks a running rewrite as the first one if the state `before` implies that. `INFO` does not
+    /// distinguish the first rewrite from later ones.
     pub(super) fn after(mut self, before: &Self) -> Self {
         if self.rewrite == Rewrite::Running && (!before.aof || before.rewrite == Rewrite::First) {
             self.rewrite = Rewrite::First;
@@ -161,12 +163,12 @@ impl Server {
         self
     }
 
-    /// True if every write is on its disk when it is answered.
+    /// Returns whether the server syncs every write to disk before it replies.
     pub fn syncs_every_write(&self) -> bool {
         self.flush == Flush::Always && self.rewrite != Rewrite::First
     }
 
-    /// Settings that may lose data, each with a fix.
+    /// Returns the settings that may lose data, each with a fix.
     pub fn unsafe_settings(&self) -> Vec<(KnownError, String)> {
         let mut found = Vec::new();
         if self.version < OLDEST {
@@ -185,7 +187,8 @@ impl Server {
         found
     }
 
-    /// All problematic settings, including those that are not refused.
+    /// Describes all problematic settings, including those that do not make dsync refuse the
+    /// server.
     pub fn warnings(&self) -> Vec<String> {
         let mut found: Vec<_> = self.unsafe_settings().into_iter().map(|(_, text)| text).collect();
         if !self.aof {
@@ -205,15 +208,18 @@ impl Server {
         found
     }
 
-    /// True if it refuses writes that need memory. If it `was` full, it remains so until enough
-    /// memory is free: closed connections free a few bytes, which the next write uses up again.
+    /// Returns whether the server refuses writes that need memory.
+    ///
+    /// If it `was` full, it counts as full until enough memory is free, because closed connections
+    /// free a few bytes that the next write uses up again.
     pub fn is_full(&self, was: bool) -> bool {
         self.memory.is_some_and(|(used, limit)| {
             used > limit || was && limit - used < (limit / 100).min(FREED)
         })
     }
 
-    /// Why it cannot confirm that a write is on its disk, if so, with the setting that helps.
+    /// Returns why the server cannot confirm that a write is on disk, and the setting that fixes
+    /// it. Returns `None` if it can.
     pub fn cannot_confirm(&self, has_waitaof: bool) -> Option<String> {
         if self.flush == Flush::Never {
             return Some(
@@ -234,8 +240,8 @@ impl Server {
     }
 }
 
-/// The server's own version among the fields of `INFO`. Every Valkey also claims to be Redis 7.2.4.
-/// The number comes first, where all releases of `dsctl` look for it.
+/// Returns the server's own version from the fields of `INFO`, because every Valkey also claims to
+/// be Redis 7.2.4. The number comes first, where all releases of `dsctl` look for it.
 pub(super) fn release(fields: &VecMap<&str, &str>) -> Option<String> {
     let valkey = fields.get("valkey_version").map(|version| format!("{version}{VALKEY}"));
     valkey.or_else(|| fields.get("redis_version").map(|version| (*version).to_owned()))
@@ -252,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_is_read_from_what_it_says() {
+    fn server_is_parsed_from_info_and_config() {
         let info = "# Server\r\nredis_version:7.0.15\r\nrun_id:0f3a\r\nrole:master\r\nconnected_slaves:2\r\n\
                     maxmemory_policy:noeviction\r\naof_enabled:1\r\n";
         let server = Server::read(info, &config("always", "no"));
@@ -265,9 +271,9 @@ mod tests {
         assert_eq!(Server::read(info, &[]).flush, Flush::Soon, "not known is not safe");
     }
 
-    /// Each setting that keeps a write from the disk is named.
+    /// The error names each setting that prevents a write from being confirmed.
     #[test]
-    fn how_safe_a_write_can_be() {
+    fn fsync_confirmation_depends_on_server_settings() {
         let of = |has_waitaof: bool, aof: u8, config: &[String]| {
             Server::read(&format!("aof_enabled:{aof}\n"), config).cannot_confirm(has_waitaof)
         };
@@ -288,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_was_just_turned_on_keeps_nothing_until_it_is_written() {
+    fn newly_enabled_aof_is_not_durable_until_its_first_rewrite_ends() {
         let at = |aof: u8, rewrites: u8| {
             let info = format!("aof_enabled:{aof}\naof_rewrite_in_progress:{rewrites}\n");
             Server::read(&info, &config("always", "no"))
@@ -300,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn valkey_has_a_version_of_its_own() {
+    fn valkey_version_is_reported_beside_the_redis_version() {
         let server = Server::read("redis_version:7.2.4\nvalkey_version:9.1.3\n", &[]);
         assert_eq!((server.version, server.release.as_str()), ((7, 2, 4), "9.1.3 (Valkey)"));
         assert_eq!(version(&server.release), (9, 1, 3));
@@ -312,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_memory_stays_full_until_something_is_deleted() {
+    fn full_server_stays_full_until_enough_memory_is_free() {
         let at = |used: u64, limit: u64| {
             let kept = format!("mem_not_counted_for_evict:{}\r\n", 1_000);
             let info = format!("used_memory:{}\r\n{kept}maxmemory:{limit}\r\n", used + 1_000);
@@ -324,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_lose_data_is_named() {
+    fn settings_that_may_lose_data_are_reported() {
         let info = "redis_version:5.0.3\nrole:slave\nmaxmemory_policy:allkeys-lru\naof_enabled:0\n";
         let server = Server::read(info, &config("always", "no"));
         assert!(!server.master && server.flush == Flush::Soon);

@@ -1,4 +1,4 @@
-//! Which server of a Redis Cluster has which key.
+//! Maps keys to the servers of a Redis Cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use redis::{Arg, Cmd, Value};
 /// Number of slots of every Redis Cluster.
 const SLOTS: u16 = 16_384;
 
-/// The hash tag of a key, or the whole key if it has none.
+/// Returns the hash tag of a key, or the whole key if it has none.
 pub(in crate::store::redis) fn hash_tag(key: &[u8]) -> &[u8] {
     let tag = || {
         let tag = key.get(key.iter().position(|byte| *byte == b'{')? + 1..)?;
@@ -16,12 +16,12 @@ pub(in crate::store::redis) fn hash_tag(key: &[u8]) -> &[u8] {
     tag().filter(|tag| !tag.is_empty()).unwrap_or(key)
 }
 
-/// The slot of a key.
+/// Returns the hash slot of a key.
 pub(super) fn slot_of(key: &[u8]) -> u16 {
     crc16::State::<crc16::XMODEM>::calculate(hash_tag(key)) % SLOTS
 }
 
-/// The slot of a command's first key; `None`: any server can answer it.
+/// Returns the slot of a command's first key, or `None` if any server can answer the command.
 pub(super) fn slot_of_command(command: &Cmd) -> Option<u16> {
     let mut words = command
         .args_iter()
@@ -35,7 +35,8 @@ pub(super) fn slot_of_command(command: &Cmd) -> Option<u16> {
     key.map(slot_of)
 }
 
-/// An address that a server at `asked` has named. It leaves out a host that it does not know.
+/// Builds `host:port` from an address that the server at `asked` has reported. If the reported host
+/// is empty or `?`, the host of `asked` is used.
 pub(super) fn address(host: &str, port: &str, asked: &str) -> String {
     let same = || asked.rsplit_once(':').map_or(asked, |(host, _)| host);
     format!("{}:{port}", if matches!(host, "" | "?") { same() } else { host })
@@ -44,17 +45,17 @@ pub(super) fn address(host: &str, port: &str, asked: &str) -> String {
 /// The servers of a Redis Cluster, by `host:port`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Topology {
-    /// The first slot of each range, its last one, and its master.
+    /// Maps the first slot of each range to its last slot and its master.
     ranges: BTreeMap<u16, (u16, String)>,
-    /// Slots that a `MOVED` has corrected since.
+    /// Slots that a `MOVED` reply has reassigned since the topology was read.
     moved: BTreeMap<u16, String>,
     /// Masters and replicas.
     servers: BTreeSet<String>,
 }
 
 impl Topology {
-    /// Reads the answer of the server at `asked` to `CLUSTER SLOTS`. `None`: it knows of no slots, as a
-    /// server does that was reset.
+    /// Parses the `CLUSTER SLOTS` reply of the server at `asked`. Returns `None` if the reply is
+    /// malformed or lists no slots, as after a reset.
     pub(super) fn read(answer: &[Vec<Value>], asked: &str) -> Option<Self> {
         let server = |value: &Value| {
             let [host, Value::Int(port), ..] = value.as_sequence()? else { return None };
@@ -80,7 +81,7 @@ impl Topology {
         self.moved.get(&slot).or(listed)
     }
 
-    pub(super) fn moved(&mut self, slot: u16, to: String) {
+    pub(super) fn record_move(&mut self, slot: u16, to: String) {
         self.moved.insert(slot, to);
     }
 
@@ -99,7 +100,7 @@ mod tests {
 
     #[test]
     fn a_command_goes_to_the_slot_of_its_first_key() {
-        // The check value of the checksum in the specification of Redis Cluster.
+        // This is the CRC16 test vector from the Redis Cluster specification.
         assert_eq!(slot_of(b"123456789"), 0x31C3);
         let of =
             |words: &str| slot_of_command(Cmd::new().arg(words.split(' ').collect::<Vec<_>>()));
@@ -110,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn the_slots_are_read_and_corrected() {
+    fn slot_ranges_are_parsed_and_updated_by_moved_replies() {
         let server = |host: Value, port| Value::Array(vec![host, Value::Int(port)]);
         let host = |name: &str| Value::BulkString(name.into());
         let answer = [
@@ -118,7 +119,7 @@ mod tests {
             vec![Value::Int(20), Value::Int(29), server(Value::Nil, 3)],
         ];
         let mut topology = Topology::read(&answer, "seed:7").unwrap();
-        topology.moved(5, "c:4".to_owned());
+        topology.record_move(5, "c:4".to_owned());
         let masters =
             [0, 5, 9, 10, 29, 30].map(|slot| topology.master_of(slot).map(String::as_str));
         assert_eq!(masters, [Some("a:1"), Some("c:4"), Some("a:1"), None, Some("seed:3"), None]);

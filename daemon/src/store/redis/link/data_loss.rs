@@ -18,11 +18,11 @@ use crate::store::redis::server::Server;
 
 /// Maximum number of remembered stores.
 const REMEMBERED: usize = 16;
-/// How long a node stays with an empty server that its peers do not use.
+/// How long a node stays connected to an empty server that its peers do not use.
 const EMPTY_SERVER_GRACE: Duration = Duration::from_secs(5);
 
-/// The store that a node used last, saved on its own disk, so that a restarted node knows an emptied
-/// store again. If it cannot be saved, such a store counts as a new one.
+/// Records on the node's disk which store it used last, so that a restarted node recognizes a store
+/// that was emptied. If the record cannot be saved, such a store counts as new.
 #[derive(Debug)]
 pub struct LastUsed {
     fs: Arc<dyn Fs>,
@@ -30,28 +30,29 @@ pub struct LastUsed {
 }
 
 impl LastUsed {
-    /// File in `DATA_DIR` with one line for each remembered store: its number and its address.
+    /// File in `DATA_DIR` with one line for each remembered store: its id and its address.
     pub const FILE: &str = "store";
     /// File in `DATA_DIR` with one line for each server of a Redis Cluster: its address, and that of the
     /// cluster.
     const SERVERS: &str = "redis-servers";
 
-    /// Saved in that folder.
+    /// Creates a record that is saved in `dir`.
     pub fn new(fs: Arc<dyn Fs>, dir: impl Into<PathBuf>) -> Self {
         Self { fs, dir: dir.into() }
     }
 
-    /// The number of the store at `place`, if it was used last.
+    /// Returns the id of the store that was last used at the address `place`, if any.
     pub(super) fn number(&self, place: &str) -> Option<u64> {
         self.numbers(place).first().copied()
     }
 
-    /// The numbers of the stores at `place`, the last one first, followed by those that it replaced.
+    /// Returns the ids of the stores at `place`: the last one first, followed by those that it
+    /// replaced.
     fn numbers(&self, place: &str) -> Vec<u64> {
         self.read(Self::FILE, place).iter().filter_map(|number| number.parse().ok()).collect()
     }
 
-    /// The servers that the Redis Cluster at `place` had.
+    /// Returns the last known servers of the Redis Cluster at `place`.
     pub(super) fn servers(&self, place: &str) -> Vec<String> {
         self.read(Self::SERVERS, place)
     }
@@ -60,7 +61,7 @@ impl LastUsed {
         self.save(Self::SERVERS, place, servers);
     }
 
-    /// The first word of each line of a file that is about `place`.
+    /// Returns the first word of each line in `file` that refers to `place`.
     fn read(&self, file: &str, place: &str) -> Vec<String> {
         let bytes = read_all(&*self.fs, &self.dir.join(file)).unwrap_or_default();
         let text = String::from_utf8(bytes).unwrap_or_default();
@@ -78,8 +79,8 @@ impl LastUsed {
         }
     }
 
-    /// Remembers the store that is used now. Returns whether it replaces another one, whose data is
-    /// missing. A restored backup brings back the number of its data, so it replaces nothing.
+    /// Records the store that is now in use, and returns whether it replaces another store, whose
+    /// data is then missing. A restored backup brings back its earlier id, so it replaces nothing.
     fn replaces(&self, place: &str, number: u64) -> bool {
         let mut numbers = self.numbers(place);
         let before = numbers.iter().position(|known| *known == number);
@@ -98,10 +99,11 @@ impl LastUsed {
 }
 
 impl RedisLink {
-    /// Remembers the store. True if another one was there when this node used it last.
-    pub(super) fn replaces_another(&self, met: &CheckedConnection) -> bool {
+    /// Records the connected store, and returns whether it replaces the one that this node used
+    /// last.
+    pub(super) fn replaces_another(&self, checked: &CheckedConnection) -> bool {
         let last_used = self.shared.last_used.as_ref();
-        last_used.is_some_and(|last| last.replaces(&self.shared.redis.in_words(), met.store))
+        last_used.is_some_and(|last| last.replaces(&self.shared.redis.in_words(), checked.store))
     }
 
     /// Logs that the store replaces another one, and notifies all nodes if it was found empty.
@@ -109,15 +111,15 @@ impl RedisLink {
         if !up.replaces {
             return;
         }
-        let redis = &up.met.address;
+        let redis = &up.checked.address;
         tracing::info!(%redis, "the store id in Redis has changed, possibly because of a restore");
-        if let Err(error) = losses::report_if_new(&mut up.met.wire.clone()).await {
+        if let Err(error) = losses::report_if_new(&mut up.checked.wire.clone()).await {
             tracing::debug!(%error, "cannot check whether Redis has lost its data");
         }
     }
 
-    /// Connects again if this server was found empty: the other nodes still use the one with the data, to
-    /// which the address may lead again by now.
+    /// Reconnects if this server was found empty. The other nodes still use the server with the
+    /// data, and the address may lead to it again by now.
     pub fn leave_if_emptied(&self) {
         if let Ok(up) = self.up()
             && up.since.elapsed() >= EMPTY_SERVER_GRACE
@@ -127,13 +129,13 @@ impl RedisLink {
         }
     }
 
-    /// The servers that a Redis Cluster had when it was last seen.
+    /// Returns the servers that a Redis Cluster had when it was last seen.
     pub fn servers(&self) -> Vec<String> {
         self.shared.servers.lock().clone()
     }
 
     /// Remembers the servers of a Redis Cluster, also for the next start.
-    pub(super) fn learn(&self, servers: Vec<String>) {
+    pub(super) fn remember_servers(&self, servers: Vec<String>) {
         let mut known = self.shared.servers.lock();
         if *known != servers {
             if let Some(last_used) = &self.shared.last_used {
@@ -143,20 +145,21 @@ impl RedisLink {
         }
     }
 
-    /// Checks whether servers have lost their data: different ones with each `count`, if there are
-    /// many.
+    /// Checks whether servers have lost their data. In a Redis Cluster, `count` selects which
+    /// subset of the marks is checked.
     pub(super) async fn find_losses(&self, up: &Up, server: &Server, count: u16) {
-        let mut wire = up.met.wire.clone();
-        // A full Redis accepts no marks: they are written later.
+        let mut wire = up.checked.wire.clone();
+        // A full Redis refuses to store the marks, so a later check writes them.
         if let Err(error) = losses::check_marks(&mut wire, count).await {
             tracing::debug!(%error, "cannot check whether servers have lost their data");
         }
-        if let Ok(lost) = losses::lost(&mut wire).await {
-            self.report_losses(&up.met.address, server, &lost);
+        if let Ok(lost) = losses::lost_run_ids(&mut wire).await {
+            self.report_losses(&up.checked.address, server, &lost);
         }
     }
 
-    /// Reports each loss once, until its server is restarted or has other data: a backup was restored.
+    /// Logs each loss of data once. The loss is remembered until its server is restarted or a
+    /// backup is restored.
     fn report_losses(&self, address: &str, server: &Server, lost: &BTreeSet<String>) {
         let mut losses = self.shared.losses.lock();
         losses.retain(|run, _| server.runs.contains_key(run) && lost.contains(run));
@@ -173,27 +176,27 @@ impl RedisLink {
         }
     }
 
-    /// Describes which servers have lost their data, until they are restarted.
+    /// Returns an error for each server that has lost its data and has not been restarted since.
     pub fn emptied(&self) -> Vec<CausedFault> {
         self.shared.losses.lock().values().cloned().collect()
     }
 
-    /// Whether the nodes know of other data that was in this store before.
+    /// Returns whether the nodes know that this store has lost earlier data.
     ///
     /// # Errors
     /// `Unavailable`: Redis does not answer, or is a different store now.
     pub async fn was_emptied(&self) -> Result<bool, CausedFault> {
         let up = self.up()?;
-        let mut wire = up.met.wire.clone();
+        let mut wire = up.checked.wire.clone();
         let asked = async {
-            // It may have been emptied since the last check.
-            let number = losses::number(&mut wire, Some(up.met.store), up.met.store).await?;
-            redis::RedisResult::Ok((number, !losses::lost(&mut wire).await?.is_empty()))
+            // The store may have been emptied since the last periodic check.
+            let number = losses::get_or_create_store_id(&mut wire, Some(up.checked.store), up.checked.store).await?;
+            redis::RedisResult::Ok((number, !losses::lost_run_ids(&mut wire).await?.is_empty()))
         };
         let (number, lost) =
-            asked.await.map_err(|error| classify(&up.met.address, &error).fault)?;
-        if number != up.met.store.to_string() {
-            let failure = KnownError::Silent.at(&up.met.address);
+            asked.await.map_err(|error| classify(&up.checked.address, &error).fault)?;
+        if number != up.checked.store.to_string() {
+            let failure = KnownError::Silent.at(&up.checked.address);
             return Err(unavailable(
                 failure,
                 "now has a different store id: its data was lost or replaced",
@@ -211,7 +214,7 @@ mod tests {
     use crate::raft::storage::fs::SimFs;
 
     #[test]
-    fn the_last_store_is_known_by_its_place() {
+    fn last_used_store_is_remembered_by_its_address() {
         let last = LastUsed::new(Arc::new(SimFs::new()), "/data");
         assert_eq!(last.number("redis a:1"), None);
         assert!(!last.replaces("redis a:1", 7), "there was none before");
@@ -223,7 +226,7 @@ mod tests {
 
     /// Otherwise a restore of a backup would be reported as a loss of all data.
     #[test]
-    fn a_restored_store_replaces_nothing() {
+    fn restored_store_does_not_count_as_a_replacement() {
         let last = LastUsed::new(Arc::new(SimFs::new()), "/data");
         let replaces = |number| last.replaces("redis a:1", number);
         assert_eq!([7, 9, 7].map(replaces), [false, true, false]);

@@ -34,7 +34,7 @@ impl RedisLink {
         self.server().is_some_and(|server| server.aof)
     }
 
-    /// The durability of a write without further requirements.
+    /// Returns the durability that a write reaches without waiting for a confirmation.
     pub fn plain(&self) -> Durability {
         let always = self.server().as_ref().is_some_and(Server::syncs_every_write);
         if always { Durability::Fsync } else { Durability::Memory }
@@ -60,7 +60,8 @@ impl RedisLink {
             Durability::Replica if !alone => {
                 "a Redis Cluster cannot confirm that a write was replicated".to_owned()
             }
-            // Even with `appendfsync always`: the setting may have changed since the last check.
+            // Confirm even with `appendfsync always`, because the setting may have changed since
+            // the last check.
             Durability::Fsync => return Ok(true),
             Durability::Replica if server.replicas > 0 => return Ok(true),
             // After a failover, the replicas soon follow the new master.
@@ -71,13 +72,15 @@ impl RedisLink {
             Durability::Replica => "this Redis has no replica".to_owned(),
             Durability::Quorum => "only STORE=raft has a quorum".to_owned(),
         };
-        Err(refusal(wanted, &why))
+        Err(unsupported_durability_error(wanted, &why))
     }
 
-    /// Calls a script whose writes can then be waited for.
+    /// Calls a script, and returns a handle with which the caller can wait until its writes are
+    /// durable.
     ///
     /// # Errors
-    /// See [`run`](Self::run). `InvalidArgument`: the server cannot confirm it.
+    /// See [`run`](Self::run). Also returns `InvalidArgument` if the server cannot confirm the
+    /// `wanted` durability.
     ///
     /// # Cancel safety
     /// See [`run`](Self::run).
@@ -92,9 +95,9 @@ impl RedisLink {
         if wanted == Durability::Fsync
             && let Some(why) = up.server.lock().cannot_confirm(confirmer.has_waitaof)
         {
-            return Err(refusal(wanted, &why));
+            return Err(unsupported_durability_error(wanted, &why));
         }
-        let mut wire = up.met.wire.clone();
+        let mut wire = up.checked.wire.clone();
         let value = self.call((&up, &up.broken), &mut wire, script, call).await?;
         Ok((reply(value), Written { link: self.clone(), confirmer, wanted }))
     }
@@ -112,7 +115,7 @@ impl RedisLink {
     }
 }
 
-fn refusal(wanted: Durability, why: &str) -> CausedFault {
+fn unsupported_durability_error(wanted: Durability, why: &str) -> CausedFault {
     CausedFault::new(Code::InvalidArgument, format!("durability {}: {why}", wanted.as_str()))
 }
 

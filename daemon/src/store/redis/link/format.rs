@@ -14,23 +14,23 @@ use crate::store::redis::format::{self, StoreState};
 use crate::store::redis::reply::reply;
 use crate::store::redis::script::Script;
 
-/// Number of calls in parallel that fence keys, so that other requests are not delayed.
-const FENCED_TOGETHER: usize = 8;
+/// Maximum number of concurrent fence calls, which is low so that other requests are not delayed.
+const FENCE_CONCURRENCY: usize = 8;
 
 impl RedisLink {
-    fn standing(&self) -> Option<StoreState> {
+    fn store_state(&self) -> Option<StoreState> {
         self.shared.known.lock().standing
     }
 
-    /// The active format: newer records must not be written yet. The first one until the store is
-    /// connected.
+    /// Returns the active format, or the first format until the store is connected. Records of
+    /// later formats must not be written yet.
     pub fn format(&self) -> Format {
-        self.standing().map_or(Format::FIRST, |state| state.format)
+        self.store_state().map_or(Format::FIRST, |state| state.format)
     }
 
     /// True if the format is raised automatically once all nodes have announced a later one.
     pub fn auto_upgrades(&self) -> bool {
-        self.standing().is_some_and(|state| state.young)
+        self.store_state().is_some_and(|state| state.young)
     }
 
     /// Writes the announcement of this node, now and whenever the store has lost it.
@@ -40,7 +40,7 @@ impl RedisLink {
             return;
         }
         if let Ok(up) = self.up() {
-            tell(&mut up.met.wire.clone(), &me).await;
+            try_announce(&mut up.checked.wire.clone(), &me).await;
         }
     }
 
@@ -53,20 +53,20 @@ impl RedisLink {
     }
 
     /// Announces this node after connecting, before anything else is written.
-    pub(super) async fn introduce(&self, connection: &RedisConnection) {
+    pub(super) async fn announce_on(&self, connection: &RedisConnection) {
         let me = self.shared.me.lock().clone();
         if let Some(me) = me {
-            tell(&mut connection.clone(), &me).await;
+            try_announce(&mut connection.clone(), &me).await;
         }
     }
 
-    /// Checks the store's format again; false: the connection can no longer be used.
-    pub(super) async fn follow(&self, up: &Up) -> bool {
-        let before = self.standing();
-        match format::standing(&mut up.met.wire.clone(), before).await {
+    /// Reads the store's format again. Returns false if the connection can no longer be used.
+    pub(super) async fn refresh_format(&self, up: &Up) -> bool {
+        let before = self.store_state();
+        match format::read_store_state(&mut up.checked.wire.clone(), before).await {
             Ok(Ok(now)) => {
                 self.shared.known.lock().standing = Some(now);
-                self.introduce(&up.met.wire).await;
+                self.announce_on(&up.checked.wire).await;
                 // The node that raised the format may have stopped halfway, or the data was
                 // replaced.
                 if let Err(fault) = self.fence(now.format).await {
@@ -74,36 +74,36 @@ impl RedisLink {
                 }
                 true
             }
-            // The next connection is refused with the reason.
+            // The layout is not supported. The next connection attempt fails with that reason.
             Ok(Err(_)) => false,
             Err(error) => !up.classify(&error).broken,
         }
     }
 
-    /// The nodes that use the store.
+    /// Returns the announcements and heartbeats of the nodes that use the store.
     ///
     /// # Errors
     /// `Unavailable`: Redis does not answer.
     pub async fn users(&self) -> Result<Users, CausedFault> {
         let up = self.up()?;
-        let mut connection = up.met.wire.clone();
+        let mut connection = up.checked.wire.clone();
         let read = async {
             let announced = format::hash(&mut connection, FORMATS).await?;
             let [queue, cache] = HEARTBEAT_KEYS;
-            let queue = format::signs(&mut connection, queue).await?;
-            let cache = format::signs(&mut connection, cache).await?;
+            let queue = format::read_heartbeats(&mut connection, queue).await?;
+            let cache = format::read_heartbeats(&mut connection, cache).await?;
             RedisResult::Ok(Users::read(reply(announced), [reply(queue), reply(cache)]))
         };
-        read.await.map_err(|error| classify(&up.met.address, &error).fault)
+        read.await.map_err(|error| classify(&up.checked.address, &error).fault)
     }
 
-    /// Deletes the outdated announcements of these nodes. One that has only just started makes its
-    /// own again.
+    /// Deletes outdated announcements. If that removes the announcement of a node that has just
+    /// started, the node writes it again.
     pub async fn forget_outdated(&self, users: &Users) {
         let fields = users.outdated();
         if !fields.is_empty()
             && let Ok(up) = self.up()
-            && let Err(error) = format::forget(&mut up.met.wire.clone(), &fields).await
+            && let Err(error) = format::forget(&mut up.checked.wire.clone(), &fields).await
         {
             tracing::debug!(%error, "cannot yet delete outdated records of the nodes' supported formats from Redis");
         }
@@ -112,33 +112,35 @@ impl RedisLink {
     /// Activates a format: nodes that do not support it are refused from then on.
     ///
     /// # Errors
-    /// `Unavailable`: it may still be activated.
+    /// Returns `Unavailable` if Redis does not confirm the change. The format may still become
+    /// active.
     pub async fn set_format(&self, format: Format) -> Result<(), CausedFault> {
         let up = self.up()?;
-        let raised = format::raise(&mut up.met.wire.clone(), format).await;
-        raised.map_err(|error| classify(&up.met.address, &error).fault)?;
+        let raised = format::raise(&mut up.checked.wire.clone(), format).await;
+        raised.map_err(|error| classify(&up.checked.address, &error).fault)?;
         self.shared.known.lock().standing = Some(StoreState { format, young: false });
         self.fence(format).await
     }
 
-    /// Makes the scripts of earlier formats fail, unless that was done: see [`fence`].
+    /// Makes the scripts of earlier formats fail, unless the keys are already fenced. See
+    /// [`fence`].
     async fn fence(&self, format: Format) -> Result<(), CausedFault> {
         if !format.has(Rule::RedisFence) {
             return Ok(());
         }
         let up = self.up()?;
-        let mut connection = up.met.wire.clone();
-        let error_class = |error| classify(&up.met.address, &error).fault;
+        let mut connection = up.checked.wire.clone();
+        let error_class = |error| classify(&up.checked.address, &error).fault;
         if format::is_fenced(&mut connection, format).await.map_err(error_class)? {
             return Ok(());
         }
         let script = Script::new(FENCE);
-        for some in fence::calls(format).chunks(FENCED_TOGETHER) {
+        for some in fence::calls(format).chunks(FENCE_CONCURRENCY) {
             for done in join_all(some.iter().map(|call| self.run(&script, call))).await {
                 done?;
             }
         }
-        format::note_fenced(&mut connection, format).await.map_err(error_class)
+        format::record_fenced(&mut connection, format).await.map_err(error_class)
     }
 
     /// Called when a node of the first format is detected: from now on, the format is only raised
@@ -146,7 +148,7 @@ impl RedisLink {
     pub async fn stop_auto_upgrade(&self) {
         let Ok(up) = self.up() else { return };
         // If this fails, the next check repeats it.
-        if format::stop_auto_upgrade(&mut up.met.wire.clone()).await.is_ok()
+        if format::stop_auto_upgrade(&mut up.checked.wire.clone()).await.is_ok()
             && let Some(state) = self.shared.known.lock().standing.as_mut()
         {
             state.young = false;
@@ -154,7 +156,7 @@ impl RedisLink {
     }
 }
 
-async fn tell(connection: &mut RedisConnection, me: &Announcement) {
+async fn try_announce(connection: &mut RedisConnection, me: &Announcement) {
     // If Redis is full, this succeeds later; until then, the node counts as one without an
     // announcement.
     if let Err(error) = format::announce(connection, me).await {

@@ -1,4 +1,4 @@
-//! Keeps the connection: checks it while it is up, and makes a new one when it is not.
+//! Monitors the Redis connection while it is up, and reconnects when it breaks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,32 +12,33 @@ use dsync_core::redis::errors::KnownError;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::{RedisLink, State, Up, report};
+use super::{RedisLink, State, Up, log_connection};
 use crate::store::redis::connect::{
     self, CannotConnect, CheckedConnection, LastKnownStore, RedisConnection,
 };
 use crate::store::redis::{Server, format, history, losses, sentinel};
 
 /// Pause between two connection attempts.
-const AGAIN: Duration = Duration::from_millis(200);
+const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 /// Interval at which the server's settings and replicas are checked, because they can change.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 impl RedisLink {
-    /// Uses the result of an attempt that was made after so many `failovers` had begun.
-    pub(super) fn enter(&self, outcome: Result<CheckedConnection, CannotConnect>, failovers: u64) {
+    /// Updates the link with the result of a connection attempt. `failovers` is the number of
+    /// failovers that had begun before the attempt.
+    pub(super) fn apply_connect_result(&self, outcome: Result<CheckedConnection, CannotConnect>, failovers: u64) {
         let state = match outcome {
-            Ok(met) => {
-                report(&met);
+            Ok(checked) => {
+                log_connection(&checked);
                 *self.shared.known.lock() =
-                    LastKnownStore { number: Some(met.store), standing: Some(met.standing) };
-                let full = AtomicBool::new(met.server.is_full(false));
-                let server = Mutex::new(met.server.clone());
+                    LastKnownStore { number: Some(checked.store), standing: Some(checked.standing) };
+                let full = AtomicBool::new(checked.server.is_full(false));
+                let server = Mutex::new(checked.server.clone());
                 let durable = tokio::sync::Mutex::default();
                 let broken = CancellationToken::new();
-                let replaces = self.replaces_another(&met);
+                let replaces = self.replaces_another(&checked);
                 let since = tokio::time::Instant::now();
-                let up = Up { met, server, full, durable, broken, failovers, replaces, since };
+                let up = Up { checked, server, full, durable, broken, failovers, replaces, since };
                 State::Up(Arc::new(up))
             }
             Err(why) => {
@@ -50,22 +51,22 @@ impl RedisLink {
         self.shared.state.send_replace(state);
     }
 
-    pub(super) async fn keep(self) {
+    pub(super) async fn maintain_connection(self) {
         let failovers = &self.shared.failovers;
         loop {
             if let Ok(up) = self.up() {
                 let why = tokio::select! {
                     biased;
-                    () = failovers.begins_after(up.failovers) => sentinel::replacing(&up.met.address),
+                    () = failovers.begins_after(up.failovers) => sentinel::failover_fault(&up.checked.address),
                     () = self.watch(&up) => {
-                        let address = &up.met.address;
+                        let address = &up.checked.address;
                         CausedFault::unavailable(format!("the connection to {REDIS_AT}{address} broke"))
                             .because(KnownError::Silent.at(address))
                     }
                 };
-                self.enter(Err(CannotConnect::NotNow(why)), 0);
+                self.apply_connect_result(Err(CannotConnect::NotNow(why)), 0);
             } else {
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RECONNECT_DELAY).await;
             }
             let begun = failovers.settled().await;
             let redis = self.shared.redis.clone();
@@ -75,10 +76,10 @@ impl RedisLink {
             };
             let known = *self.shared.known.lock();
             let outcome = connect::connect(&redis, self.shared.seed, known, &self.servers()).await;
-            if let Ok(met) = &outcome {
-                self.introduce(&met.wire).await;
+            if let Ok(checked) = &outcome {
+                self.announce_on(&checked.wire).await;
             }
-            self.enter(outcome, begun);
+            self.apply_connect_result(outcome, begun);
         }
     }
 
@@ -88,10 +89,10 @@ impl RedisLink {
             let mut count = 0_u16;
             let mut outages = Vec::new();
             self.report_replaced(up).await;
-            self.find_losses(up, &up.met.server, count).await;
+            self.find_losses(up, &up.checked.server, count).await;
             loop {
                 self.follow_cluster(up, &mut outages);
-                // With or without a notification, it is time.
+                // Check after a master switch or after the poll interval, whichever comes first.
                 drop(tokio::time::timeout(POLL_INTERVAL, self.shared.failovers.switched()).await);
                 count = count.wrapping_add(1);
                 if !self.is_usable(up, count).await {
@@ -103,31 +104,31 @@ impl RedisLink {
         up.broken.cancel();
     }
 
-    /// Makes the periodic check at once, so that a loss of data is known afterwards.
+    /// Runs the periodic check immediately, so that any loss of data is known when this returns.
     ///
     /// # Cancel safety
     /// Cancel safe.
     pub async fn check_now(&self) {
         if let Ok(up) = self.up() {
-            // The periodic check acts on the result.
+            // Ignore the result: the periodic check closes an unusable connection.
             self.is_usable(&up, 0).await;
         }
     }
 
-    /// Whether it is still the master, with the same data.
+    /// Returns whether the server is still the master, and still has the same data.
     async fn is_usable(&self, up: &Up, count: u16) -> bool {
         if self.is_deposed(up).await {
             return false;
         }
-        let mut connection = up.met.wire.clone();
-        let number = losses::number(&mut connection, Some(up.met.store), up.met.store).await;
-        if number.is_ok_and(|number| number != up.met.store.to_string())
-            || history::promotion(&mut connection).await.is_ok_and(|now| now != up.met.promotion)
-            || !self.follow(up).await
+        let mut connection = up.checked.wire.clone();
+        let number = losses::get_or_create_store_id(&mut connection, Some(up.checked.store), up.checked.store).await;
+        if number.is_ok_and(|number| number != up.checked.store.to_string())
+            || history::promotion(&mut connection).await.is_ok_and(|now| now != up.checked.promotion)
+            || !self.refresh_format(up).await
         {
             return false;
         }
-        match connect::look(&mut connection).await {
+        match connect::query_server(&mut connection).await {
             Ok(server) if server.master => {
                 self.find_losses(up, &server, count).await;
                 // One master of a Redis Cluster may have been started with a backup of an earlier format.
@@ -137,11 +138,11 @@ impl RedisLink {
                 {
                     tracing::debug!(%error, "cannot block nodes that use earlier formats again after a Redis master restarted");
                 }
-                up.note(server);
+                up.update_server(server);
                 true
             }
             Ok(_) => false,
-            // Of a Redis Cluster, no master has answered.
+            // For a Redis Cluster, an error means that no master has answered.
             Err(error) => !self.is_cluster() && !up.classify(&error).broken,
         }
     }
@@ -153,14 +154,14 @@ impl RedisLink {
         if redis.sentinels.is_empty() || self.shared.failovers.promoted().is_some() {
             return false;
         }
-        let found = connect::find(redis).await;
-        found.is_ok_and(|(host, port)| format!("{host}:{port}") != up.met.address)
+        let found = connect::find_master(redis).await;
+        found.is_ok_and(|(host, port)| format!("{host}:{port}") != up.checked.address)
     }
 
     /// Remembers the servers of a Redis Cluster, and logs what has changed since these `outages`.
     fn follow_cluster(&self, up: &Up, outages: &mut Vec<CausedFault>) {
-        let RedisConnection::Cluster(cluster) = &up.met.wire else { return };
-        self.learn(cluster.servers());
+        let RedisConnection::Cluster(cluster) = &up.checked.wire else { return };
+        self.remember_servers(cluster.servers());
         let now = cluster.outages();
         for new in now.iter().filter(|one| !outages.contains(one)) {
             tracing::warn!(event = %NodeEvent::RedisLost, "{new}");
@@ -172,12 +173,12 @@ impl RedisLink {
         *outages = now;
     }
 
-    /// Describes each master of a Redis Cluster that does not answer, while others do, and each Sentinel
-    /// that refuses this node.
+    /// Returns an error for each master of a Redis Cluster that is down while others answer, and
+    /// for each Sentinel that denies this node access.
     pub fn outages(&self) -> Vec<CausedFault> {
-        match self.up().as_ref().map(|up| &up.met.wire) {
+        match self.up().as_ref().map(|up| &up.checked.wire) {
             Ok(RedisConnection::Cluster(cluster)) => cluster.outages(),
-            Ok(RedisConnection::One(_)) | Err(_) => self.shared.failovers.unheard(),
+            Ok(RedisConnection::One(_)) | Err(_) => self.shared.failovers.refusals(),
         }
     }
 }
@@ -185,13 +186,13 @@ impl RedisLink {
 impl Up {
     /// Updates the information about the server, and warns if its settings became unsafe, because
     /// the next connection would be refused.
-    fn note(&self, server: Server) {
+    fn update_server(&self, server: Server) {
         let server = server.after(&self.server.lock());
         self.full.store(server.is_full(self.full.load(Ordering::Relaxed)), Ordering::Relaxed);
         let found = server.warnings();
         let known = std::mem::replace(&mut *self.server.lock(), server).warnings();
         for warning in found.iter().filter(|one| !known.contains(one)) {
-            tracing::warn!("the settings of Redis at {} were changed: {warning}", self.met.address);
+            tracing::warn!("the settings of Redis at {} were changed: {warning}", self.checked.address);
         }
     }
 }

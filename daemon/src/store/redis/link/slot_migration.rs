@@ -2,11 +2,12 @@
 
 use crate::store::redis::cluster::hash_tag;
 
-/// The keys of a call, with an additional key of the same slot that never exists. While a slot
-/// moves to another server key by key, some keys of a script may be on the other server, and
-/// undeclared ones would seem to be missing. Because one declared key does not exist, Redis returns
-/// TRYAGAIN before it executes anything, until the whole slot has moved.
-pub(super) fn with_absent(keys: &[Vec<u8>]) -> Vec<Vec<u8>> {
+/// Returns the keys of a call, plus a key in the same slot that never exists.
+///
+/// While a slot moves to another server key by key, some keys of a script may be on the other
+/// server, and undeclared ones would seem to be missing. Because one declared key does not exist,
+/// Redis returns TRYAGAIN before it executes anything, until the whole slot has moved.
+pub(super) fn with_absent_key(keys: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let absent = keys.first().map(|first| [b"dsync:none:{", hash_tag(first), b"}"].concat());
     keys.iter().cloned().chain(absent).collect()
 }
@@ -16,14 +17,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_absent_key_is_in_the_slot_of_the_others() {
+    fn absent_key_has_the_same_slot_as_the_first_key() {
         let absent = |key: &str| {
-            let keys = with_absent(&[key.as_bytes().to_vec()]);
+            let keys = with_absent_key(&[key.as_bytes().to_vec()]);
             String::from_utf8(keys[1].clone()).unwrap()
         };
         assert_eq!(absent("dsync:{p063}:mail:c"), "dsync:none:{p063}");
         assert_eq!(absent("dsync:members"), "dsync:none:{dsync:members}");
         assert_eq!(absent("a{}b"), "dsync:none:{a{}b}");
-        assert!(with_absent(&[]).is_empty());
+        assert!(with_absent_key(&[]).is_empty());
     }
 }

@@ -1,13 +1,13 @@
-//! One task that waits for the disk or a replica, for all writes of a node.
+//! A task that waits for the Redis disk or a replica on behalf of all writes of a node.
 //!
-//! The server waits for what the asking connection has written. So a round writes a mark, which
-//! follows all writes that were answered before, and waits for that.
+//! Redis waits only for the writes of the connection that asks. So each round writes a marker key,
+//! which is ordered after all writes that were already answered, and waits for that key.
 //!
-//! `WAITAOF` alone proves nothing with `appendfsync everysec`: Valkey and Redis 7.4 also answer it
-//! whenever their last sync *began* less than a second ago (redis/redis#13793). It is believed only
-//! of a server that was seen not to do so. With any other, a write is held for a second before the
-//! mark: then even an early answer means that a sync began after the write, and `INFO` tells when
-//! that has ended.
+//! `WAITAOF` alone proves nothing with `appendfsync everysec`, because Valkey and Redis 7.4 also
+//! answer it whenever their last sync *began* less than a second ago (redis/redis#13793). Its reply
+//! is trusted only if a probe has shown that the server does not answer early. With any other
+//! server, the marker is written a second after the write. Even an early answer then means that a
+//! sync began after the write, and `INFO` shows when that sync has ended.
 
 use std::time::Duration;
 
@@ -19,28 +19,31 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::CONFIRM;
-use crate::store::redis::connect::{self, ANSWER, CannotConnect, RedisConnection};
+use crate::store::redis::connect::{self, RESPONSE_TIMEOUT, CannotConnect, RedisConnection};
 use crate::store::redis::fault::{error_message, server_restarted_fault, unreachable_fault};
 use crate::store::redis::server::{Flush, Server};
 use crate::task::spawn;
 
-/// Written before a confirmation is asked for.
+/// The marker key that is written before each request for a confirmation.
 const MARK: &str = "dsync:wait";
 /// The time between two syncs with `appendfsync everysec`, and a margin for the server's clock.
 const HOLD: Duration = Duration::from_millis(1_010);
-/// Writes that are held for this much longer share a round.
-const GATHER: Duration = Duration::from_millis(20);
-/// The server begins no sync for a second after the last one, so this pause costs nothing unless
-/// a sync takes half of that. Writes that come during a round would miss the next sync.
+/// Extra delay that lets writes which arrive close together share a round.
+const BATCH_DELAY: Duration = Duration::from_millis(20);
+/// Pause between rounds, because writes that arrive during a round would miss the next sync.
+///
+/// The server begins no sync for a second after the last one, so the pause adds no latency unless a
+/// sync takes half a second.
 const BETWEEN_SYNCS: Duration = Duration::from_millis(500);
 /// Polling interval for a running sync.
 const POLL: Duration = Duration::from_millis(10);
-/// Interval at which an untrusted server is probed again: it may have been too busy for a result.
+/// Interval at which an untrusted server is probed again, because it may have been too busy for a
+/// conclusive probe.
 const PROBE: Duration = Duration::from_secs(10);
-/// Writes that the task has not seen yet. Each queue has one at most.
+/// Capacity of the channel of writes to the task. Each queue has at most one write in it.
 const BACKLOG: usize = 1_024;
 
-/// A handle for the task, which ends when the last one is dropped.
+/// A handle to the confirmation task, which ends when the last handle is dropped.
 #[derive(Clone)]
 pub(super) struct Confirmer {
     writes: mpsc::Sender<Write>,
@@ -52,12 +55,12 @@ pub(super) struct Confirmer {
 /// A write that the server has answered.
 struct Write {
     at: Instant,
-    /// Dropped if it cannot be confirmed.
+    /// Notified when the write is confirmed, and dropped if it cannot be confirmed.
     confirmed: oneshot::Sender<()>,
 }
 
 impl Confirmer {
-    /// Connects to that server, which must still be the master.
+    /// Connects to `server`, which must still be the master, and starts the confirmation task.
     pub(super) async fn start(
         redis: Redis,
         server: Server,
@@ -82,7 +85,7 @@ impl Confirmer {
         spawn(
             Task { redis, wire, server, delayed: now, disk, arrivals, waiting: Vec::new() }.run(),
         );
-        // A write may be held twice.
+        // A write that waits for the disk may be delayed twice, so allow twice the time.
         let limit = if is_disk { CONFIRM * 2 } else { CONFIRM };
         Ok(Self { writes, limit, has_waitaof })
     }
@@ -91,7 +94,8 @@ impl Confirmer {
         !self.writes.is_closed()
     }
 
-    /// True if all that the server has answered until now is confirmed in time.
+    /// Returns whether all writes that the server has answered so far are confirmed before the
+    /// timeout.
     ///
     /// # Cancel safety
     /// Cancel safe.
@@ -103,16 +107,17 @@ impl Confirmer {
     }
 }
 
-/// A connection to the same run of that server: another one knows nothing of its writes.
+/// Opens another connection to the `known` server. Fails if the run id has changed, because another
+/// process cannot confirm the earlier writes.
 async fn open(redis: &Redis, known: &Server) -> Result<(RedisConnection, Server), CausedFault> {
     let not_now = |why| match why {
         CannotConnect::NotNow(fault) => fault,
         CannotConnect::Refused(fault) => CausedFault { retryable: true, ..fault },
     };
-    let (connection, address) = connect::one(redis, ANSWER + CONFIRM).await.map_err(not_now)?;
+    let (connection, address) = connect::connect_to_master(redis, RESPONSE_TIMEOUT + CONFIRM).await.map_err(not_now)?;
     let mut wire = RedisConnection::One(connection);
     let server =
-        connect::look(&mut wire).await.map_err(|error| unreachable_fault(&address, &error))?;
+        connect::query_server(&mut wire).await.map_err(|error| unreachable_fault(&address, &error))?;
     if !server.runs.keys().eq(known.runs.keys()) {
         return Err(server_restarted_fault(&address));
     }
@@ -122,17 +127,18 @@ async fn open(redis: &Redis, known: &Server) -> Result<(RedisConnection, Server)
 struct Task {
     redis: Redis,
     wire: RedisConnection,
-    /// As it was at the end of the last round.
+    /// The server's state at the end of the last round.
     server: Server,
-    /// When it was last found to have put off a sync. Holding begins again then.
+    /// When the server was last seen to postpone a sync. The delay before the marker restarts from
+    /// then.
     delayed: Instant,
-    /// `None`: it waits for a replica.
+    /// The state of disk confirmation, or `None` if this task waits for a replica.
     disk: Option<Disk>,
     arrivals: mpsc::Receiver<Write>,
     waiting: Vec<Write>,
 }
 
-/// What is known of how the server syncs.
+/// What is known about how the server syncs its append-only file.
 #[derive(Clone, Copy)]
 struct Disk {
     has_waitaof: bool,
@@ -142,11 +148,11 @@ struct Disk {
     next_round: Instant,
 }
 
-/// What a round has found.
+/// The result of one confirmation round.
 enum Round {
-    /// Writes until then are confirmed.
+    /// All writes up to this time are confirmed.
     Until(Instant),
-    /// Nothing yet: the server has changed.
+    /// The server's sync behavior changed during the round, so it must be repeated.
     Again,
     /// The writes cannot be confirmed.
     Failed,
@@ -162,7 +168,7 @@ impl Task {
             }
             let mut round = self.round().await;
             if round.as_ref().is_err_and(|error| error.code().is_none()) {
-                // A server may close a connection that is idle.
+                // The server may have closed the idle connection, so reconnect once.
                 let Ok((wire, _)) = open(&self.redis, &self.server).await else { return };
                 self.wire = wire;
                 round = self.round().await;
@@ -182,28 +188,29 @@ impl Task {
 
     async fn round(&mut self) -> RedisResult<Round> {
         let Some(mut disk) = self.disk else {
-            let marked = self.mark().await?;
+            let marked = self.write_marker().await?;
             let mut wait = redis::cmd("WAIT");
             let count: u64 = wait.arg(1).arg(millis(CONFIRM)).query_async(&mut self.wire).await?;
             return Ok(if count > 0 { Round::Until(marked) } else { Round::Failed });
         };
         let round = if self.server.flush > Flush::Soon {
-            self.at_once(disk).await
+            self.round_with_fsync_always(disk).await
         } else {
-            self.each_second(&mut disk).await
+            self.round_with_fsync_everysec(&mut disk).await
         };
-        // With `appendfsync no`, every server passes the probe.
+        // Stop trusting the server after a failed round, because with `appendfsync no` every server
+        // passes the probe.
         disk.believed &= matches!(round, Ok(Round::Until(_) | Round::Again));
         self.disk = Some(disk);
         round
     }
 
-    /// With `appendfsync always`, no server answers early.
-    async fn at_once(&mut self, disk: Disk) -> RedisResult<Round> {
+    /// Runs a round for `appendfsync always`, with which no server answers early.
+    async fn round_with_fsync_always(&mut self, disk: Disk) -> RedisResult<Round> {
         let was_sure = self.server.syncs_every_write();
-        let marked = self.mark().await?;
+        let marked = self.write_marker().await?;
         let answered = disk.has_waitaof && waitaof(&mut self.wire, 1).await?;
-        self.look().await?;
+        self.refresh_server().await?;
         let is_sure = self.server.syncs_every_write();
         Ok(if self.server.flush <= Flush::Soon || !disk.has_waitaof && is_sure && !was_sure {
             Round::Again
@@ -214,10 +221,10 @@ impl Task {
         })
     }
 
-    /// With `appendfsync everysec`, or settings that cannot be read.
-    async fn each_second(&mut self, disk: &mut Disk) -> RedisResult<Round> {
+    /// Runs a round for `appendfsync everysec`, or for a server whose settings cannot be read.
+    async fn round_with_fsync_everysec(&mut self, disk: &mut Disk) -> RedisResult<Round> {
         if !disk.has_waitaof {
-            self.look().await?;
+            self.refresh_server().await?;
             return Ok(if self.server.flush > Flush::Soon { Round::Again } else { Round::Failed });
         }
         if !disk.believed && Instant::now() >= disk.next_probe {
@@ -226,26 +233,26 @@ impl Task {
         }
         if disk.believed {
             sleep_until(disk.next_round).await;
-            self.look().await?;
-            let round = self.synced(Duration::ZERO).await;
+            self.refresh_server().await?;
+            let round = self.confirm_synced_writes(Duration::ZERO).await;
             disk.next_round = Instant::now() + BETWEEN_SYNCS;
             return round;
         }
         let oldest = self.waiting.iter().map(|write| write.at).min();
-        sleep_until(oldest.unwrap_or(self.delayed).max(self.delayed) + HOLD + GATHER).await;
-        self.synced(HOLD).await
+        sleep_until(oldest.unwrap_or(self.delayed).max(self.delayed) + HOLD + BATCH_DELAY).await;
+        self.confirm_synced_writes(HOLD).await
     }
 
-    /// Confirms the writes that have been `held` so long. A sync that has failed, or that closes the
-    /// file before a rewrite, can make any server answer early.
-    async fn synced(&mut self, held: Duration) -> RedisResult<Round> {
-        let marked = self.mark().await?;
+    /// Confirms the writes that are at least `held` old. Also checks `INFO`, because a sync that
+    /// has failed, or that closes the file before a rewrite, can make any server answer early.
+    async fn confirm_synced_writes(&mut self, held: Duration) -> RedisResult<Round> {
+        let marked = self.write_marker().await?;
         let answered = waitaof(&mut self.wire, 1).await?;
         let deadline = Instant::now() + CONFIRM;
-        self.look().await?;
+        self.refresh_server().await?;
         while answered && self.server.file.syncing && Instant::now() < deadline {
             sleep(POLL).await;
-            self.look().await?;
+            self.refresh_server().await?;
         }
         let until = marked.checked_sub(held).filter(|_| answered && !self.server.file.syncing);
         Ok(match until {
@@ -255,15 +262,16 @@ impl Task {
         })
     }
 
-    /// True if the server was idle for a turn and still reports a write as not synced: at that
-    /// point, a server with the bug reports it as synced.
+    /// Returns whether `WAITAOF` can be trusted: the server was idle between two `INFO` calls, and
+    /// still reports a write as not synced. A server with the bug reports it as synced by then.
     async fn probe(&mut self) -> RedisResult<bool> {
-        // The first write after a pause is synced at once, and others may write in between.
+        // Try several times, because the first write after a pause is synced immediately, and other
+        // clients may write in between.
         for _ in 0..5 {
-            self.mark().await?;
-            self.look().await?;
+            self.write_marker().await?;
+            self.refresh_server().await?;
             let before = self.server.file.at_rest;
-            self.look().await?;
+            self.refresh_server().await?;
             let rested = before.is_some() && before == self.server.file.at_rest;
             if rested && !waitaof(&mut self.wire, 0).await? {
                 return Ok(true);
@@ -275,8 +283,9 @@ impl Task {
         Ok(false)
     }
 
-    /// Takes in the writes that have arrived, and writes the mark after them. Returns when.
-    async fn mark(&mut self) -> RedisResult<Instant> {
+    /// Collects the writes that have arrived, and then writes the marker key. Returns the time just
+    /// before the marker was sent.
+    async fn write_marker(&mut self) -> RedisResult<Instant> {
         while let Ok(write) = self.arrivals.try_recv() {
             self.waiting.push(write);
         }
@@ -286,8 +295,8 @@ impl Task {
         Ok(marked)
     }
 
-    async fn look(&mut self) -> RedisResult<()> {
-        let server = connect::look(&mut self.wire).await?.after(&self.server);
+    async fn refresh_server(&mut self) -> RedisResult<()> {
+        let server = connect::query_server(&mut self.wire).await?.after(&self.server);
         if server.file.delays != self.server.file.delays {
             self.delayed = Instant::now();
         }
@@ -296,7 +305,8 @@ impl Task {
     }
 }
 
-/// True if the server says that the mark is on its disk. With 0 `copies`, it does not wait.
+/// Returns whether the server reports that the marker is on its disk. With 0 `copies`, the server
+/// does not wait.
 async fn waitaof(wire: &mut RedisConnection, copies: u8) -> RedisResult<bool> {
     let mut wait = redis::cmd("WAITAOF");
     let counts: Vec<Value> = wait.arg(copies).arg(0).arg(millis(CONFIRM)).query_async(wire).await?;
