@@ -65,7 +65,7 @@ pub struct CacheMetrics {
     store: StoreMetrics,
 }
 
-/// Metrics of the backing store. All nodes report the same.
+/// Metrics of the backing store. All nodes report the same values.
 #[derive(Debug, Default)]
 struct StoreMetrics {
     keys: Level,
@@ -101,7 +101,7 @@ impl StoreMetrics {
         self.limit.set(usage.size.limit);
         self.pinned.set(usage.pinned_bytes);
         self.evicts.set(u64::from(usage.policy == Policy::Evict));
-        raise(&self.evictions, usage.evicted);
+        raise_counter_to(&self.evictions, usage.evicted);
     }
 }
 
@@ -120,7 +120,7 @@ pub struct CacheCounters {
     pub serving: bool,
     /// Reads directly from the backing store.
     pub past: u64,
-    /// Reads on Raft that have found their key, and those that have not.
+    /// The number of reads on Raft that found their key, and the number that did not.
     pub lookups: (u64, u64),
     /// Calls to the backing store.
     pub asked: u64,
@@ -206,22 +206,22 @@ impl CacheMetrics {
         }
         for (from, to, count) in &now.transitions {
             let by = ByStates { from: State(*from), to: State(*to) };
-            raise(&self.transitions.get_or_create(&by), *count);
+            raise_counter_to(&self.transitions.get_or_create(&by), *count);
         }
-        raise(&self.calls.get_or_create(&ByTo { to: CallTo::Memory }), now.asked);
-        raise(&self.calls.get_or_create(&ByTo { to: CallTo::Node }), now.calls);
-        raise(&self.unpinned, now.unpinned);
+        raise_counter_to(&self.calls.get_or_create(&ByTo { to: CallTo::Memory }), now.asked);
+        raise_counter_to(&self.calls.get_or_create(&ByTo { to: CallTo::Node }), now.calls);
+        raise_counter_to(&self.unpinned, now.unpinned);
         for (from, count) in [
             (CacheRead::Line, stats.hits),
             (CacheRead::Home, stats.misses),
             (CacheRead::Memory, now.past),
             (CacheRead::Stale, stats.stale),
         ] {
-            raise(&self.reads.get_or_create(&ByRead { from }), count);
+            raise_counter_to(&self.reads.get_or_create(&ByRead { from }), count);
         }
         let (found, missing) = now.lookups;
         for (result, count) in [(CacheLookup::Found, found), (CacheLookup::Missing, missing)] {
-            raise(&self.lookups.get_or_create(&ByResult { result }), count);
+            raise_counter_to(&self.lookups.get_or_create(&ByResult { result }), count);
         }
         for (level, value) in [
             (&self.bytes, stats.bytes),
@@ -241,12 +241,12 @@ impl CacheMetrics {
             (&self.revoked, stats.revoked),
             (&self.lost, stats.lost),
         ] {
-            raise(counter, value);
+            raise_counter_to(counter, value);
         }
     }
 }
 
 /// Increases a counter to a value that was counted elsewhere.
-fn raise(counter: &Counter, to: u64) {
+fn raise_counter_to(counter: &Counter, to: u64) {
     counter.inc_by(to.saturating_sub(counter.get()));
 }

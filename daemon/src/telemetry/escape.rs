@@ -54,7 +54,7 @@ pub(super) fn escape(line: &str, format: LogFormat) -> String {
     safe
 }
 
-/// Control characters, line and paragraph separators, and direction marks.
+/// Returns whether `c` is a control character, a line or paragraph separator, or a direction mark.
 fn is_unsafe(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{2028}' | '\u{2029}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_event_is_one_line() {
+    fn control_characters_are_escaped_so_an_event_stays_one_line() {
         for hostile in
             ["a\nb", "a\r\n2026 ERROR forged", "\u{1b}[2J", "\u{9b}31m", "\u{2028}x", "\u{202e}x"]
         {
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_text_are_written_too() {
+    fn invalid_utf8_is_written_with_replacement_characters() {
         let mut out = Vec::new();
         Escaping::new(&mut out, LogFormat::Text).write_all(b"a\xffb\n").unwrap();
         assert_eq!(out, "a\u{fffd}b\n".as_bytes());

@@ -39,7 +39,7 @@ impl Visit for EventText {
     }
 }
 
-/// The text, truncated to this number of characters.
+/// Truncates `text` to `longest` characters, and appends an ellipsis if it was longer.
 pub(super) fn shortened(mut text: String, longest: usize) -> String {
     if let Some((end, _)) = text.char_indices().nth(longest) {
         text.truncate(end);

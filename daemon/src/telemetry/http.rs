@@ -34,20 +34,22 @@ use crate::inbound::origin;
 use crate::inbound::web_token::token;
 use crate::security::Security;
 
-/// Maximum number of silent connections, and of active ones: half of all connections each.
+/// Maximum number of connections that have sent nothing yet. Active connections have a separate
+/// limit of the same size.
 const CONNECTIONS_MAX: usize = 32;
-/// The same per address, except this machine.
+/// Maximum number of connections of each kind from one address. This machine is exempt.
 const PER_ADDRESS: usize = 16;
-/// New connections are not closed for this time, because their first bytes usually arrive with
-/// them.
+/// How long a new, silent connection is protected from eviction. Its first bytes usually arrive
+/// immediately.
 const SILENT_GRACE: Duration = Duration::from_millis(20);
-/// The same for active connections: enough for a request and its answer.
+/// How long an active connection is protected from eviction, which is enough for a request and its
+/// response.
 const GRACE: Duration = Duration::from_millis(250);
 /// Timeout for the first bytes, including the TLS handshake.
 const BEGIN_MAX: Duration = Duration::from_secs(3);
 /// Maximum duration of a connection: clients can reconnect.
 const LIFE_MAX: Duration = Duration::from_secs(60);
-/// Maximum duration of a stop.
+/// How long open connections may take to finish when the server stops.
 const STOP_MAX: Duration = Duration::from_secs(1);
 /// The content type of the `OpenMetrics` text format.
 const OPEN_METRICS: HeaderValue =
@@ -107,7 +109,7 @@ impl HttpServer {
     ) -> Result<Self, CannotListen> {
         let cannot = |error: io::Error| CannotListen {
             address: address.to_owned(),
-            fix: fix(error.kind()),
+            fix: listen_error_fix(error.kind()),
             error,
         };
         let listener = TcpListener::bind(address).await.map_err(cannot)?;
@@ -125,7 +127,7 @@ impl HttpServer {
         Ok(Self { address, stop: stop.drop_guard(), task })
     }
 
-    /// Its address.
+    /// Returns the address on which the server listens.
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
@@ -143,7 +145,7 @@ impl HttpServer {
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the list of kinds is open")]
-const fn fix(kind: io::ErrorKind) -> &'static str {
+const fn listen_error_fix(kind: io::ErrorKind) -> &'static str {
     match kind {
         io::ErrorKind::AddrInUse => "set another port, or stop the process that uses that one",
         io::ErrorKind::AddrNotAvailable => "use an address of this machine",
@@ -171,8 +173,8 @@ async fn serve_one(stream: Stream, slot: Slot, pages: Arc<Pages>, stop: Cancella
         async move { Ok::<_, Infallible>(pages.answer(&request.map(drop)).await) }
     });
     let mut http = http1::Builder::new();
-    http.header_read_timeout(None); // the connection has an end
-    http.half_close(true); // some clients close their side once they have asked
+    http.header_read_timeout(None); // `LIFE_MAX` already limits the connection
+    http.half_close(true); // some clients close their side after the request
     let mut connection = pin!(http.serve_connection(TokioIo::new(stream), service));
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
@@ -190,7 +192,7 @@ async fn serve_one(stream: Stream, slot: Slot, pages: Arc<Pages>, stop: Cancella
 
 type Page = Response<Full<Bytes>>;
 
-/// What there is to see, and who may see it.
+/// The data behind the endpoints, and the settings that control access to it.
 struct Pages {
     telemetry: Telemetry,
     security: Option<Arc<Security>>,
@@ -205,7 +207,7 @@ impl Pages {
         }
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             let allow = (header::ALLOW, HeaderValue::from_static("GET,HEAD"));
-            return with(page(StatusCode::METHOD_NOT_ALLOWED, ""), allow);
+            return with_header(page(StatusCode::METHOD_NOT_ALLOWED, ""), allow);
         }
         if let Err(why) = origin::check_cross_site(request.headers(), true) {
             return page(StatusCode::FORBIDDEN, format!("{why}\n"));
@@ -232,19 +234,20 @@ impl Pages {
                 StatusCode::FORBIDDEN,
                 "metrics require a token that is not limited to a prefix\n",
             )),
-            Err(_) => Some(denied()),
+            Err(_) => Some(unauthorized_page()),
         }
     }
 
     async fn metrics(&self) -> Page {
         self.telemetry.refresh().await;
         match self.telemetry.encode() {
-            Ok(text) => with(page(StatusCode::OK, text), (header::CONTENT_TYPE, OPEN_METRICS)),
+            Ok(text) => with_header(page(StatusCode::OK, text), (header::CONTENT_TYPE, OPEN_METRICS)),
             Err(error) => page(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
         }
     }
 
-    /// The reason may contain names of other machines, so it requires a token.
+    /// Answers `/readyz`. The reason is included only if `knows` is set, because it may contain the
+    /// names of other machines.
     fn readyz(&self, knows: bool) -> Page {
         match self.telemetry.not_ready_reason() {
             None => match self.telemetry.degraded_reason().filter(|_| knows) {
@@ -257,28 +260,28 @@ impl Pages {
     }
 }
 
-fn denied() -> Page {
+fn unauthorized_page() -> Page {
     let why = format!(
         "a token is required: send Authorization: Bearer TOKEN; {}\n",
         token_creation_hint(Right::Reader, &[])
     );
     let how = (header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-    with(page(StatusCode::UNAUTHORIZED, why), how)
+    with_header(page(StatusCode::UNAUTHORIZED, why), how)
 }
 
 fn page(status: StatusCode, text: impl Into<Bytes>) -> Page {
     let mut page = Response::new(Full::new(text.into()));
     *page.status_mut() = status;
     origin::forbid_cross_site_embedding(page.headers_mut());
-    with(page, (header::CONTENT_TYPE, TEXT))
+    with_header(page, (header::CONTENT_TYPE, TEXT))
 }
 
-fn with(mut page: Page, (name, value): (HeaderName, HeaderValue)) -> Page {
+fn with_header(mut page: Page, (name, value): (HeaderName, HeaderValue)) -> Page {
     page.headers_mut().insert(name, value);
     page
 }
 
-/// A connection that is being prepared.
+/// A connection that is waiting for its first bytes or its TLS handshake.
 type PendingConnection = Pin<Box<dyn Future<Output = Option<(Stream, Slot)>> + Send>>;
 
 /// A listener that limits the number of its connections.
@@ -293,9 +296,9 @@ struct Limited {
     beginning: FuturesUnordered<PendingConnection>,
 }
 
-/// Detects how a connection starts; `None` after a timeout, or if it is closed in favour of newer
-/// ones.
-async fn begin(
+/// Waits for a connection's first bytes, and performs the TLS handshake if the client starts one.
+/// Returns `None` after a timeout or an error, or if the connection is evicted for newer ones.
+async fn prepare_connection(
     acceptor: Option<Acceptor>,
     stream: TcpStream,
     silent: Slot,
@@ -325,7 +328,7 @@ async fn begin(
 }
 
 impl Limited {
-    /// The next connection that has sent data.
+    /// Returns the next connection that has sent data.
     async fn accept(&mut self) -> (Stream, Slot) {
         loop {
             let accepted = tokio::select! {
@@ -349,7 +352,7 @@ impl Limited {
                     let Ok(slot) = self.silent.enter(from.ip()) else { continue };
                     let acceptor = self.acceptor.clone();
                     let speaking = Arc::clone(&self.speaking);
-                    self.beginning.push(Box::pin(begin(acceptor, stream, slot, speaking, from)));
+                    self.beginning.push(Box::pin(prepare_connection(acceptor, stream, slot, speaking, from)));
                 }
                 Err(error) => {
                     tracing::debug!(%error, "metrics: accept failed");

@@ -14,7 +14,7 @@ async fn server() -> (HttpServer, Telemetry) {
     (server, telemetry)
 }
 
-/// Status and whole answer.
+/// Sends a GET request, and returns the status code and the whole response.
 async fn get(server: &HttpServer, path: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(server.address()).await.unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
@@ -25,7 +25,7 @@ async fn get(server: &HttpServer, path: &str) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn the_three_pages() {
+async fn livez_readyz_and_metrics_are_served() {
     let (server, telemetry) = server().await;
     assert_eq!(get(&server, "/livez").await.0, 200);
     let (status, answer) = get(&server, "/readyz").await;
@@ -45,7 +45,7 @@ async fn the_three_pages() {
 }
 
 #[tokio::test]
-async fn garbage_and_silence_do_not_keep_it_from_serving_or_stopping() {
+async fn malformed_and_idle_connections_do_not_block_serving_or_stopping() {
     let (server, _telemetry) = server().await;
     let mut open = Vec::new();
     for bytes in [
@@ -56,7 +56,7 @@ async fn garbage_and_silence_do_not_keep_it_from_serving_or_stopping() {
         b"GET / HTTP/1.1\r\nHost: a\r\n\r\nGET",
     ] {
         let mut stream = TcpStream::connect(server.address()).await.unwrap();
-        // The server may hang up in the middle of it.
+        // The server may close the connection during the write.
         stream.write_all(bytes).await.unwrap_or_default();
         open.push(stream);
     }
@@ -67,20 +67,22 @@ async fn garbage_and_silence_do_not_keep_it_from_serving_or_stopping() {
     drop(open);
 }
 
-/// More than there is room for, of each kind that never asks for a whole page.
+/// Opens more connections than the limits allow: silent ones, ones with a partial request, and ones
+/// that stay open after a request.
 #[tokio::test]
-async fn silent_connections_keep_nobody_out() {
+async fn silent_connections_do_not_lock_out_new_clients() {
     let (server, _telemetry) = server().await;
     let mut silent = Vec::new();
     for bytes in [&b""[..], b"GET /li", b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n"] {
         for _ in 0..100 {
             let mut stream = TcpStream::connect(server.address()).await.unwrap();
-            // It may have had to make place already.
+            // The server may already have evicted this connection.
             stream.write_all(bytes).await.unwrap_or_default();
             silent.push(stream);
         }
     }
-    // Less than the life of a connection: nobody has to wait for its end.
+    // The timeout is below the maximum connection lifetime, so the request must not wait for
+    // another connection to expire.
     let asked = tokio::time::timeout(Duration::from_secs(30), get(&server, "/livez"));
     assert_eq!(asked.await.unwrap().0, 200);
     server.stop().await;
@@ -88,7 +90,7 @@ async fn silent_connections_keep_nobody_out() {
 }
 
 #[tokio::test]
-async fn an_address_that_cannot_be_had_is_named_with_its_fix() {
+async fn listen_error_names_the_address_and_the_fix() {
     let holder = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = holder.local_addr().unwrap().to_string();
     let error = HttpServer::start(&address, Telemetry::new(Recent::default()), None, Vec::new())

@@ -28,7 +28,8 @@ use super::wall_ms;
 const LINES: usize = 1_000;
 /// Maximum number of events per node, kept separately from other lines.
 const EVENTS: usize = 200;
-/// Maximum size of each of the two: a reply must fit in a frame of 1 MiB.
+/// Maximum size of a node's line buffer, and of its event buffer. A reply must fit in a frame of 1
+/// MiB.
 const BYTES: usize = 512 * 1024;
 /// Maximum length of a message or a field value, in characters.
 const LONGEST: usize = 2_048;
@@ -48,7 +49,7 @@ pub struct Lines {
 #[derive(Debug, Default)]
 struct Shared {
     rings: Mutex<Rings>,
-    /// Number of the last line, which wakes waiting requests.
+    /// Sequence number of the newest line. A change wakes the waiting requests.
     newest: watch::Sender<u64>,
 }
 
@@ -71,14 +72,14 @@ struct Ring {
 struct LineBuffer {
     lines: VecDeque<Arc<LogLine>>,
     bytes: usize,
-    /// Number of the last deleted line.
+    /// Sequence number of the last line that was evicted.
     gone: u64,
 }
 
 /// A request for lines.
 #[derive(Debug, Clone, Copy)]
 pub struct LogFilter {
-    /// Only lines with a higher number.
+    /// Only lines with a higher sequence number are returned.
     pub after: u64,
     /// Minimum level.
     pub level: LogLevel,
@@ -89,8 +90,8 @@ pub struct LogFilter {
 }
 
 impl Lines {
-    /// Lines of that node, oldest first; waits for the first one until `until`. The caller must add
-    /// the incarnation of the node.
+    /// Returns the log lines of `node`, oldest first. If there are none, waits for one until
+    /// `until`. The caller must fill in the node's incarnation.
     ///
     /// # Cancel safety
     /// Cancel safe: no lines are removed.
@@ -100,15 +101,16 @@ impl Lines {
         loop {
             let mut page = self.shared.rings.lock().page(node, &filter);
             missed |= page.missed;
-            // A number that does not exist yet comes from an earlier run, which the client must
-            // learn.
+            // A sequence number that does not exist yet comes from an earlier run of the process.
+            // Reply immediately, so that the client notices the restart.
             let earlier_run = page.next < filter.after;
             if !page.lines.is_empty() || earlier_run || Instant::now() >= until {
                 page.missed = missed;
                 return page;
             }
             filter.after = page.next;
-            // `self` contains the sender. After the timeout, check once more.
+            // `changed` cannot fail, because `self` owns the sender. After the timeout, check once
+            // more.
             drop(tokio::time::timeout_at(until, news.changed()).await);
         }
     }
@@ -178,7 +180,7 @@ impl LineBuffer {
     }
 }
 
-/// Maximum size of a line in a reply.
+/// Returns an upper bound for the encoded size of a line in a reply.
 fn size(line: &LogLine) -> usize {
     let fields = line.fields.iter().map(|(name, value)| name.len() + value.len() + OVERHEAD);
     line.target.len() + line.message.len() + OVERHEAD + fields.sum::<usize>()
@@ -270,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_belongs_to_its_node_and_one_without_to_all() {
+    fn lines_go_to_their_node_or_to_all_nodes_if_they_have_none() {
         let mut rings = Rings::default();
         rings.push(None, line(LogLevel::Info, "before", None));
         rings.push(Some("a"), line(LogLevel::Info, "of a", None));
@@ -294,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_says_where_to_go_on() {
+    fn page_returns_the_position_of_the_next_page() {
         let mut rings = Rings::default();
         for number in 1..=5 {
             rings.push(None, line(LogLevel::Info, &number.to_string(), None));
@@ -306,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_has_limits_and_losses_are_told() {
+    fn buffers_are_bounded_and_evicted_lines_are_reported_as_missed() {
         let mut rings = Rings::default();
         rings.push(None, line(LogLevel::Info, "an event", Some("x")));
         for _ in 0..2 * LINES {
@@ -332,7 +334,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_waits_is_woken_by_a_line_and_by_the_end_of_the_time() {
+    async fn waiting_request_returns_on_a_new_line_or_at_its_deadline() {
         let lines = Lines::default();
         let until = Instant::now() + Duration::from_secs(5);
         let (waits, writes) = (lines.clone(), lines.clone());

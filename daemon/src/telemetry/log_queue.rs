@@ -138,8 +138,8 @@ impl Write for &LogQueue {
     }
 }
 
-/// A writer that waits even if its descriptor is non-blocking, as a pipe is that a parent process
-/// shares with an event loop.
+/// A writer that blocks even if its descriptor is non-blocking. A pipe is non-blocking if a parent
+/// process shares it with an event loop.
 #[derive(Debug)]
 pub(super) struct Blocking<W>(pub(super) W);
 

@@ -86,7 +86,7 @@ fn init_with_output_level(
     HAS_WRITER.store(true, Ordering::Release);
     std::panic::set_hook(Box::new(|panic| {
         let place = panic.location().map(ToString::to_string).unwrap_or_default();
-        let words = panic_words(panic.payload());
+        let words = panic_message(panic.payload());
         tracing::error!(place, "panic: {words}");
         QUEUE.flush_after_panic();
     }));
@@ -138,7 +138,7 @@ fn gap_notice(count: u64, format: LogFormat) -> String {
     line + "\n"
 }
 
-fn panic_words(payload: &(dyn Any + Send)) -> &str {
+fn panic_message(payload: &(dyn Any + Send)) -> &str {
     payload
         .downcast_ref::<&str>()
         .copied()
@@ -146,8 +146,8 @@ fn panic_words(payload: &(dyn Any + Send)) -> &str {
         .unwrap_or("no message")
 }
 
-/// A single level only applies to our own code: messages of libraries are for developers, and we
-/// log the important ones ourselves. A level with targets is unchanged.
+/// Turns off library logs if `level` is a single level. Library messages are for developers, and we
+/// log the important ones ourselves. A filter with targets is returned unchanged.
 fn quiet_libraries(level: &str) -> String {
     if level.contains(['=', ',']) {
         return level.to_owned();
@@ -155,7 +155,7 @@ fn quiet_libraries(level: &str) -> String {
     LIBRARIES.iter().fold(level.to_owned(), |filter, library| format!("{filter},{library}=off"))
 }
 
-/// The subscriber that [`init`] installs, with any writer instead of stderr.
+/// Builds the subscriber that [`init`] installs, with any writer in place of stderr.
 fn subscriber<W, M>(
     config: &NodeConfig,
     recent: Recent,
@@ -204,8 +204,9 @@ mod tests {
     use super::*;
     use crate::telemetry::LogFilter;
 
-    /// What a subscriber with these settings writes while `events` runs, and what it keeps.
-    fn logged(settings: &[(&str, &str)], events: impl FnOnce()) -> (String, Recent) {
+    /// Runs `events` under a subscriber with these settings. Returns its output and its in-memory
+    /// buffers.
+    fn capture_logs(settings: &[(&str, &str)], events: impl FnOnce()) -> (String, Recent) {
         let base = [("NODE_ID", "n"), ("NODE_TYPE", "lock"), ("NODE_PORT", "1")];
         let lines = base
             .iter()
@@ -242,7 +243,7 @@ mod tests {
 
     #[test]
     fn a_hostile_name_cannot_forge_a_line() {
-        let (text, recent) = logged(&[], || {
+        let (text, recent) = capture_logs(&[], || {
             tracing::warn!(lock = HOSTILE, owner = ?HOSTILE, "refused {HOSTILE}");
         });
         assert_eq!(text.lines().count(), 1, "{text}");
@@ -254,8 +255,8 @@ mod tests {
     }
 
     #[test]
-    fn json_lines_are_json_whatever_is_in_them() {
-        let (text, _) = logged(&[("LOG_FORMAT", "json")], || {
+    fn json_lines_stay_valid_with_control_characters_in_fields() {
+        let (text, _) = capture_logs(&[("LOG_FORMAT", "json")], || {
             tracing::info!(lock = HOSTILE, term = 7, "refused");
         });
         assert_eq!(text.lines().count(), 1, "{text}");
@@ -269,7 +270,7 @@ mod tests {
 
     #[test]
     fn the_notice_of_dropped_lines_has_the_fields_of_other_json_lines() {
-        let (text, _) = logged(&[("LOG_FORMAT", "json")], || tracing::warn!(dropped = 7, "any"));
+        let (text, _) = capture_logs(&[("LOG_FORMAT", "json")], || tracing::warn!(dropped = 7, "any"));
         let fields = |line: &str| {
             let event: serde_json::Map<_, _> = serde_json::from_str(line).unwrap();
             event.keys().cloned().collect::<std::collections::BTreeSet<String>>()
@@ -278,14 +279,14 @@ mod tests {
     }
 
     #[test]
-    fn the_level_decides_what_is_written_but_not_what_is_kept() {
-        let (text, recent) = logged(&[("LOG_LEVEL", "off")], || {
+    fn log_level_filters_output_but_not_recent_warnings() {
+        let (text, recent) = capture_logs(&[("LOG_LEVEL", "off")], || {
             tracing::error!("lost");
             tracing::info!("fine");
         });
         assert_eq!(text, "");
         assert_eq!(recent.list().len(), 1);
-        let (text, _) = logged(&[("LOG_LEVEL", "warn,dsd=debug")], || {
+        let (text, _) = capture_logs(&[("LOG_LEVEL", "warn,dsd=debug")], || {
             tracing::debug!("ours");
             tracing::info!(target: "openraft", "theirs");
         });
@@ -295,21 +296,21 @@ mod tests {
     #[test]
     fn a_filter_may_name_the_released_path_of_a_moved_module() {
         let (text, _) =
-            logged(&[("LOG_LEVEL", "info,dsd::raft::log=debug,dsd::raft::election=off")], || {
+            capture_logs(&[("LOG_LEVEL", "info,dsd::raft::log=debug,dsd::raft::election=off")], || {
                 tracing::debug!(target: "dsd::raft::storage::log::writer", "selected");
                 tracing::warn!(target: "dsd::raft::leadership::election", "switched off");
             });
         assert!(text.contains("selected") && text.lines().count() == 1, "{text}");
-        let (text, _) = logged(&[("LOG_LEVEL", "off,dsd::roles::cache::deletes=warn")], || {
+        let (text, _) = capture_logs(&[("LOG_LEVEL", "off,dsd::roles::cache::deletes=warn")], || {
             tracing::warn!(target: "dsd::roles::cache::directory::abandoned", "selected");
         });
         assert!(text.contains("selected"), "{text}");
     }
 
     #[test]
-    fn what_few_may_do_is_written_at_every_level() {
+    fn admin_actions_are_logged_at_every_level() {
         for level in ["off", "error", "warn,dsd=off"] {
-            let (text, _) = logged(&[("LOG_LEVEL", level)], || {
+            let (text, _) = capture_logs(&[("LOG_LEVEL", level)], || {
                 tracing::error_span!(target: ADMIN, "node", id = "n").in_scope(|| {
                     tracing::info!("started");
                     tracing::info!(target: ADMIN, "somebody did it");
@@ -324,17 +325,17 @@ mod tests {
     }
 
     #[test]
-    fn the_libraries_are_silent_until_they_are_asked_for() {
+    fn library_logs_are_off_unless_the_filter_names_them() {
         let theirs = || tracing::error!(target: "openraft::raft::raft_inner", "failed to send");
         let burst = || {
             (0..60).for_each(|_| theirs());
             tracing::error!("raft has stopped");
         };
-        let (text, recent) = logged(&[("LOG_LEVEL", "debug")], burst);
+        let (text, recent) = capture_logs(&[("LOG_LEVEL", "debug")], burst);
         assert_eq!(text.lines().count(), 1, "{text}");
         assert!(recent.list()[0].contains("raft has stopped"));
         assert_eq!(recent.list().len(), 1, "a burst drives out no warning of ours");
-        let (text, _) = logged(&[("LOG_LEVEL", "info,openraft=error")], burst);
+        let (text, _) = capture_logs(&[("LOG_LEVEL", "info,openraft=error")], burst);
         assert_eq!(text.lines().count(), 61, "{text}");
     }
 
@@ -354,8 +355,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_written_is_kept_for_the_node_that_said_it() {
-        let (_, recent) = logged(&[("LOG_LEVEL", "warn")], || {
+    async fn logged_lines_are_buffered_for_the_node_that_logged_them() {
+        let (_, recent) = capture_logs(&[("LOG_LEVEL", "warn")], || {
             tracing::warn!("of all");
             let node = tracing::error_span!("node", id = %"a");
             node.in_scope(|| {
@@ -375,8 +376,8 @@ mod tests {
     }
 
     #[test]
-    fn the_last_fifty_warnings_are_kept_and_none_is_long() {
-        let (_, recent) = logged(&[("LOG_LEVEL", "off")], || {
+    fn last_fifty_warnings_are_kept_and_truncated() {
+        let (_, recent) = capture_logs(&[("LOG_LEVEL", "off")], || {
             for number in 0..60 {
                 tracing::warn!(number, long = "é".repeat(10_000), "warning");
             }

@@ -90,7 +90,7 @@ struct ByScheduleEvent {
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
-    /// For the metrics without the prefix of dsync.
+    /// The registry for metrics without the `dsync` prefix.
     standard_registry: Registry,
     /// Metrics of the process and its machine.
     pub process: ProcessMetrics,
@@ -150,7 +150,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// All metrics at zero.
+    /// Creates all metrics with a value of zero.
     pub fn new() -> Arc<Self> {
         Self::with_registry(Registry::with_prefix("dsync"))
     }
@@ -207,7 +207,7 @@ impl Metrics {
         metrics.process.register_standard(&mut metrics.standard_registry);
         metrics.cache.register(&mut metrics.registry);
         metrics.work.register(&mut metrics.registry);
-        metrics.begin_at_zero();
+        metrics.initialize_series();
         Arc::new(metrics)
     }
 
@@ -308,8 +308,9 @@ impl Metrics {
         registry.register("redis_takes_writes", "1 while Redis accepts writes", writes);
     }
 
-    /// Without this, a series before its first event could not be distinguished from a missing one.
-    fn begin_at_zero(&self) {
+    /// Creates the labeled series at zero. Otherwise a series without events could not be
+    /// distinguished from a missing one.
+    fn initialize_series(&self) {
         for plane in Plane::ALL {
             drop(self.connections.get_or_create(&ByPlane { plane: *plane }));
         }
@@ -381,7 +382,7 @@ impl Metrics {
         self.elections.get_or_create(&ByReason { reason }).inc();
     }
 
-    /// Counts times of schedules.
+    /// Counts scheduled runs by their outcome.
     pub fn schedule_times(&self, event: ScheduleEvent, count: usize) {
         let count = u64::try_from(count).unwrap_or(u64::MAX);
         self.schedule_times.get_or_create(&ByScheduleEvent { event }).inc_by(count);
@@ -432,7 +433,7 @@ impl Metrics {
         }
     }
 
-    /// All metrics in the `OpenMetrics` text format.
+    /// Encodes all metrics in the `OpenMetrics` text format.
     ///
     /// # Errors
     /// None are known; the encoder's signature allows one.

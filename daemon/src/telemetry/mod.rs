@@ -37,7 +37,7 @@ pub use readiness::Readiness;
 pub use recent::Recent;
 pub use work::{LockFigures, QueueFigures, WorkMetrics};
 
-/// Handles for all of these, cheap to clone.
+/// Handles to a node's metrics, recent logs and readiness. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Telemetry {
     /// Counters, gauges and histograms.
@@ -106,7 +106,7 @@ impl Telemetry {
     }
 }
 
-/// The wall clock in milliseconds since 1970. It may be wrong, and it may jump.
+/// Returns the wall-clock time in milliseconds since 1970. It may be wrong, and it may jump.
 pub fn wall_ms() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     since.map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))

@@ -22,7 +22,7 @@ impl OptionalGauge {
     }
 }
 
-/// Handles to those metrics.
+/// Handles to the metrics of the process and its machine.
 #[derive(Debug, Default)]
 pub struct ProcessMetrics {
     /// The resident memory, in bytes.
@@ -33,7 +33,7 @@ pub struct ProcessMetrics {
     pub memory_budget: OptionalGauge,
     /// The free bytes on the disk of `DATA_DIR`.
     pub disk_free: OptionalGauge,
-    /// The size of that disk, in bytes.
+    /// The size of the disk of `DATA_DIR`, in bytes.
     pub disk_size: OptionalGauge,
     /// The maximum number of client connections.
     pub connections_limit: OptionalGauge,

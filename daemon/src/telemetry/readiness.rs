@@ -9,15 +9,15 @@ use tokio::sync::watch;
 /// Whether the node serves requests; shared and cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Readiness {
-    /// Why not; `None` if it does.
+    /// Why the node does not serve requests, or `None` if it does.
     reason: watch::Sender<Option<String>>,
-    /// A restriction of a node that serves.
+    /// Why the node refuses some requests although it is ready.
     but: Arc<Mutex<Option<&'static str>>>,
     is_stopping: Arc<AtomicBool>,
 }
 
 impl Readiness {
-    /// Not ready, for this reason.
+    /// Creates a handle that is not ready, for the given reason.
     pub fn new(reason: impl Into<String>) -> Self {
         Self {
             reason: watch::Sender::new(Some(reason.into())),
@@ -26,24 +26,24 @@ impl Readiness {
         }
     }
 
-    /// The node serves.
+    /// Marks the node as ready.
     pub fn set_ready(&self) {
         *self.but.lock() = None;
         self.set(None);
     }
 
-    /// The node serves only some requests, for this reason.
+    /// Marks the node as ready, although it refuses some requests for the given reason.
     pub fn set_ready_but(&self, why: &'static str) {
         *self.but.lock() = Some(why);
         self.set(None);
     }
 
-    /// Why a serving node refuses some requests.
+    /// Returns why a ready node refuses some requests, if it does.
     pub fn but(&self) -> Option<&'static str> {
         *self.but.lock()
     }
 
-    /// The node does not serve, for this reason.
+    /// Marks the node as not ready, for the given reason.
     pub fn set_not_ready(&self, reason: impl Into<String>) {
         self.set(Some(reason.into()));
     }
@@ -59,12 +59,12 @@ impl Readiness {
         self.is_stopping.load(Ordering::Relaxed)
     }
 
-    /// Why the node does not serve; `None` if it does.
+    /// Returns why the node does not serve requests, or `None` if it does.
     pub fn reason(&self) -> Option<String> {
         self.reason.borrow().clone()
     }
 
-    /// Watches all changes from now on.
+    /// Returns a receiver that is notified whenever the reason for not being ready changes.
     pub fn subscribe(&self) -> watch::Receiver<Option<String>> {
         self.reason.subscribe()
     }
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_subscriber_hears_of_changes_only() {
+    fn subscriber_is_notified_only_when_readiness_changes() {
         let readiness = Readiness::new("starting");
         let mut seen = readiness.subscribe();
         assert_eq!(readiness.reason().as_deref(), Some("starting"));

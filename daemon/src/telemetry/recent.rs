@@ -25,16 +25,16 @@ use super::lines::{Lines, event_node_id};
 const KEPT: usize = 50;
 /// Maximum length of a warning, in characters.
 const LONGEST: usize = 512;
-/// A warning keeps coming if it was logged so often, over at least so long.
+/// A warning counts as repeated once it was logged this many times, over at least this duration.
 const REPEATED: (usize, Duration) = (5, Duration::from_secs(15));
-/// After a pause of this length, a warning counts anew.
+/// A pause of this length ends a series of repeated warnings.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// Warnings with one message, without a long pause.
+/// A series of warnings with the same message and no long pause between them.
 #[derive(Debug)]
 struct Series {
     message: String,
-    /// The last one, with its fields.
+    /// The text of the latest warning, including its fields.
     text: String,
     first: Instant,
     last: Instant,
@@ -65,27 +65,28 @@ impl Recent {
         own
     }
 
-    /// The warnings, oldest first, one line each.
+    /// Returns the warnings, oldest first, one line each.
     pub fn list(&self) -> Vec<String> {
         self.warnings.lock().iter().cloned().collect()
     }
 
-    /// The latest written lines.
+    /// Returns the buffer of the latest log lines.
     pub fn lines(&self) -> &Lines {
         &self.lines
     }
 
-    /// Keeps a warning about the settings, which holds for as long as the node runs.
+    /// Records a warning about the configuration, which stays valid for as long as the node runs.
     pub fn add_mistake(&self, what: Explanation) {
         self.mistakes.lock().push(what);
     }
 
-    /// These warnings.
+    /// Returns the recorded warnings about the configuration.
     pub fn mistakes(&self) -> Vec<Explanation> {
         self.mistakes.lock().clone()
     }
 
-    /// The warning that keeps coming most often, if any, and for how long it has.
+    /// Returns the most frequent warning that is still being repeated, if any, and for how long it
+    /// has been repeated.
     pub fn repeated(&self) -> Option<(String, Duration)> {
         let all = self.series.lock();
         let lasts = |one: &&Series| {
@@ -157,7 +158,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_warning_is_reported_only_while_it_keeps_coming() {
+    async fn repeated_warning_is_reported_only_while_it_recurs() {
         let recent = Recent::default();
         for second in 0..=15 {
             assert_eq!(recent.repeated(), None, "after {second} s");

@@ -1,4 +1,4 @@
-//! The text that Prometheus gets.
+//! Tests of the metrics page that Prometheus scrapes.
 
 use dsync_core::Code;
 
@@ -40,7 +40,7 @@ fn every_metric_is_on_the_page_from_the_start() {
 }
 
 #[test]
-fn every_metric_is_in_the_document_and_no_other() {
+fn metrics_reference_lists_exactly_the_registered_metrics() {
     let document = include_str!("../../../../docs/reference/metrics.md");
     let metrics = Metrics::new();
     metrics.request(RequestKind::Push, Outcome(Ok(())), Duration::from_millis(1));
@@ -70,7 +70,7 @@ fn every_metric_is_in_the_document_and_no_other() {
 }
 
 #[test]
-fn what_happens_is_counted() {
+fn recorded_events_appear_on_the_metrics_page() {
     let metrics = Metrics::new();
     metrics.open_connections(Plane::Client, 7);
     metrics.request(RequestKind::Acquire, Outcome(Ok(())), Duration::from_millis(3));
@@ -98,7 +98,7 @@ fn what_happens_is_counted() {
 }
 
 #[test]
-fn the_number_of_series_has_a_bound() {
+fn number_of_series_is_bounded() {
     let metrics = Metrics::new();
     for kind in RequestKind::ALL {
         for result in Code::ALL.map(Err).into_iter().chain([Ok(())]) {
