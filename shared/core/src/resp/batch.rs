@@ -1,8 +1,9 @@
-//! Commands on keys, and which of them the directory carries out side by side.
+//! Commands on keys, and the batches in which the directory executes them concurrently.
 //!
-//! A change takes a round trip to the store, so a pipeline would be slow if each waited for the one before. But a
-//! client may rely on the order: it takes a lock and reads, or writes and releases. So only neighbours of one
-//! [`Class`] form a batch. Within it, the steps on one key keep their order.
+//! Each change takes a round trip to the store, so a pipeline would be slow if every command waited
+//! for the previous one. However, a client may rely on the order, for example when it takes a lock
+//! and then reads, or writes and then releases. So only adjacent commands of the same [`Class`]
+//! form a batch. Within a batch, the steps on one key keep their order.
 
 use std::collections::BTreeMap;
 
@@ -11,47 +12,47 @@ use super::reply::{Failure, Reply};
 use super::step::{SetReply, Step, When};
 use crate::cache::op::Key;
 
-/// How the replies for the keys of a command become one.
+/// How the replies for the individual keys are combined into the reply to a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Gather {
-    /// It has one key.
+    /// The command has a single key, whose reply is returned.
     Only,
-    /// `MGET`.
+    /// The replies form an array, as for `MGET`.
     List,
-    /// `DEL` and `EXISTS`.
+    /// The keys that reply 1 are counted, as for `DEL` and `EXISTS`.
     Sum,
-    /// `MSET`.
+    /// The reply is `OK` if all keys reply `OK`, as for `MSET`.
     Status,
-    /// `MSETNX` of several keys, which can only find that one exists.
+    /// For `MSETNX` of several keys: the reply is 0 if any key exists, and otherwise an error.
     NoneSet,
 }
 
 /// A command on keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyCommand {
-    /// What it does to each.
+    /// The step that the command applies to each key.
     pub steps: Vec<(Key, Step)>,
-    /// How it answers.
+    /// How the replies for the keys are combined.
     pub gather: Gather,
 }
 
-/// The kinds of steps that do not overtake each other.
+/// A class of steps. In a pipeline, steps of different classes never overtake each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Class {
-    /// It changes nothing.
+    /// The step changes nothing.
     Read,
-    /// It stores a value or a time, without a condition.
+    /// The step stores a value or an expiry time, without a condition on the value.
     Write,
-    /// `DEL`.
+    /// The step deletes the key.
     Delete,
-    /// It takes something, or depends on the value.
+    /// A conditional `SET`, such as taking a lock, or a write that returns the previous value.
     Conditional,
     /// A script, which may release a lock.
     Script,
 }
 
 impl Class {
-    fn of(step: &Step) -> Self {
+    fn from_step(step: &Step) -> Self {
         match step {
             Step::Get
             | Step::Exists
@@ -76,17 +77,18 @@ impl Class {
 }
 
 impl KeyCommand {
-    /// Its class.
+    /// Returns the class of the command's first step.
     pub fn class(&self) -> Class {
-        self.steps.first().map_or(Class::Read, |(_, step)| Class::of(step))
+        self.steps.first().map_or(Class::Read, |(_, step)| Class::from_step(step))
     }
 
-    /// Returns whether it removes a value unconditionally.
+    /// Returns whether the command removes a value unconditionally.
     pub fn removes(&self) -> bool {
         self.steps.iter().any(|(_, step)| step.is_removal())
     }
 
-    /// Returns its result if the request that carried it has failed. A read has no effect anyway.
+    /// Returns the command's result if the request that carried it has failed. A read never has an
+    /// unknown outcome, because it has no effect.
     ///
     /// # Errors
     /// Always.
@@ -95,7 +97,7 @@ impl KeyCommand {
         Err(if self.class() == Class::Read { failure.of_read() } else { failure })
     }
 
-    /// Its keys.
+    /// Returns the keys of the command.
     pub fn keys(&self) -> impl Iterator<Item = &Key> {
         self.steps.iter().map(|(key, _)| key)
     }
@@ -106,20 +108,21 @@ impl KeyCommand {
 pub struct KeySteps {
     /// The steps, in their order.
     pub steps: Vec<Step>,
-    /// The place of each among all steps of the batch.
+    /// The index of each step among all steps of the batch.
     pub places: Vec<usize>,
 }
 
 impl KeySteps {
-    /// Whether they cost less as one change than one by one, and cannot lose a race that way.
+    /// Returns whether the steps are cheaper as one change than one by one, and cannot lose a race
+    /// that way.
     pub fn are_better_together(&self) -> bool {
         let is_plain = |step: &Step| replaces(step) || matches!(step, Step::Expire(..));
         (self.steps.first().is_some_and(replaces) && self.steps.iter().all(is_plain))
-            || self.steps.iter().all(|step| Class::of(step) == Class::Read)
+            || self.steps.iter().all(|step| Class::from_step(step) == Class::Read)
     }
 }
 
-/// Commands that are carried out side by side.
+/// Commands that are executed concurrently.
 #[derive(Debug, Default)]
 pub struct Batch {
     keys: BTreeMap<Key, KeySteps>,
@@ -133,23 +136,26 @@ pub struct Batch {
 pub struct Pending(Vec<(Gather, Class, usize)>);
 
 impl Batch {
-    /// Whether it has no command.
+    /// Returns whether the batch has no commands.
     pub fn is_empty(&self) -> bool {
         self.commands.is_empty()
     }
 
-    /// Number of its steps.
+    /// Returns the number of steps in the batch.
     pub const fn steps(&self) -> usize {
         self.steps
     }
 
-    /// Whether this command of a pipeline need not wait for the batch.
+    /// Returns whether a pipelined command can join the batch instead of waiting for it.
     pub fn admits(&self, command: &KeyCommand) -> bool {
         self.commands.last().is_none_or(|(_, class, _)| *class == command.class())
     }
 
-    /// The same in a transaction, whose changes are made in their order. But a time to live joins the value that it
-    /// is for: otherwise a fault between the two would leave a key that never expires.
+    /// Returns whether a command of a transaction can join the batch, given that changes must be
+    /// applied in order.
+    ///
+    /// An `EXPIRE` always joins the write of its key. Otherwise a failure between the two would
+    /// leave a key that never expires.
     pub fn admits_in_order(&self, command: &KeyCommand) -> bool {
         let joins = |(key, step): &(Key, Step)| {
             self.keys.contains_key(key)
@@ -174,7 +180,7 @@ impl Batch {
         }
     }
 
-    /// The work for each key, and the commands that wait for it.
+    /// Splits the batch into the steps for each key, and the commands that wait for their results.
     pub fn split(self) -> (BTreeMap<Key, KeySteps>, Pending) {
         (self.keys, Pending(self.commands))
     }
@@ -199,18 +205,18 @@ impl Pending {
         (steps, Self(shapes))
     }
 
-    /// The result of each command, from those of all steps in their order.
+    /// Combines the results of all steps, given in their order, into the result of each command.
     pub fn results(
         self,
         steps: impl IntoIterator<Item = Result<Reply, Failure>>,
     ) -> Vec<Result<Reply, Failure>> {
         let mut steps = steps.into_iter();
-        let of = |(gather, class, count)| gathered(gather, class, steps.by_ref().take(count));
+        let of = |(gather, class, count)| combine_step_results(gather, class, steps.by_ref().take(count));
         self.0.into_iter().map(of).collect()
     }
 }
 
-fn gathered(
+fn combine_step_results(
     gather: Gather,
     class: Class,
     steps: impl Iterator<Item = Result<Reply, Failure>>,
@@ -220,7 +226,7 @@ fn gathered(
     for step in steps {
         match step {
             Ok(reply) => replies.push(reply),
-            // A doubt about any key is a doubt about the command.
+            // If the outcome for any key is unknown, so is the outcome of the command.
             Err(failure) if failed.is_none() || matches!(failure, Failure::Unknown(_)) => {
                 failed = Some(failure);
             }

@@ -1,4 +1,4 @@
-//! What a client has said about its connection, and the commands that change it.
+//! The settings of a Redis client's connection, and the commands that change them.
 
 use super::info::REDIS_VERSION;
 use super::key_commands::is;
@@ -12,7 +12,7 @@ const NAME_MAX: usize = 1_024;
 /// The settings of a connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Client {
-    /// Number of the connection.
+    /// The id of the connection.
     pub id: u64,
     /// The client's address.
     pub address: String,
@@ -31,7 +31,7 @@ pub struct Credentials(pub Option<Vec<u8>>, pub Vec<u8>);
 /// The arguments of `HELLO`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Hello {
-    /// Those of its `AUTH`.
+    /// The credentials from the `AUTH` option.
     pub credentials: Option<Credentials>,
     version: Option<Version>,
     name: Option<String>,
@@ -54,17 +54,17 @@ pub enum ClientCommand {
     SetLibrary(String),
     /// `CLIENT SETINFO LIB-VER`.
     SetLibraryVersion(String),
-    /// An option that makes no difference here.
+    /// An option that is accepted but has no effect in dsync.
     Nothing,
 }
 
 impl Client {
-    /// A new connection.
+    /// Creates the default settings for a new connection.
     pub fn new(id: u64, address: String) -> Self {
         Self { id, address, ..Self::default() }
     }
 
-    /// Carries out a command.
+    /// Executes a command, and returns its reply.
     pub fn execute(&mut self, command: ClientCommand) -> Reply {
         match command {
             ClientCommand::Select(db) => self.db = db,
@@ -73,7 +73,7 @@ impl Client {
             ClientCommand::Name => return Reply::bulk(&self.name),
             ClientCommand::Describe => {
                 let Self { id, address, db, name, library: (library, release), .. } = self;
-                let resp = number(self.version);
+                let resp = protocol_number(self.version);
                 return Reply::Text(format!(
                     "id={id} addr={address} name={name} age=0 idle=0 flags=N db={db} sub=0 psub=0 \
                      multi=-1 user=default resp={resp} lib-name={library} lib-ver={release}\n"
@@ -96,7 +96,7 @@ impl Client {
         Reply::map([
             ("server", Reply::bulk("redis")),
             ("version", Reply::bulk(REDIS_VERSION)),
-            ("proto", Reply::Integer(number(self.version))),
+            ("proto", Reply::Integer(protocol_number(self.version))),
             ("id", Reply::count(self.id)),
             ("mode", Reply::bulk("standalone")),
             ("role", Reply::bulk("master")),
@@ -105,14 +105,14 @@ impl Client {
     }
 }
 
-const fn number(version: Version) -> i64 {
+const fn protocol_number(version: Version) -> i64 {
     match version {
         Version::Resp2 => 2,
         Version::Resp3 => 3,
     }
 }
 
-fn name(text: &[u8]) -> Result<String, Reply> {
+fn parse_client_name(text: &[u8]) -> Result<String, Reply> {
     if text.len() > NAME_MAX || !text.iter().all(u8::is_ascii_graphic) {
         let text = "Client names cannot contain spaces, newlines or special characters.";
         return Err(Reply::error(text));
@@ -142,7 +142,7 @@ pub(super) fn hello(arguments: &[&[u8]]) -> Result<Hello, Reply> {
                 rest
             }
             [option, text, rest @ ..] if is(option, "setname") => {
-                hello.name = Some(name(text)?);
+                hello.name = Some(parse_client_name(text)?);
                 rest
             }
             [option, ..] => {
@@ -153,17 +153,17 @@ pub(super) fn hello(arguments: &[&[u8]]) -> Result<Hello, Reply> {
     }
 }
 
-/// The arguments of `CLIENT`.
+/// Parses the arguments of `CLIENT`.
 pub(super) fn command(subcommand: &[u8], arguments: &[&[u8]]) -> Result<ClientCommand, Reply> {
     let word = shown(subcommand).to_ascii_lowercase();
     Ok(match (word.as_str(), arguments) {
         ("id", []) => ClientCommand::Id,
         ("getname", []) => ClientCommand::Name,
         ("info", []) | ("list", _) => ClientCommand::Describe,
-        ("setname", [text]) => ClientCommand::SetName(name(text)?),
-        ("setinfo", [of, text]) if is(of, "lib-name") => ClientCommand::SetLibrary(name(text)?),
+        ("setname", [text]) => ClientCommand::SetName(parse_client_name(text)?),
+        ("setinfo", [of, text]) if is(of, "lib-name") => ClientCommand::SetLibrary(parse_client_name(text)?),
         ("setinfo", [of, text]) if is(of, "lib-ver") => {
-            ClientCommand::SetLibraryVersion(name(text)?)
+            ClientCommand::SetLibraryVersion(parse_client_name(text)?)
         }
         ("no-evict" | "no-touch", [state]) if is(state, "on") || is(state, "off") => {
             ClientCommand::Nothing

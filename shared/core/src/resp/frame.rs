@@ -1,6 +1,7 @@
 //! Finds commands in a stream of bytes: arrays of bulk strings, or inline lines.
 //!
-//! The decoder copies nothing but inline commands, and looks at no argument twice, however the bytes are split.
+//! The decoder copies only inline commands, and never scans an argument twice, however the bytes
+//! are split.
 //!
 //! An oversized write must not leave a stale value behind, so its keys are still decoded. An
 //! oversized argument is cut out of its command, and a long `MSET` or `DEL` is split into parts.
@@ -20,11 +21,11 @@ pub const ARGUMENT_MAX: usize = 1024 * 1024;
 pub const COMMAND_MAX: usize = 8 * 1024 * 1024;
 /// Maximum length of an inline command.
 pub const INLINE_MAX: usize = 64 * 1024;
-/// Redis itself takes no longer argument, so no client means one.
+/// Maximum length of a bulk string that Redis itself accepts. A longer one is a protocol error.
 const BULK_MAX: usize = 512 * 1024 * 1024;
-/// Maximum length of a line with a number.
+/// Maximum length of the header line of an array or a bulk string.
 const HEADER_MAX: usize = 32;
-/// Between commands, the decoder keeps room for so many arguments.
+/// Capacity for argument spans that the decoder retains between commands.
 const SPANS_KEPT: usize = 256;
 
 /// The length at which a long command is split. The margin leaves space for a last key and value.
@@ -36,36 +37,37 @@ const DISCARDED_SPAN: Range<usize> = usize::MAX..usize::MAX;
 /// The placeholder for a discarded argument. It is too long to be a valid key or value.
 static PLACEHOLDER: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; ARGUMENT_MAX + 1]);
 
-/// What the bytes begin with.
+/// What the decoder found at the start of the buffer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Frame {
-    /// A command of this length: see [`Decoder::arguments`].
+    /// A complete command of this length in bytes. See [`Decoder::arguments`].
     Command(usize),
     /// One part of a split command, with its length. Each part is a valid command. The caller must
     /// not consume its bytes. The last part is returned as `Command`.
     Part(usize),
     /// A range of bytes that the caller must remove from the middle of the current command.
     Cut(Range<usize>),
-    /// So many bytes without a meaning.
+    /// This many bytes should be discarded.
     Skip(usize),
-    /// So many bytes of a command that is too long, and its answer. The rest of it will be skipped.
+    /// The number of bytes read of an oversized command, and the error reply to it. The rest of the
+    /// command will be skipped.
     TooLong(usize, Reply),
-    /// A part of a command that has at least this length.
+    /// The command is incomplete, and needs at least this many bytes.
     Partial(usize),
 }
 
-/// Bytes after which the stream cannot be followed.
+/// Malformed input, after which the rest of the stream cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProtocolError(pub String);
 
 impl ProtocolError {
-    /// What the client is told.
+    /// Returns the error reply for the client.
     pub fn reply(&self) -> Reply {
         Reply::error(format!("Protocol error: {}", self.0))
     }
 }
 
-fn broken<T>(why: &str) -> Result<T, ProtocolError> {
+fn protocol_error<T>(why: &str) -> Result<T, ProtocolError> {
     Err(ProtocolError(why.to_owned()))
 }
 
@@ -77,7 +79,7 @@ pub struct Arguments<'a> {
 }
 
 impl<'a> Arguments<'a> {
-    /// The key, if this is a `GET`.
+    /// Returns the key if the command is a `GET`.
     pub fn key_of_get(self) -> Option<&'a [u8]> {
         let [name, key] = self.spans else { return None };
         let is_get = self.bytes.get(name.clone())?.eq_ignore_ascii_case(b"get");
@@ -89,7 +91,7 @@ impl<'a> Arguments<'a> {
         self.spans.len()
     }
 
-    /// All of them, beginning with the name.
+    /// Returns all arguments, beginning with the command name.
     pub fn to_vec(self) -> Vec<&'a [u8]> {
         self.spans
             .iter()
@@ -98,17 +100,17 @@ impl<'a> Arguments<'a> {
     }
 }
 
-/// The state of one connection.
+/// The decoding state of one connection.
 #[derive(Debug, Default)]
 pub struct Decoder {
     spans: Vec<Range<usize>>,
     /// The unescaped words of an inline command.
     words: Option<Vec<u8>>,
-    /// Arguments of the current command that are still to come.
+    /// The number of arguments of the current command that have not been read yet.
     left: usize,
-    /// How much of the current command was read.
+    /// The number of bytes of the current command that have been read.
     at: usize,
-    /// Bytes that remain of an argument of a command that is skipped.
+    /// While a command is being skipped, the bytes that remain of its current argument.
     skipping: Option<usize>,
     /// The number of bytes of an oversized argument that remain to be discarded at offset `at`.
     bytes_to_discard: usize,
@@ -123,7 +125,7 @@ impl Decoder {
     /// again with the rest.
     ///
     /// # Errors
-    /// The bytes are no command.
+    /// Fails if the bytes are not a valid command.
     pub fn decode(&mut self, bytes: &[u8]) -> Result<Frame, ProtocolError> {
         if let Some(rest) = self.skipping {
             return self.skip(rest, bytes);
@@ -143,9 +145,9 @@ impl Decoder {
             self.spans.shrink_to(SPANS_KEPT);
             self.words = None;
             if !bytes.starts_with(b"*") {
-                return self.inline(bytes);
+                return self.decode_inline(bytes);
             }
-            let Some((count, length)) = header(bytes, "invalid multibulk length")? else {
+            let Some((count, length)) = parse_header(bytes, "invalid multibulk length")? else {
                 return Ok(Frame::Partial(bytes.len() + 1));
             };
             self.left = argument_count(count)?;
@@ -154,10 +156,10 @@ impl Decoder {
             }
             self.at = length;
         }
-        self.bulks(bytes)
+        self.decode_bulk_strings(bytes)
     }
 
-    /// The command that [`decode`](Self::decode) has just found in these bytes.
+    /// Returns the command that [`decode`](Self::decode) has just found in `bytes`.
     pub fn arguments<'a>(&'a self, bytes: &'a [u8]) -> Arguments<'a> {
         Arguments { bytes: self.words.as_deref().unwrap_or(bytes), spans: &self.spans }
     }
@@ -197,14 +199,14 @@ impl Decoder {
         Frame::Cut(self.at..self.at + now)
     }
 
-    fn bulks(&mut self, bytes: &[u8]) -> Result<Frame, ProtocolError> {
+    fn decode_bulk_strings(&mut self, bytes: &[u8]) -> Result<Frame, ProtocolError> {
         while self.left > 0 || self.bytes_to_discard > 0 {
             if self.bytes_to_discard > 0 {
                 return Ok(self.continue_discarding(bytes));
             }
             if self.spans.len() == 1 && self.left >= ARGUMENTS_MAX && !self.can_split_here(bytes) {
                 let count = self.left + 1;
-                return broken(&format!(
+                return protocol_error(&format!(
                     "invalid multibulk length: {count} arguments, at most {ARGUMENTS_MAX} are allowed"
                 ));
             }
@@ -236,7 +238,7 @@ impl Decoder {
             match bytes.get(end - 2..end) {
                 None => return Ok(Frame::Partial(end)),
                 Some(b"\r\n") => {}
-                Some(_) => return broken("an argument is longer than its stated length"),
+                Some(_) => return protocol_error("an argument is longer than its stated length"),
             }
             self.spans.push(begin..begin + size);
             (self.left, self.at) = (self.left - 1, end);
@@ -257,11 +259,11 @@ impl Decoder {
         Ok(if now == 0 { Frame::Partial(1) } else { Frame::Skip(now) })
     }
 
-    fn inline(&mut self, bytes: &[u8]) -> Result<Frame, ProtocolError> {
+    fn decode_inline(&mut self, bytes: &[u8]) -> Result<Frame, ProtocolError> {
         let unseen = bytes.iter().enumerate().take(INLINE_MAX).skip(self.at);
         let Some((end, _)) = unseen.into_iter().find(|(_, byte)| **byte == b'\n') else {
             if bytes.len() >= INLINE_MAX {
-                return broken("too big inline request");
+                return protocol_error("too big inline request");
             }
             self.at = bytes.len();
             return Ok(Frame::Partial(bytes.len() + 1));
@@ -271,8 +273,8 @@ impl Decoder {
         let mut rest = bytes.get(..end).unwrap_or_default().trim_ascii();
         while !rest.is_empty() {
             let begin = words.len();
-            let Some(after) = word(rest, &mut words) else {
-                return broken("unbalanced quotes in request");
+            let Some(after) = read_word(rest, &mut words) else {
+                return protocol_error("unbalanced quotes in request");
             };
             self.spans.push(begin..words.len());
             rest = after.trim_ascii_start();
@@ -282,18 +284,19 @@ impl Decoder {
     }
 }
 
-/// The number after the first byte, and the length of its line; `None`: the line is not complete.
-fn header(bytes: &[u8], invalid: &str) -> Result<Option<(i64, usize)>, ProtocolError> {
+/// Parses a header line, and returns the number after its type byte and the length of the line.
+/// Returns `None` if the line is incomplete.
+fn parse_header(bytes: &[u8], invalid: &str) -> Result<Option<(i64, usize)>, ProtocolError> {
     let Some(end) = bytes.iter().take(HEADER_MAX).position(|byte| *byte == b'\n') else {
-        return if bytes.len() < HEADER_MAX { Ok(None) } else { broken(invalid) };
+        return if bytes.len() < HEADER_MAX { Ok(None) } else { protocol_error(invalid) };
     };
     let number = bytes.get(1..end).and_then(|line| line.strip_suffix(b"\r")).and_then(whole);
-    number.map_or_else(|| broken(invalid), |number| Ok(Some((number, end + 1))))
+    number.map_or_else(|| protocol_error(invalid), |number| Ok(Some((number, end + 1))))
 }
 
 fn argument_count(count: i64) -> Result<usize, ProtocolError> {
     if count > i64::from(i32::MAX) {
-        return broken("invalid multibulk length");
+        return protocol_error("invalid multibulk length");
     }
     Ok(usize::try_from(count).unwrap_or(0))
 }
@@ -303,11 +306,11 @@ fn bulk_header(bytes: &[u8]) -> Result<Option<(usize, usize)>, ProtocolError> {
     match bytes.first() {
         None => return Ok(None),
         Some(b'$') => {}
-        Some(other) => return broken(&format!("expected '$', got '{}'", other.escape_ascii())),
+        Some(other) => return protocol_error(&format!("expected '$', got '{}'", other.escape_ascii())),
     }
-    let Some((size, length)) = header(bytes, INVALID)? else { return Ok(None) };
+    let Some((size, length)) = parse_header(bytes, INVALID)? else { return Ok(None) };
     let size = usize::try_from(size).ok().filter(|size| *size <= BULK_MAX);
-    size.map_or_else(|| broken(INVALID), |size| Ok(Some((size, length))))
+    size.map_or_else(|| protocol_error(INVALID), |size| Ok(Some((size, length))))
 }
 
 fn too_long(size: usize) -> Reply {
@@ -317,8 +320,9 @@ fn too_long(size: usize) -> Reply {
     Reply::error(format!("the command is too long: at most {COMMAND_MAX} bytes are allowed"))
 }
 
-/// Appends the first word of a line, and returns the rest; `None`: a quote does not end the word.
-fn word<'a>(mut line: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
+/// Appends the first word of `line` to `word`, and returns the rest. Returns `None` if a quote is
+/// unbalanced, or does not end the word.
+fn read_word<'a>(mut line: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
     let mut quote = None;
     loop {
         let (byte, rest) = match (quote, line) {
@@ -332,7 +336,7 @@ fn word<'a>(mut line: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
             (Some(open), [close, rest @ ..]) if *close == open => {
                 return rest.first().is_none_or(u8::is_ascii_whitespace).then_some(rest);
             }
-            (Some(b'"'), [b'\\', letter, rest @ ..]) => unescaped(*letter, rest),
+            (Some(b'"'), [b'\\', letter, rest @ ..]) => unescape(*letter, rest),
             (Some(b'\''), [b'\\', b'\'', rest @ ..]) => (b'\'', rest),
             (_, [byte, rest @ ..]) => (*byte, rest),
         };
@@ -341,8 +345,9 @@ fn word<'a>(mut line: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
     }
 }
 
-/// The byte that a backslash and this letter stand for, and what follows.
-fn unescaped(letter: u8, rest: &[u8]) -> (u8, &[u8]) {
+/// Decodes the escape sequence that a backslash and `letter` begin. Returns its byte and the
+/// remaining input.
+fn unescape(letter: u8, rest: &[u8]) -> (u8, &[u8]) {
     let digit = |byte: &u8| u8::try_from(char::from(*byte).to_digit(16)?).ok();
     if let (b'x', [high, low, after @ ..]) = (letter, rest)
         && let (Some(high), Some(low)) = (digit(high), digit(low))

@@ -1,6 +1,6 @@
 //! The patterns of `KEYS` and `SCAN`: `*`, `?`, `[a-z]`, `[^a]` and `\`.
 
-/// The bytes that all matching keys begin with.
+/// Returns the literal prefix with which all keys that match `pattern` begin.
 pub fn literal_prefix(mut pattern: &[u8]) -> Vec<u8> {
     let mut prefix = Vec::new();
     loop {
@@ -14,7 +14,8 @@ pub fn literal_prefix(mut pattern: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Whether a text matches. Only the last star is ever tried again, so no pattern takes exponential time.
+/// Returns whether `text` matches `pattern`. Only the last `*` is backtracked, so no pattern takes
+/// exponential time.
 pub fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
     let mut star: Option<(&[u8], &[u8])> = None;
     loop {
@@ -23,7 +24,7 @@ pub fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
             continue;
         }
         let Some((byte, after)) = text.split_first() else { return pattern.is_empty() };
-        if let Some(rest) = one(pattern, *byte) {
+        if let Some(rest) = match_element(pattern, *byte) {
             (pattern, text) = (rest, after);
         } else if let Some((rest, [_, later @ ..])) = star {
             (pattern, text, star) = (rest, later, Some((rest, later)));
@@ -33,18 +34,18 @@ pub fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
     }
 }
 
-/// The rest of the pattern, if its first element matches the byte.
-fn one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
+/// Returns the rest of the pattern if its first element matches `byte`.
+fn match_element(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     match pattern {
         [] => None,
         [b'?', rest @ ..] => Some(rest),
-        [b'[', b'^', set @ ..] => class(set, byte, false),
-        [b'[', set @ ..] => class(set, byte, true),
+        [b'[', b'^', set @ ..] => match_class(set, byte, false),
+        [b'[', set @ ..] => match_class(set, byte, true),
         [b'\\', literal, rest @ ..] | [literal, rest @ ..] => (*literal == byte).then_some(rest),
     }
 }
 
-fn class(mut set: &[u8], byte: u8, wanted: bool) -> Option<&[u8]> {
+fn match_class(mut set: &[u8], byte: u8, wanted: bool) -> Option<&[u8]> {
     let mut is_in = false;
     loop {
         let (from, to, rest) = match set {

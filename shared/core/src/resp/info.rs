@@ -1,4 +1,4 @@
-//! What a node says of itself to `INFO` and `CONFIG GET`.
+//! Builds the replies to `INFO` and `CONFIG GET`.
 
 use super::glob;
 use super::key_commands::is;
@@ -6,21 +6,22 @@ use super::keys::DATABASES;
 use super::reply::Reply;
 use crate::cache::eviction::{Policy, Usage};
 
-/// Libraries choose their commands by it: from 7.0 on `EXPIRE … NX`, and from 7.4 on `CLIENT TRACKING`.
+/// The Redis version that a node reports. Libraries choose their commands by it: they use
+/// `EXPIRE … NX` from 7.0 on, and `CLIENT TRACKING` from 7.4 on.
 pub const REDIS_VERSION: &str = "7.2.4";
 
-/// A node.
+/// The facts about a node that `INFO` reports.
 #[derive(Debug, Clone, Copy)]
 pub struct About<'a> {
-    /// NODE_ID.
+    /// The node's NODE_ID.
     pub node: &'a str,
-    /// The version of its program.
+    /// The version of dsd.
     pub version: &'a str,
-    /// Number of its clients.
+    /// Number of connected clients.
     pub clients: u64,
-    /// Connections since its start.
+    /// Number of connections since the node started.
     pub connections: u64,
-    /// Requests since its start.
+    /// Number of requests since the node started.
     pub requests: u64,
     /// Seconds since the node started.
     pub uptime: u64,
@@ -32,11 +33,11 @@ pub struct About<'a> {
     pub expiring: u64,
     /// Number of keys that have expired so far.
     pub expired: u64,
-    /// The backing store, if it has answered.
+    /// The usage of the backing store, if the store has answered.
     pub usage: Option<&'a Usage>,
 }
 
-/// The nearest of Redis' policies.
+/// Returns the Redis eviction policy that is closest to the store's.
 const fn policy(usage: &Usage) -> &'static str {
     match usage.policy {
         Policy::Evict => "allkeys-lfu",
@@ -50,7 +51,7 @@ fn is_wanted(section: &str, wanted: &[Vec<u8>]) -> bool {
     wanted.is_empty() || wanted.iter().any(names)
 }
 
-/// Whether the reply to `INFO` for these sections has figures of the backing store.
+/// Returns whether the reply to `INFO` for these sections needs the usage of the backing store.
 pub fn needs_usage(wanted: &[Vec<u8>]) -> bool {
     ["memory", "stats", "keyspace"].iter().any(|section| is_wanted(section, wanted))
 }
@@ -78,7 +79,7 @@ pub fn role() -> Reply {
     Reply::Array(vec![Reply::bulk("master"), Reply::Integer(0), Reply::Array(Vec::new())])
 }
 
-/// The reply to `INFO`.
+/// Returns the reply to `INFO` for the `wanted` sections.
 pub fn info(about: About<'_>, wanted: &[Vec<u8>]) -> Reply {
     let About { node, version, clients, uptime, expiring, usage, .. } = about;
     let server = format!(
@@ -111,16 +112,17 @@ pub fn info(about: About<'_>, wanted: &[Vec<u8>]) -> Reply {
     Reply::Text(texts.join("\n").replace('\n', "\r\n"))
 }
 
-fn is_named(name: &str, patterns: &[Vec<u8>]) -> bool {
+fn matches_any_pattern(name: &str, patterns: &[Vec<u8>]) -> bool {
     patterns.iter().any(|pattern| glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
 }
 
-/// Whether the reply to `CONFIG GET` for these patterns has figures of the backing store.
+/// Returns whether the reply to `CONFIG GET` for these patterns needs the usage of the backing
+/// store.
 pub fn config_needs_usage(patterns: &[Vec<u8>]) -> bool {
-    is_named("maxmemory", patterns) || is_named("maxmemory-policy", patterns)
+    matches_any_pattern("maxmemory", patterns) || matches_any_pattern("maxmemory-policy", patterns)
 }
 
-/// The reply to `CONFIG GET`.
+/// Returns the reply to `CONFIG GET`.
 pub fn config(usage: Option<&Usage>, patterns: &[Vec<u8>]) -> Reply {
     let settings = [
         ("save", Some(String::new())),
@@ -130,6 +132,6 @@ pub fn config(usage: Option<&Usage>, patterns: &[Vec<u8>]) -> Reply {
         ("maxmemory-policy", usage.map(|usage| policy(usage).to_owned())),
         ("timeout", Some("0".to_owned())),
     ];
-    let named = settings.into_iter().filter(|(name, _)| is_named(name, patterns));
+    let named = settings.into_iter().filter(|(name, _)| matches_any_pattern(name, patterns));
     Reply::map(named.filter_map(|(name, value)| Some((name, Reply::bulk(value?)))))
 }

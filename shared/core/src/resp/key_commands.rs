@@ -10,7 +10,7 @@ use crate::cache::op::{Bytes, VALUE_MAX};
 const SECONDS: i64 = 1_000;
 const MILLISECONDS: i64 = 1;
 
-/// A command with keys as its arguments. `now_ms`: the time since 1970.
+/// Parses a command whose arguments include keys. `now_ms` is the time since 1970.
 pub(super) fn key_command(
     name: &str,
     arguments: &[&[u8]],
@@ -46,15 +46,15 @@ pub(super) fn key_command(
     }
 }
 
-/// A command on one key, from the arguments after the key.
+/// Parses a single-key command into a step, from the arguments after the key.
 pub(super) fn step(name: &str, arguments: &[&[u8]], now_ms: i64) -> Result<Step, Reply> {
     let clock = Clock { name, now_ms };
     Ok(match (name, arguments) {
         ("get", []) => Step::Get,
-        ("set", [bytes, options @ ..]) => return set_with(bytes, options, clock),
+        ("set", [bytes, options @ ..]) => return parse_set_options(bytes, options, clock),
         ("setex" | "psetex", [time, bytes]) => {
             let option: &[u8] = if name == "setex" { b"ex" } else { b"px" };
-            return set(bytes, When::Always, clock.positive(option, time)?, SetReply::Status);
+            return set(bytes, When::Always, clock.parse_positive_expiry(option, time)?, SetReply::Status);
         }
         ("setnx" | "msetnx", [bytes]) => {
             return set(bytes, When::Absent, End::Never, SetReply::Number);
@@ -63,10 +63,10 @@ pub(super) fn step(name: &str, arguments: &[&[u8]], now_ms: i64) -> Result<Step,
         ("getdel", []) => Step::Take,
         ("getex", []) => Step::GetAndExpire(End::Kept),
         ("getex", [option]) if is(option, "persist") => Step::GetAndExpire(End::Never),
-        ("getex", [option, time]) => Step::GetAndExpire(clock.positive(option, time)?),
+        ("getex", [option, time]) => Step::GetAndExpire(clock.parse_positive_expiry(option, time)?),
         ("del" | "unlink" | "delex", []) => Step::Delete(When::Always),
         ("delex", [option, bytes]) => {
-            Step::Delete(comparison(option, bytes).ok_or_else(Reply::syntax)?)
+            Step::Delete(parse_comparison(option, bytes).ok_or_else(Reply::syntax)?)
         }
         ("incr", []) => Step::Add(1),
         ("decr", []) => Step::Add(-1),
@@ -85,7 +85,7 @@ pub(super) fn step(name: &str, arguments: &[&[u8]], now_ms: i64) -> Result<Step,
         }
         ("expire" | "pexpire" | "expireat" | "pexpireat", [time, options @ ..]) => {
             let unit = if name.starts_with('p') { MILLISECONDS } else { SECONDS };
-            let conditions = conditions(options)?;
+            let conditions = parse_expire_conditions(options)?;
             Step::Expire(clock.end(integer(time)?, unit, name.ends_with("at"))?, conditions)
         }
         ("ttl", []) => Step::TimeLeft(SECONDS),
@@ -98,7 +98,7 @@ pub(super) fn step(name: &str, arguments: &[&[u8]], now_ms: i64) -> Result<Step,
     })
 }
 
-/// Whether an argument is this word, in any case.
+/// Returns whether `argument` equals `word`, ignoring ASCII case.
 pub(super) fn is(argument: &[u8], word: &str) -> bool {
     argument.eq_ignore_ascii_case(word.as_bytes())
 }
@@ -114,12 +114,12 @@ fn set(bytes: &[u8], when: When, end: End, reply: SetReply) -> Result<Step, Repl
     Ok(Step::Set(value(bytes)?, when, end, reply))
 }
 
-fn comparison(option: &[u8], bytes: &[u8]) -> Option<When> {
+fn parse_comparison(option: &[u8], bytes: &[u8]) -> Option<When> {
     let equal = is(option, "ifeq").then(|| When::Equal(bytes.into()));
     equal.or_else(|| is(option, "ifne").then(|| When::Different(bytes.into())))
 }
 
-/// Reads the times in a command.
+/// Parses the expiry times in a command.
 #[derive(Clone, Copy)]
 struct Clock<'a> {
     name: &'a str,
@@ -127,7 +127,7 @@ struct Clock<'a> {
 }
 
 impl Clock<'_> {
-    /// The unit of an option such as `EX`, and whether it names a moment.
+    /// Returns the unit of an option such as `EX`, and whether its time is absolute.
     fn option(option: &[u8]) -> Option<(i64, bool)> {
         let all = [
             ("ex", SECONDS, false),
@@ -138,28 +138,28 @@ impl Clock<'_> {
         all.into_iter().find(|(word, ..)| is(option, word)).map(|(_, unit, at)| (unit, at))
     }
 
-    fn invalid(self) -> Reply {
+    fn invalid_time_error(self) -> Reply {
         Reply::error(format!("invalid expire time in '{}' command", self.name))
     }
 
     fn end(self, time: i64, unit: i64, is_moment: bool) -> Result<End, Reply> {
-        let ms = time.checked_mul(unit).ok_or_else(|| self.invalid())?;
+        let ms = time.checked_mul(unit).ok_or_else(|| self.invalid_time_error())?;
         if is_moment {
             return Ok(End::At(ms));
         }
-        ms.checked_add(self.now_ms).map(|_| End::In(ms)).ok_or_else(|| self.invalid())
+        ms.checked_add(self.now_ms).map(|_| End::In(ms)).ok_or_else(|| self.invalid_time_error())
     }
 
-    fn positive(self, option: &[u8], time: &[u8]) -> Result<End, Reply> {
+    fn parse_positive_expiry(self, option: &[u8], time: &[u8]) -> Result<End, Reply> {
         let (unit, is_moment) = Self::option(option).ok_or_else(Reply::syntax)?;
         match integer(time)? {
-            ..=0 => Err(self.invalid()),
+            ..=0 => Err(self.invalid_time_error()),
             time => self.end(time, unit, is_moment),
         }
     }
 }
 
-fn set_with(bytes: &[u8], mut options: &[&[u8]], clock: Clock<'_>) -> Result<Step, Reply> {
+fn parse_set_options(bytes: &[u8], mut options: &[&[u8]], clock: Clock<'_>) -> Result<Step, Reply> {
     let mut when = When::Always;
     let mut reply = SetReply::Status;
     let mut keeps = false;
@@ -179,7 +179,7 @@ fn set_with(bytes: &[u8], mut options: &[&[u8]], clock: Clock<'_>) -> Result<Ste
             let [argument, rest @ ..] = options else { return Err(Reply::syntax()) };
             options = rest;
             let is_free = !keeps && time.is_none_or(|(it, _)| it.eq_ignore_ascii_case(option));
-            match comparison(option, argument) {
+            match parse_comparison(option, argument) {
                 Some(comparison) if when == When::Always => when = comparison,
                 None if is_free && Clock::option(option).is_some() => {
                     time = Some((option, argument));
@@ -189,11 +189,11 @@ fn set_with(bytes: &[u8], mut options: &[&[u8]], clock: Clock<'_>) -> Result<Ste
         }
     }
     let without = if keeps { End::Kept } else { End::Never };
-    let end = time.map_or(Ok(without), |(option, time)| clock.positive(option, time))?;
+    let end = time.map_or(Ok(without), |(option, time)| clock.parse_positive_expiry(option, time))?;
     set(bytes, when, end, reply)
 }
 
-fn conditions(options: &[&[u8]]) -> Result<Vec<IfTtl>, Reply> {
+fn parse_expire_conditions(options: &[&[u8]]) -> Result<Vec<IfTtl>, Reply> {
     let words =
         [("nx", IfTtl::None), ("xx", IfTtl::Some), ("gt", IfTtl::Shorter), ("lt", IfTtl::Longer)];
     let mut all = Vec::new();

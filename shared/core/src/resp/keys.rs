@@ -1,8 +1,9 @@
 //! Maps Redis keys (arbitrary bytes in one of 16 databases) to cache keys (strings).
 //!
-//! In database 0, a key that the cache accepts is itself, unless it begins with `~`. Other text keys are `~DB:KEY`.
-//! All remaining ones are `~DB=` and their bytes in hexadecimal, which keeps their order and their prefixes.
-//! A key whose name would be too long is shortened to a prefix, `#` and the key's SHA-256.
+//! In database 0, a key that the cache accepts is stored unchanged, unless it begins with `~`.
+//! Other text keys become `~DB:KEY`. All remaining keys become `~DB=` and their bytes in
+//! hexadecimal, which preserves their order and their prefixes. A key whose name would be too long
+//! is shortened to a prefix, `#` and the key's SHA-256.
 
 use std::fmt::Write as _;
 
@@ -18,15 +19,16 @@ const LONG_KEY_MAX: usize = 64 * 1024;
 /// Length of the prefix that is kept when a text key is shortened. Binary keys keep half as much.
 const KEPT_BYTES: usize = 880;
 
-/// How the names begin that are not their Redis keys.
+/// The first character of every cache key that differs from its Redis key.
 pub const ESCAPE: &str = "~";
 
-/// The prefixes of all such names in a database.
+/// Returns the prefixes of all escaped cache keys of a database.
 pub fn escaped(db: u8) -> [String; 2] {
     [format!("~{db}:"), format!("~{db}=")]
 }
 
-/// The name in the cache of a key that is text. It is not checked: the cache has no other.
+/// Returns the cache key for a Redis key that is text. The result is not validated, because an
+/// invalid name simply matches no key in the cache.
 pub fn name_of_text<'a>(db: u8, key: &'a str, buffer: &'a mut String) -> &'a str {
     if db == 0 && !key.starts_with('~') {
         return key;
@@ -49,10 +51,10 @@ fn as_text(key: &[u8]) -> Option<&str> {
     (!text.is_empty() && !text.chars().any(char::is_control)).then_some(text)
 }
 
-/// The key of the cache for a Redis key.
+/// Returns the cache key for a Redis key.
 ///
 /// # Errors
-/// It is too long.
+/// Fails if the key is too long.
 pub fn stored(db: u8, key: &[u8]) -> Result<Key, Reply> {
     let too_long =
         || Reply::error(format!("the key is too long: at most {LONG_KEY_MAX} bytes are allowed"));
@@ -81,8 +83,8 @@ fn shorten_with_hash(key: &[u8]) -> Vec<u8> {
     [key.get(..kept).unwrap_or(key), format!("#{:x}", Sha256::digest(key)).as_bytes()].concat()
 }
 
-/// The database and the Redis key that a key of the cache stands for; `None`: another client has chosen a name with
-/// `~` that stands for none.
+/// Returns the database and the Redis key that a cache key stands for. Returns `None` if a
+/// non-Redis client chose a name with `~` that maps to no Redis key.
 pub fn original(name: &str) -> Option<(u8, Vec<u8>)> {
     let Some(rest) = name.strip_prefix('~') else { return Some((0, name.into())) };
     let (number, rest) = rest.split_at(rest.find([':', '='])?);
@@ -95,8 +97,8 @@ pub fn original(name: &str) -> Option<(u8, Vec<u8>)> {
     stored(db, &key).is_ok_and(|again| again.as_str() == name).then_some((db, key))
 }
 
-/// Prefixes of the names in the cache among which are all keys of a database that begin so: sorted, and without
-/// overlap.
+/// Returns sorted, non-overlapping prefixes of cache keys that cover all Redis keys of database
+/// `db` that start with `begin`.
 pub fn prefixes(db: u8, begin: &[u8]) -> Vec<String> {
     // A prefix may end within a character.
     let text = begin.utf8_chunks().next().map_or("", |chunk| chunk.valid());

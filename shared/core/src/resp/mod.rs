@@ -11,8 +11,8 @@
 //! - [`frame`]: commands in the stream of bytes; [`reply`]: replies, and the errors for faults.
 //! - [`table`]: the commands; [`request`], `key_commands`, [`client`]: their arguments.
 //! - [`keys`]: Redis keys as keys of the cache; [`glob`]: patterns.
-//! - [`step`], [`plan`]: one key; [`batch`]: which keys are changed side by side.
-//! - [`script`]: the scripts that are known; [`sentinel`], [`info`]: what a node says of itself.
+//! - [`step`], [`plan`]: one key; [`batch`]: which keys are changed concurrently.
+//! - [`script`]: the scripts that are known; [`sentinel`], [`info`]: how a node describes itself.
 
 pub mod batch;
 pub mod client;

@@ -1,13 +1,13 @@
-//! Numbers, as Redis reads and writes them.
+//! Parses and formats numbers as Redis does.
 
 use super::reply::Reply;
 
-/// Redis writes no more decimals than these.
+/// Maximum number of decimal places that Redis writes.
 const DECIMALS_MAX: usize = 17;
 /// A longer text is not parsed as a float, as in Redis.
 const FLOAT_BYTES_MAX: usize = 5 * 1024;
 
-/// A decimal number without a plus sign, spaces or leading zeros.
+/// Parses a decimal integer without a plus sign, spaces or leading zeros.
 pub(super) fn whole(text: &[u8]) -> Option<i64> {
     let (sign, digits) = text.strip_prefix(b"-").map_or((1, text), |digits| (-1, digits));
     if digits.is_empty() || (digits.starts_with(b"0") && text.len() > 1) {
@@ -19,7 +19,7 @@ pub(super) fn whole(text: &[u8]) -> Option<i64> {
     })
 }
 
-/// The same as an argument.
+/// Parses an integer argument. Fails with the error reply that Redis would send.
 pub(super) fn integer(text: &[u8]) -> Result<i64, Reply> {
     whole(text).ok_or_else(Reply::not_an_integer)
 }
@@ -30,8 +30,8 @@ pub(super) fn float(text: &[u8]) -> Result<f64, Reply> {
     number.filter(|it| !it.is_nan()).ok_or_else(|| Reply::error("value is not a valid float"))
 }
 
-/// The sum as text. Redis adds with 80 bits, so its 0.1 + 0.2 is 0.3: here the sum is rounded to the decimals of
-/// its parts.
+/// Adds two floats, and formats the sum. Redis adds with 80 bits, so its 0.1 + 0.2 is 0.3. To match
+/// that, the sum is rounded to the decimal places of its operands.
 pub(super) fn sum(one: f64, other: f64) -> Result<String, Reply> {
     let sum = one + other;
     if !sum.is_finite() {
@@ -44,7 +44,7 @@ pub(super) fn sum(one: f64, other: f64) -> Result<String, Reply> {
     Ok((rounded + 0.0).to_string())
 }
 
-/// A length or a count in a reply.
+/// Converts a length or a count to the integer of a reply, saturating at the maximum.
 pub(super) fn count(number: impl TryInto<i64>) -> i64 {
     number.try_into().unwrap_or(i64::MAX)
 }

@@ -1,9 +1,10 @@
 //! Turns the steps on one key into one change of the cache.
 //!
-//! With ordered writes, the state machine has the key and calls [`in_store`]. The rest is for the
-//! directory. If the cache has the change itself, or the steps do not depend on what the key holds, it is sent at once:
-//! [`without_reading`]. Otherwise the key is read, and the result is written on condition of the version that was
-//! read: [`after_reading`]. The caller tries again if somebody was faster.
+//! With ordered writes, the state machine has the key and calls [`in_store`]. The other functions
+//! are for the directory. If the cache supports the change natively, or the steps do not depend on
+//! the key's value, the change is sent immediately ([`without_reading`]). Otherwise the key is
+//! read, and the result is written only if the version is unchanged ([`after_reading`]). The caller
+//! retries if another write came first.
 
 use std::sync::Arc;
 
@@ -17,19 +18,20 @@ use crate::cache::edit::{Edit, EditKind};
 use crate::cache::item::Expiry;
 use crate::cache::op::{Condition, Outcome, TTL_STORED_MAX_MS, VALUE_MAX, Value};
 
-/// Maximum size of all values that the steps of one change compute: the node does nothing else meanwhile.
+/// Maximum total size of the values that the steps of one change may compute, because the node does
+/// nothing else meanwhile.
 pub(crate) const COMPUTED_MAX: usize = 16 * 1024 * 1024;
 
-/// A key, as it was read.
+/// The state of a key at the time it was read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Held {
-    /// Its value, if it exists.
+    /// The value, if the key exists.
     pub value: Option<Value>,
-    /// Its version.
+    /// The version of the key.
     pub version: u64,
-    /// Its time to live.
+    /// The remaining time to live, if the key expires.
     pub ttl_ms: Option<u64>,
-    /// When it expires, in milliseconds since 1970, if a client has named that moment.
+    /// When the key expires, in milliseconds since 1970, if a client has set an absolute time.
     pub moment: Option<i64>,
 }
 
@@ -44,18 +46,18 @@ impl Held {
             })
     }
 
-    /// The condition that the key is still as it was read.
+    /// Returns the condition that the key has not changed since it was read.
     pub const fn unchanged(&self) -> Condition {
         if self.value.is_some() { Condition::Version(self.version) } else { Condition::Absent }
     }
 }
 
-/// What steps come to.
+/// The change that the steps on one key result in, and how to derive their replies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
     /// The change, if there is one.
     pub edit: Option<Edit>,
-    /// When the key expires after it, if a client has named that moment.
+    /// When the key expires after the change, if a client has set an absolute time.
     pub moment: Option<i64>,
     /// The total size of the values that the steps computed, in bytes.
     computed: usize,
@@ -64,7 +66,7 @@ pub struct Plan {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Replies {
-    /// Those of all steps, if the change is made.
+    /// The replies to all steps, which are valid if the change is applied.
     Known(Vec<Reply>),
     /// The outcome of the change is the reply to the only step.
     OfOutcome(SetReply),
@@ -78,7 +80,7 @@ enum Replies {
     OfSum,
     /// The reply to a rate limiter's counter script.
     OfScript(Increment),
-    /// None: the steps are refused.
+    /// The steps are refused, because they compute too much data.
     TooLarge,
 }
 
@@ -89,7 +91,8 @@ impl Plan {
         self.computed.min(VALUE_MAX) + Reply::deduplicated_bytes(replies)
     }
 
-    /// The replies to the steps, given the outcome of the change; `None`: nothing was done, and the key must be read.
+    /// Returns the replies to the steps, given the outcome of the change. Returns `None` if nothing
+    /// was done, and the key must be read.
     ///
     /// # Errors
     /// The store has refused the change.
@@ -118,8 +121,8 @@ impl Plan {
                     "the transaction rewrites its value too often: at most {COMPUTED_MAX} bytes may be written in total"
                 )));
             }
-            (Replies::OfOutcome(reply), Some(Outcome::Set)) => reply.of(true, None),
-            (Replies::OfOutcome(reply), Some(Outcome::Unmet(_))) => reply.of(false, None),
+            (Replies::OfOutcome(reply), Some(Outcome::Set)) => reply.into_reply(true, None),
+            (Replies::OfOutcome(reply), Some(Outcome::Unmet(_))) => reply.into_reply(false, None),
             (_, Some(Outcome::Deleted(existed))) => Reply::count(existed),
             (_, Some(Outcome::Number(sum))) => Reply::Integer(sum),
             (_, Some(Outcome::NotANumber)) => Reply::not_an_integer(),
@@ -147,7 +150,7 @@ impl Plan {
     }
 }
 
-/// Whether this step leaves a key the same whatever it held, and answers the same.
+/// Returns whether neither the result nor the reply of `step` depends on the key's previous state.
 pub(super) fn replaces(step: &Step) -> bool {
     matches!(step, Step::Set(_, When::Always, end, SetReply::Status) if *end != End::Kept)
 }
@@ -158,15 +161,17 @@ pub fn is_full_overwrite(edit: &Edit) -> bool {
     matches!(edit.kind, EditKind::Set(_)) && edit.condition == Condition::Always && is_new_end
 }
 
-/// The plan for steps that need no read. `now_ms`: the time since 1970.
+/// Returns the plan for steps that need no read, or `None` if they do. `now_ms` is the time since
+/// 1970.
 pub fn without_reading(steps: &[Step], now_ms: i64) -> Option<Plan> {
     match steps {
         [first, ..] if replaces(first) || matches!(steps, [Step::TooLong(_)]) => {
             Some(evaluate(steps, Held::default(), Condition::Always, now_ms))
         }
-        // A rate limiter: with a read, its clients would lose races all the time.
+        // This is a rate limiter. With a read and a conditional write, its clients would constantly
+        // lose races.
         [Step::Add(by), expire @ Step::Expire(..)] => {
-            let plan = native(expire, now_ms).filter(|plan| plan.moment.is_none())?;
+            let plan = plan_native_edit(expire, now_ms).filter(|plan| plan.moment.is_none())?;
             let edit = plan.edit.map(|edit| Edit { kind: EditKind::Increment(*by), ..edit });
             Some(Plan { edit, moment: None, computed: 0, replies: Replies::OfCounter(1) })
         }
@@ -174,7 +179,7 @@ pub fn without_reading(steps: &[Step], now_ms: i64) -> Option<Plan> {
             .filter(|it| !it.needs_read())
             .map(plan_increment)
             .or_else(|| plan_incr_script(call)),
-        [only] => native(only, now_ms),
+        [only] => plan_native_edit(only, now_ms),
         _ => None,
     }
 }
@@ -189,7 +194,7 @@ fn plan_incr_script(call: &ScriptCall) -> Option<Plan> {
     Some(Plan { edit, moment: None, computed: 0, replies: Replies::OfSum })
 }
 
-fn native(step: &Step, now_ms: i64) -> Option<Plan> {
+fn plan_native_edit(step: &Step, now_ms: i64) -> Option<Plan> {
     let (kind, when, end, reply) = if let Step::Set(bytes, when, end, reply) = step {
         let value = Value { bytes: bytes.clone(), tags: Arc::default() };
         (EditKind::Set(value), when, *end, *reply)
@@ -221,13 +226,13 @@ fn native(step: &Step, now_ms: i64) -> Option<Plan> {
     (reply != SetReply::Previous).then_some(plan)
 }
 
-/// The plan for steps on a key that was read. `now_ms`: the time since 1970.
+/// Returns the plan for steps on a key that was read. `now_ms` is the time since 1970.
 pub fn after_reading(steps: &[Step], held: Held, now_ms: i64) -> Plan {
     let condition = held.unchanged();
     evaluate(steps, held, condition, now_ms)
 }
 
-/// What steps do to a key that nothing else can change meanwhile.
+/// The effect of steps on a key that cannot change concurrently.
 #[derive(Debug)]
 pub struct Evaluation {
     /// The change, if there is one.
@@ -290,7 +295,7 @@ fn plan_rate_limiter(steps: &[Step], held: &Held, now_ms: i64) -> Option<Plan> {
         // The rate-limiter-flexible library sends these steps for a limit without a window.
         [add @ Step::Add(by), Step::TimeLeft(_)] if held.ttl_ms.is_none() => {
             number()?.checked_add(*by)?;
-            Some(Plan { replies: Replies::OfCounter(-1), ..native(add, now_ms)? })
+            Some(Plan { replies: Replies::OfCounter(-1), ..plan_native_edit(add, now_ms)? })
         }
         _ => None,
     }
@@ -321,7 +326,7 @@ fn evaluate(steps: &[Step], held: Held, condition: Condition, now_ms: i64) -> Pl
     };
     let kind = match (slot.value, slot.written) {
         (None, Written::Nothing) => None,
-        // Also if the key is missing: that ends its load.
+        // Delete even a missing key, because that cancels its load.
         (None, _) => Some(EditKind::Delete),
         (Some(_), Written::Nothing) => slot.has_new_end.then_some(EditKind::Touch),
         (Some(bytes), written) => {
@@ -362,7 +367,8 @@ pub fn with_absolute_expiry(edit: &Edit, moment: i64) -> Option<Edit> {
         .then(|| Edit { expiry: Expiry::At(moment), ..edit.clone() })
 }
 
-/// The change that makes a key expire at this moment, which may have passed. Both times are since 1970.
+/// Returns the change that makes a key expire at `moment`, or deletes it if that time has passed.
+/// Both times are in milliseconds since 1970.
 pub fn ending_at(moment: i64, condition: Condition, now_ms: i64) -> Edit {
     let edit = match End::At(moment).ttl_ms(now_ms) {
         Some(ms @ 1..) => Edit { expiry: Expiry::After(ms), ..Edit::new(EditKind::Touch) },

@@ -1,4 +1,4 @@
-//! Replies, and their bytes in both versions of the protocol.
+//! Replies, and their encoding in RESP2 and RESP3.
 
 use std::ops::Range;
 
@@ -9,10 +9,10 @@ use crate::{Code, Effect, Fault};
 /// The version of the protocol on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Version {
-    /// Until the client says `HELLO 3`.
+    /// The default, until the client sends `HELLO 3`.
     #[default]
     Resp2,
-    /// It has nulls, maps, sets and pushes of their own.
+    /// The version that has separate types for nulls, maps, sets and pushes.
     Resp3,
 }
 
@@ -25,19 +25,19 @@ pub enum Reply {
     Error(String),
     /// A number.
     Integer(i64),
-    /// Any bytes.
+    /// A bulk string.
     Bulk(Bytes),
-    /// Some of them, without a copy.
+    /// A range of a bulk string, which avoids a copy.
     Part(Bytes, Range<usize>),
-    /// Text for people.
+    /// Human-readable text.
     Text(String),
-    /// No value.
+    /// A missing value.
     Nil,
-    /// No list.
+    /// A missing array.
     NilArray,
     /// A list.
     Array(Vec<Self>),
-    /// Names and values in turns.
+    /// A map, as alternating names and values.
     Map(Vec<Self>),
     /// A list without an order.
     Set(Vec<Self>),
@@ -46,30 +46,30 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// Done.
+    /// The `OK` status.
     pub const OK: Self = Self::Status("OK");
 
-    /// An error with the general code.
+    /// Creates an error with the generic code `ERR`.
     pub fn error(text: impl AsRef<str>) -> Self {
         Self::Error(format!("ERR {}", text.as_ref()))
     }
 
-    /// A bulk string.
+    /// Creates a bulk string.
     pub fn bulk(bytes: impl AsRef<[u8]>) -> Self {
         Self::Bulk(bytes.as_ref().into())
     }
 
-    /// A length or a count.
+    /// Creates an integer reply from a length or a count.
     pub fn count(number: impl TryInto<i64>) -> Self {
         Self::Integer(count(number))
     }
 
-    /// A value, or nil.
+    /// Creates a bulk string, or nil if there is no value.
     pub fn value(value: Option<Bytes>) -> Self {
         value.map_or(Self::Nil, Self::Bulk)
     }
 
-    /// A map whose names are texts.
+    /// Creates a map with string keys.
     pub fn map<'a>(pairs: impl IntoIterator<Item = (&'a str, Self)>) -> Self {
         Self::Map(pairs.into_iter().flat_map(|(name, value)| [Self::bulk(name), value]).collect())
     }
@@ -98,33 +98,34 @@ impl Reply {
         Self::error(format!("value is {bytes} bytes long: at most {VALUE_MAX} are allowed"))
     }
 
-    /// Appends it, but for the elements of a list, which it returns: the caller may send a long one in parts.
+    /// Appends the encoded reply to `out`, except for the elements of a list. Those are returned,
+    /// so that the caller can send a long list in parts.
     pub fn write_head(&self, version: Version, out: &mut Vec<u8>) -> &[Self] {
         let is_new = version == Version::Resp3;
         match self {
-            Self::Status(text) => line(b'+', text, out),
-            Self::Error(text) => line(b'-', text, out),
-            Self::Integer(number) => header(b':', *number, out),
-            Self::Bulk(bytes) => string(b'$', bytes.as_slice(), out),
+            Self::Status(text) => write_line(b'+', text, out),
+            Self::Error(text) => write_line(b'-', text, out),
+            Self::Integer(number) => write_header(b':', *number, out),
+            Self::Bulk(bytes) => write_string(b'$', bytes.as_slice(), out),
             Self::Part(all, part) => {
-                string(b'$', all.as_slice().get(part.clone()).unwrap_or_default(), out);
+                write_string(b'$', all.as_slice().get(part.clone()).unwrap_or_default(), out);
             }
-            Self::Text(text) if is_new => string(b'=', format!("txt:{text}").as_bytes(), out),
-            Self::Text(text) => string(b'$', text.as_bytes(), out),
+            Self::Text(text) if is_new => write_string(b'=', format!("txt:{text}").as_bytes(), out),
+            Self::Text(text) => write_string(b'$', text.as_bytes(), out),
             Self::Nil | Self::NilArray if is_new => out.extend_from_slice(b"_\r\n"),
-            Self::Nil => header(b'$', -1, out),
-            Self::NilArray => header(b'*', -1, out),
-            Self::Map(all) if is_new => return list(b'%', all.len() / 2, all, out),
-            Self::Set(all) if is_new => return list(b'~', all.len(), all, out),
-            Self::Push(all) if is_new => return list(b'>', all.len(), all, out),
+            Self::Nil => write_header(b'$', -1, out),
+            Self::NilArray => write_header(b'*', -1, out),
+            Self::Map(all) if is_new => return write_list_header(b'%', all.len() / 2, all, out),
+            Self::Set(all) if is_new => return write_list_header(b'~', all.len(), all, out),
+            Self::Push(all) if is_new => return write_list_header(b'>', all.len(), all, out),
             Self::Array(all) | Self::Map(all) | Self::Set(all) | Self::Push(all) => {
-                return list(b'*', all.len(), all, out);
+                return write_list_header(b'*', all.len(), all, out);
             }
         }
         &[]
     }
 
-    /// About the memory that it holds.
+    /// Returns the approximate memory used by the reply, in bytes.
     pub fn bytes(&self) -> usize {
         size_of::<Self>()
             + match self {
@@ -149,7 +150,7 @@ impl Reply {
         replies.iter().map(own).sum()
     }
 
-    /// Appends all of it.
+    /// Appends the whole encoded reply to `out`.
     pub fn write(&self, version: Version, out: &mut Vec<u8>) {
         for element in self.write_head(version, out) {
             element.write(version, out);
@@ -187,19 +188,20 @@ impl ReplyCombiner {
     }
 }
 
-/// The beginning of a client's word, for an error.
+/// Returns the first 128 bytes of a client's argument as text, for use in an error message.
 pub(super) fn shown(word: &[u8]) -> String {
     String::from_utf8_lossy(word.get(..128).unwrap_or(word)).into_owned()
 }
 
-/// What a client has sent may stand in an error, and must not end the line.
-fn line(kind: u8, text: &str, out: &mut Vec<u8>) {
+/// Writes a status or error line. Line breaks become spaces, because an error may quote client
+/// input.
+fn write_line(kind: u8, text: &str, out: &mut Vec<u8>) {
     out.push(kind);
     out.extend(text.bytes().map(|byte| if b"\r\n".contains(&byte) { b' ' } else { byte }));
     out.extend_from_slice(b"\r\n");
 }
 
-fn header(kind: u8, number: i64, out: &mut Vec<u8>) {
+fn write_header(kind: u8, number: i64, out: &mut Vec<u8>) {
     out.push(kind);
     if number < 0 {
         out.push(b'-');
@@ -217,18 +219,18 @@ fn header(kind: u8, number: i64, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-fn string(kind: u8, bytes: &[u8], out: &mut Vec<u8>) {
-    header(kind, count(bytes.len()), out);
+fn write_string(kind: u8, bytes: &[u8], out: &mut Vec<u8>) {
+    write_header(kind, count(bytes.len()), out);
     out.extend_from_slice(bytes);
     out.extend_from_slice(b"\r\n");
 }
 
-fn list<'a>(kind: u8, length: usize, all: &'a [Reply], out: &mut Vec<u8>) -> &'a [Reply] {
-    header(kind, count(length), out);
+fn write_list_header<'a>(kind: u8, length: usize, all: &'a [Reply], out: &mut Vec<u8>) -> &'a [Reply] {
+    write_header(kind, count(length), out);
     all
 }
 
-/// Why the cache did not carry out a step. Libraries decide by the code of an error whether to try again.
+/// Why the cache did not execute a step. Libraries use the error code to decide whether to retry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
     /// Nothing was done, and another try may succeed.
@@ -239,13 +241,13 @@ pub enum Failure {
     OutOfMemory,
     /// Nothing was done, because the client's pending replies would exceed this many bytes.
     TooLong(usize),
-    /// It may have been done.
+    /// The step may have been executed.
     Unknown(String),
     /// Nothing was done: the store has no room.
     Full,
-    /// Nothing was done: the token is not for this key.
+    /// Nothing was done, because the token does not permit access to this key.
     Denied(String),
-    /// Nothing was done, for a reason that lasts.
+    /// Nothing was done, and a retry will not help.
     Refused(String),
 }
 
@@ -273,25 +275,27 @@ impl From<Fault> for Failure {
 }
 
 impl Failure {
-    /// The error for the client.
+    /// Returns the error reply for the client.
     pub fn reply(&self) -> Reply {
         Reply::Error(self.text())
     }
 
-    /// The same failure, of a command that may have changed other keys.
+    /// Converts this to an unknown outcome, for a command that may have changed some of its other
+    /// keys.
     #[must_use]
     pub fn in_part(self) -> Self {
         let why = if let Self::Unknown(why) = self { why } else { self.text() };
         Self::Unknown(format!("the command may have been applied to some of the keys: {why}"))
     }
 
-    /// The same failure, of a request that changes nothing.
+    /// Adapts this failure to a read, which has no effect, so that an unknown outcome becomes
+    /// `Unavailable`.
     #[must_use]
     pub fn of_read(self) -> Self {
         if let Self::Unknown(why) = self { Self::Unavailable(why) } else { self }
     }
 
-    /// Whether the cache does not answer, so that further steps would wait in vain.
+    /// Returns whether the cache is not answering, so that further steps would wait in vain.
     pub const fn is_outage(&self) -> bool {
         matches!(self, Self::Unavailable(_) | Self::Unknown(_))
     }

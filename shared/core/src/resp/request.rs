@@ -1,4 +1,4 @@
-//! Reads the arguments of a command. The result needs no further checks but those of rights.
+//! Parses the arguments of a command. Only the caller's rights remain to be checked afterwards.
 
 use super::batch::{Gather, KeyCommand};
 use super::client::{self, ClientCommand, Credentials, Hello};
@@ -13,7 +13,8 @@ use super::step::Step;
 use super::table::{self, COMMANDS, Command};
 use crate::cache::op::Key;
 
-/// Maximum length of a pattern: matching takes this times the length of a key.
+/// Maximum length of a pattern, because the cost of a match is the pattern's length times the
+/// key's.
 const PATTERN_MAX: usize = 4_096;
 /// `SCAN` returns once it has found this many keys, so that most scans need no cursor.
 ///
@@ -23,14 +24,14 @@ const SCAN_KEYS: usize = 10_000;
 /// Maximum number of patterns of `CONFIG GET`.
 const SETTINGS_MAX: usize = 64;
 
-/// What a command asks for.
+/// A parsed command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
-    /// Nothing but this reply, which may be an error.
+    /// A command that only needs this reply, which may be an error.
     Answer(Reply),
     /// Steps on keys.
     Keys(KeyCommand),
-    /// Something about all keys of a database.
+    /// A command on all keys of the given database.
     Listing(u8, Listing),
     /// A setting of the connection.
     Client(ClientCommand),
@@ -83,7 +84,7 @@ pub enum Control {
     Discard,
     /// `WATCH`, with its keys or the error for one of them.
     Watch(Result<Vec<Key>, Reply>),
-    /// `SUBSCRIBE` and the like.
+    /// `SUBSCRIBE`, `UNSUBSCRIBE` and their variants for patterns.
     Subscribe(Subscribe),
     /// `RESET`.
     Reset,
@@ -91,7 +92,7 @@ pub enum Control {
     Quit,
 }
 
-/// A command that goes through the keys.
+/// A command that iterates over the keys of a database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Listing {
     /// `KEYS`, with its pattern.
@@ -130,13 +131,13 @@ impl Listing {
 pub trait LoadedScripts {
     /// Remembers a script, and returns its digest.
     fn load(&self, text: &[u8], script: &Script) -> String;
-    /// The script with this digest.
+    /// Returns the script with this digest.
     fn find(&self, digest: &str) -> Option<Script>;
-    /// Forgets all of them.
+    /// Forgets all loaded scripts.
     fn flush(&self);
 }
 
-/// What the meaning of a command depends on.
+/// The connection and node state that is needed to parse a command.
 #[derive(Debug)]
 pub struct Context<'a, S> {
     /// The selected database.
@@ -147,16 +148,16 @@ pub struct Context<'a, S> {
     pub scripts: &'a S,
 }
 
-/// Reads the arguments of a command, whose number was [checked](table::called).
+/// Parses the arguments of a command whose argument count was [checked](table::called).
 pub fn parse<S: LoadedScripts>(
     command: &Command,
     arguments: &[&[u8]],
     context: &Context<'_, S>,
 ) -> Request {
-    read(command.name, arguments, context).unwrap_or_else(Request::Answer)
+    try_parse(command.name, arguments, context).unwrap_or_else(Request::Answer)
 }
 
-fn read<S: LoadedScripts>(
+fn try_parse<S: LoadedScripts>(
     name: &'static str,
     arguments: &[&[u8]],
     context: &Context<'_, S>,
@@ -178,16 +179,16 @@ fn read<S: LoadedScripts>(
         ("role", _) => Ok(Request::Role),
         ("unwatch", _) => Ok(Request::Unwatch),
         ("keys" | "scan" | "randomkey" | "dbsize" | "flushdb" | "flushall", _) => {
-            listing(name, arguments).map(|listing| Request::Listing(db, listing))
+            parse_listing(name, arguments).map(|listing| Request::Listing(db, listing))
         }
         ("eval" | "evalsha", [source, keys, rest @ ..]) => {
             let keys = integer(keys)?;
             let script =
-                if name == "eval" { load(source, context)?.0 } else { find(source, context)? };
-            call(script, keys, rest, db)
+                if name == "eval" { load_script(source, context)?.0 } else { find_script(source, context)? };
+            parse_script_call(script, keys, rest, db)
         }
         ("script", [subcommand, rest @ ..]) => {
-            script(subcommand, rest, context).map(Request::Answer)
+            run_script_subcommand(subcommand, rest, context).map(Request::Answer)
         }
         ("auth", [password]) => Ok(Request::Auth(Credentials(None, password.to_vec()))),
         ("auth", [user, password]) => {
@@ -205,7 +206,7 @@ fn read<S: LoadedScripts>(
             if is(get, "get") && (1..=SETTINGS_MAX).contains(&patterns.len()) =>
         {
             // Limit the combined length, because every pattern is matched against every setting.
-            pattern(&patterns.concat()).map(|_| Request::Config(owned(patterns)))
+            check_pattern(&patterns.concat()).map(|_| Request::Config(owned(patterns)))
         }
         ("sentinel", [subcommand, rest @ ..]) => {
             sentinel::question(subcommand, rest).map(Request::Sentinel)
@@ -217,7 +218,7 @@ fn read<S: LoadedScripts>(
     }
 }
 
-/// The reply to a command that needs neither the connection nor the cache.
+/// Returns the reply to a command that needs neither the connection nor the cache.
 fn fixed_reply(name: &str, arguments: &[&[u8]], now_us: i64) -> Option<Reply> {
     let number = |number: i64| Reply::bulk(number.to_string());
     Some(match (name, arguments) {
@@ -252,7 +253,7 @@ fn fixed_reply(name: &str, arguments: &[&[u8]], now_us: i64) -> Option<Reply> {
     })
 }
 
-fn pattern(text: &[u8]) -> Result<Vec<u8>, Reply> {
+fn check_pattern(text: &[u8]) -> Result<Vec<u8>, Reply> {
     if text.len() > PATTERN_MAX {
         let length = text.len();
         let text = format!("pattern is {length} bytes long: at most {PATTERN_MAX} are allowed");
@@ -261,14 +262,14 @@ fn pattern(text: &[u8]) -> Result<Vec<u8>, Reply> {
     Ok(text.to_vec())
 }
 
-fn listing(name: &str, arguments: &[&[u8]]) -> Result<Listing, Reply> {
+fn parse_listing(name: &str, arguments: &[&[u8]]) -> Result<Listing, Reply> {
     let is_flush_mode = match arguments {
         [mode] => is(mode, "sync") || is(mode, "async"),
         _ => arguments.is_empty(),
     };
     match (name, arguments) {
-        ("keys", [text]) => pattern(text).map(Listing::Keys),
-        ("scan", [cursor, options @ ..]) => scan(cursor, options),
+        ("keys", [text]) => check_pattern(text).map(Listing::Keys),
+        ("scan", [cursor, options @ ..]) => parse_scan(cursor, options),
         ("randomkey", _) => Ok(Listing::Random),
         ("dbsize", _) => Ok(Listing::Count),
         ("flushdb" | "flushall", _) if is_flush_mode => {
@@ -278,20 +279,20 @@ fn listing(name: &str, arguments: &[&[u8]]) -> Result<Listing, Reply> {
     }
 }
 
-/// The reply to `SCAN`.
+/// Builds the reply to `SCAN`.
 pub fn scanned(cursor: u64, keys: Vec<Reply>) -> Reply {
     Reply::Array(vec![Reply::bulk(cursor.to_string()), Reply::Array(keys)])
 }
 
-/// The error is also the answer if no key can match.
-fn scan(cursor: &[u8], options: &[&[u8]]) -> Result<Listing, Reply> {
+/// Parses the arguments of `SCAN`. If no key can match, the empty result is returned as `Err`.
+fn parse_scan(cursor: &[u8], options: &[&[u8]]) -> Result<Listing, Reply> {
     let cursor = shown(cursor).parse().map_err(|_| Reply::error("invalid cursor"))?;
     let mut wanted = b"*".to_vec();
     let mut is_for_strings = true;
     let mut keys = SCAN_KEYS;
     for option in options.chunks(2) {
         match option {
-            [name, text] if is(name, "match") => wanted = pattern(text)?,
+            [name, text] if is(name, "match") => wanted = check_pattern(text)?,
             [name, count] if is(name, "count") && integer(count)? > 0 => {
                 keys = usize::try_from(integer(count)?)
                     .unwrap_or(SCAN_KEYS)
@@ -308,7 +309,7 @@ fn scan(cursor: &[u8], options: &[&[u8]]) -> Result<Listing, Reply> {
     }
 }
 
-fn load<S: LoadedScripts>(
+fn load_script<S: LoadedScripts>(
     text: &[u8],
     context: &Context<'_, S>,
 ) -> Result<(Script, String), Reply> {
@@ -318,22 +319,22 @@ fn load<S: LoadedScripts>(
     Ok((script, digest))
 }
 
-fn find<S: LoadedScripts>(digest: &[u8], context: &Context<'_, S>) -> Result<Script, Reply> {
+fn find_script<S: LoadedScripts>(digest: &[u8], context: &Context<'_, S>) -> Result<Script, Reply> {
     let digest = shown(digest).to_ascii_lowercase();
     let script = by_digest(&digest).or_else(|| context.scripts.find(&digest));
     script.ok_or_else(|| Reply::Error("NOSCRIPT No matching script. Please use EVAL.".to_owned()))
 }
 
-fn script<S: LoadedScripts>(
+fn run_script_subcommand<S: LoadedScripts>(
     subcommand: &[u8],
     arguments: &[&[u8]],
     context: &Context<'_, S>,
 ) -> Result<Reply, Reply> {
     let word = shown(subcommand).to_ascii_lowercase();
     match (word.as_str(), arguments) {
-        ("load", [text]) => Ok(Reply::bulk(load(text, context)?.1)),
+        ("load", [text]) => Ok(Reply::bulk(load_script(text, context)?.1)),
         ("exists", [_, ..]) => {
-            let exists = |digest: &&[u8]| Reply::count(find(digest, context).is_ok());
+            let exists = |digest: &&[u8]| Reply::count(find_script(digest, context).is_ok());
             Ok(Reply::Array(arguments.iter().map(exists).collect()))
         }
         ("flush", [] | [_]) => {
@@ -345,11 +346,11 @@ fn script<S: LoadedScripts>(
     }
 }
 
-fn call(script: Script, keys: i64, words: &[&[u8]], db: u8) -> Result<Request, Reply> {
+fn parse_script_call(script: Script, keys: i64, words: &[&[u8]], db: u8) -> Result<Request, Reply> {
     let count = usize::try_from(keys).map_err(|_| Reply::error("Number of keys can't be negative"));
     let too_many = || Reply::error("Number of keys can't be greater than number of args");
     match (script, words.split_at_checked(count?).ok_or_else(too_many)?) {
-        (Script::Clear(text), _) => Ok(Request::Listing(db, Listing::Clear(pattern(&text)?))),
+        (Script::Clear(text), _) => Ok(Request::Listing(db, Listing::Clear(check_pattern(&text)?))),
         (Script::OnKey(meaning), ([key], arguments)) => {
             let arguments = arguments.iter().map(|argument| (*argument).into()).collect();
             let step = Step::Script(ScriptCall { meaning, arguments });

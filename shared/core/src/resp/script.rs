@@ -22,9 +22,9 @@ use crate::cache::op::Bytes;
 /// What a known script does.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Script {
-    /// Something to its one key.
+    /// The script operates on a single key.
     OnKey(Meaning),
-    /// It deletes the keys that match this pattern.
+    /// The script deletes the keys that match this pattern.
     Clear(Vec<u8>),
 }
 
@@ -65,33 +65,38 @@ impl Word {
 /// the variant's number is stored on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Meaning {
-    /// If the key is owned, the reply to this command, with the second argument if it takes one; otherwise 0.
+    /// Runs this command on an owned key, with the second argument if it takes one. Returns the
+    /// command's reply, or 0 if the key is not owned.
     IfOwned(Word),
-    /// The same, which answers `OK` or nil.
+    /// Like `IfOwned`, but returns `OK` or nil.
     StatusIfOwned(Word),
-    /// Deletes an owned key; -1 if it is missing, 0 if it is another's.
+    /// Deletes an owned key. Returns -1 if the key is missing, and 0 if it has another owner.
     ReleaseOrMissing,
     /// Renews an owned key, unless the time is not positive.
     RenewIfPositive,
-    /// Renews an owned key for so many seconds, or for ever if they are not positive.
+    /// Renews an owned key for the given seconds, or removes its expiry if they are not positive.
     RenewOrPersist,
     /// Renews an owned key, or takes a missing one.
     RenewOrTake,
-    /// Adds to the time to live of an owned key, or replaces it. True: unless the new one is not positive.
+    /// Adds to the time to live of an owned key, or replaces it. If the flag is set, a new time
+    /// that is not positive is ignored.
     Extend(bool),
-    /// The milliseconds that an owned key has left, or 0. True: nil if it is not owned.
+    /// Returns the remaining milliseconds of an owned key, or 0. If the flag is set, returns nil
+    /// for a key that is not owned.
     TimeLeft(bool),
-    /// Sets an owned key again, for so many milliseconds; 1 or 0.
+    /// Sets an owned key again, with a TTL in milliseconds. Returns 1 or 0.
     SetAgain,
-    /// Takes a missing key for so many milliseconds; 1 or 0.
+    /// Acquires a missing key with a TTL in milliseconds. Returns 1 or 0.
     Take,
-    /// Takes a key that is missing, or that begins with the same token of the given length; `OK` or nil.
+    /// Acquires a key that is missing, or whose value begins with the same token of the given
+    /// length. Returns `OK` or nil.
     TakeOrReenter,
-    /// Sets a missing key with this option for its time; `OK` or nil.
+    /// Sets a missing key, with this option for its TTL. Returns `OK` or nil.
     Add(Word),
-    /// Sets the first argument if the key holds the second, perhaps with a time; `OK` or 0.
+    /// Stores the first argument if the key holds the second, optionally with a TTL. Returns `OK`
+    /// or 0.
     Swap,
-    /// `INCRBY`. True: nil if the key is missing.
+    /// Runs `INCRBY`. If the flag is set, returns nil for a missing key instead.
     Increment(bool),
     /// Adds to the time to live of an owned key.
     Prolong,
@@ -157,10 +162,10 @@ impl<'a> Run<'a> {
         }
         Ok(match meaning {
             Meaning::ReleaseOrMissing if is_missing => Reply::Integer(-1),
-            Meaning::RenewOrTake | Meaning::Take if is_missing => self.take(first)?,
+            Meaning::RenewOrTake | Meaning::Take if is_missing => self.acquire_lock(first)?,
             Meaning::TakeOrSetAgain if !self.argument_equals(3, b"yes") => Reply::Nil,
             Meaning::TakeOrSetAgain | Meaning::TakeWithStatus if is_missing => {
-                self.take(first).and(Ok(Reply::OK))?
+                self.acquire_lock(first).and(Ok(Reply::OK))?
             }
             Meaning::TimeLeftOr(number) => Reply::Integer(number),
             Meaning::ValueAndTime => {
@@ -205,12 +210,12 @@ impl<'a> Run<'a> {
     fn run_as_lock_owner(&mut self, meaning: Meaning) -> Result<Option<Reply>, Reply> {
         let one = Reply::Integer(1);
         Ok(Some(match meaning {
-            Meaning::IfOwned(name) => self.with_time(name.as_str())?,
-            Meaning::StatusIfOwned(name) => self.with_time(name.as_str()).and(Ok(Reply::OK))?,
+            Meaning::IfOwned(name) => self.call_with_ttl(name.as_str())?,
+            Meaning::StatusIfOwned(name) => self.call_with_ttl(name.as_str()).and(Ok(Reply::OK))?,
             Meaning::ReleaseOrMissing => self.call("del", &[])?,
-            Meaning::RenewIfPositive if !self.has_time()? => one,
-            Meaning::RenewIfPositive | Meaning::RenewOrTake => self.with_time("pexpire")?,
-            Meaning::RenewOrPersist if self.has_time()? => self.with_time("expire")?,
+            Meaning::RenewIfPositive if !self.has_positive_ttl()? => one,
+            Meaning::RenewIfPositive | Meaning::RenewOrTake => self.call_with_ttl("pexpire")?,
+            Meaning::RenewOrPersist if self.has_positive_ttl()? => self.call_with_ttl("expire")?,
             Meaning::RenewOrPersist => self.call("persist", &[]).and(Ok(one))?,
             Meaning::SetAgain => self.renew_ttl_with_set_validation()?,
             Meaning::TakeOrSetAgain => self.renew_ttl_with_set_validation().and(Ok(Reply::OK))?,
@@ -231,7 +236,7 @@ impl<'a> Run<'a> {
         }))
     }
 
-    /// Arguments count from 1, as in the script.
+    /// Returns `ARGV[number]`. Arguments are numbered from 1, as in Lua.
     fn argument(&self, number: usize) -> Result<&'a [u8], Reply> {
         let missing = || Reply::error(format!("the script needs ARGV[{number}]"));
         self.arguments.get(number - 1).map(Bytes::as_slice).ok_or_else(missing)
@@ -241,7 +246,7 @@ impl<'a> Run<'a> {
         self.argument(number).is_ok_and(|argument| argument == word)
     }
 
-    fn has_time(&self) -> Result<bool, Reply> {
+    fn has_positive_ttl(&self) -> Result<bool, Reply> {
         Ok(integer(self.argument(2)?)? > 0)
     }
 
@@ -249,14 +254,14 @@ impl<'a> Run<'a> {
         self.slot.apply(&step(name, arguments, self.slot.now_ms)?)
     }
 
-    fn with_time(&mut self, name: &str) -> Result<Reply, Reply> {
+    fn call_with_ttl(&mut self, name: &str) -> Result<Reply, Reply> {
         if name.ends_with("expire") {
             return self.call(name, &[self.argument(2)?]);
         }
         self.call(name, &[])
     }
 
-    fn take(&mut self, value: &[u8]) -> Result<Reply, Reply> {
+    fn acquire_lock(&mut self, value: &[u8]) -> Result<Reply, Reply> {
         self.call("set", &[value, b"px", self.argument(2)?])?;
         self.slot.is_taken = true;
         Ok(Reply::Integer(1))
@@ -266,7 +271,7 @@ impl<'a> Run<'a> {
     /// validated as `SET` would validate it.
     fn renew_ttl_with_set_validation(&mut self) -> Result<Reply, Reply> {
         step("set", &[b"", b"px", self.argument(2)?], self.slot.now_ms)?;
-        self.with_time("pexpire")
+        self.call_with_ttl("pexpire")
     }
 
     fn extend(&mut self, adds: bool, if_positive: bool) -> Result<Reply, Reply> {

@@ -1,7 +1,9 @@
-//! Answers clients that look for a master as they would at a Sentinel.
+//! Emulates a Sentinel for clients that use one to find the master.
 //!
-//! Every node serves every key, so each names itself, for as long as it can serve. A client that has reached it as a
-//! Sentinel can reach it as the master, which no node knows of another. When it dies, the client asks the next one.
+//! Every node serves every key, so each node names itself as the master for as long as it can
+//! serve. A client that has reached a node as a Sentinel can also reach it as the master, whereas a
+//! node cannot know whether the client can reach any other node. When the node dies, the client
+//! asks the next one.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -18,7 +20,7 @@ const EVENTS: [&str; 6] = [SWITCH, "+sdown", "+odown", "+slave", "+sentinel", "+
 /// Maximum number of subscriptions of a connection, and maximum length of their names.
 const SUBSCRIPTIONS_MAX: usize = 64;
 
-/// A question to a Sentinel.
+/// A supported `SENTINEL` subcommand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Question {
     /// `GET-MASTER-ADDR-BY-NAME`.
@@ -31,7 +33,8 @@ pub enum Question {
     Sentinels,
 }
 
-/// The arguments of `SENTINEL`. The error is also the answer to what needs no node.
+/// Parses the arguments of `SENTINEL`. A reply that does not depend on the node is returned as
+/// `Err`, even if it is not an error.
 pub(super) fn question(subcommand: &[u8], arguments: &[&[u8]]) -> Result<Question, Reply> {
     let word = shown(subcommand).to_ascii_lowercase();
     let is_ours = arguments == [MASTER.as_bytes()];
@@ -53,12 +56,12 @@ pub(super) fn question(subcommand: &[u8], arguments: &[&[u8]]) -> Result<Questio
     }
 }
 
-/// A node, as a caller reaches it.
+/// The address at which a client reaches a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Master {
-    /// Its name or IP address, without brackets.
+    /// The host name or IP address, without brackets.
     pub host: String,
-    /// Its port.
+    /// The port of the node.
     pub port: u16,
 }
 
@@ -104,8 +107,10 @@ impl Master {
     }
 }
 
-/// Whether a caller connects directly, and not through a published port: it is on this machine, or on a network of
-/// this machine without being its gateway. `routes` is the text of Linux's `/proc/net/route`.
+/// Returns whether a caller connects directly, and not through a published port.
+///
+/// That is the case if the caller is on this machine, or on one of its networks without being the
+/// gateway. `routes` is the content of Linux's `/proc/net/route`.
 pub fn is_neighbour(caller: IpAddr, local: IpAddr, routes: &str) -> bool {
     let IpAddr::V4(address) = caller.to_canonical() else { return caller.is_loopback() };
     let field =
@@ -120,7 +125,7 @@ pub fn is_neighbour(caller: IpAddr, local: IpAddr, routes: &str) -> bool {
     let is_on_link = routes
         .iter()
         .any(|(network, gateway, mask)| gateway.is_unspecified() && address & mask == *network);
-    // Some engines pass connections on from within the container.
+    // Some container engines forward connections from inside the container.
     let is_relay = routes.iter().any(|(_, gateway, _)| *gateway == address) || caller == local;
     address.is_loopback() || (is_on_link && !is_relay)
 }
@@ -132,17 +137,18 @@ pub struct Subscribe {
     pub(super) names: Vec<Vec<u8>>,
 }
 
-/// The events that a connection waits for. Some clients ask a Sentinel only once, and then rely on them.
+/// The Sentinel events to which a connection has subscribed. Some clients ask a Sentinel only once,
+/// and then rely on these events.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Subscriptions(BTreeSet<(bool, Vec<u8>)>);
 
 impl Subscriptions {
-    /// Whether there are none.
+    /// Returns whether the connection has no subscriptions.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Carries out a command, which has a reply for each channel.
+    /// Executes a subscribe or unsubscribe command, and returns one reply for each channel.
     pub fn change(&mut self, Subscribe { command, mut names }: Subscribe) -> Vec<Reply> {
         let is_pattern = command.starts_with('p');
         let ends = command.contains("unsub");
@@ -179,7 +185,7 @@ impl Subscriptions {
         names.into_iter().map(change).collect()
     }
 
-    /// The messages that tell the client to use this node, because another one is gone.
+    /// Returns the `+switch-master` messages that tell the client to use `me` instead of `gone`.
     pub fn switch(&self, gone: &Master, me: &Master) -> Vec<Reply> {
         let text = format!("{MASTER} {} {} {} {}", gone.host, gone.port, me.host, me.port);
         let message = |(is_pattern, name): &(bool, Vec<u8>)| {

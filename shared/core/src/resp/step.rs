@@ -15,18 +15,18 @@ use crate::cache::op::{Bytes, TTL_STORED_MAX_MS, VALUE_MAX};
 /// When a key expires after a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum End {
-    /// As before.
+    /// The expiry stays unchanged.
     Kept,
-    /// Never.
+    /// The key never expires.
     Never,
-    /// After so many milliseconds.
+    /// The key expires after this many milliseconds.
     In(i64),
     /// At this time, in milliseconds since 1970.
     At(i64),
 }
 
 impl End {
-    /// The time to live that it names, which is 0 if it has passed.
+    /// Returns the time to live that this expiry sets, if any. It is 0 if the time has passed.
     pub(super) fn ttl_ms(self, now_ms: i64) -> Option<u64> {
         let ms = match self {
             Self::Kept | Self::Never => return None,
@@ -36,7 +36,7 @@ impl End {
         Some(u64::try_from(ms).unwrap_or(0).min(TTL_STORED_MAX_MS))
     }
 
-    /// The moment, if the client has named one.
+    /// Returns the absolute expiry time, if the client has given one.
     pub(super) const fn moment(self) -> Option<i64> {
         if let Self::At(at) = self { Some(at) } else { None }
     }
@@ -45,7 +45,7 @@ impl End {
 /// A condition on the value.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum When {
-    /// None.
+    /// No condition.
     Always,
     /// `NX`.
     Absent,
@@ -57,7 +57,7 @@ pub enum When {
     Different(Bytes),
 }
 
-/// What a command that sets a value answers.
+/// The form of the reply to a command that sets a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SetReply {
     /// `OK`, or nil.
@@ -68,7 +68,7 @@ pub enum SetReply {
     Previous,
 }
 
-/// A condition on the time to live. A key without one lives longest.
+/// A condition on the time to live. A key without one counts as having an infinite time to live.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum IfTtl {
     /// `NX`.
@@ -81,7 +81,7 @@ pub enum IfTtl {
     Longer,
 }
 
-/// One command, as far as it concerns one key.
+/// The part of a command that applies to one key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Step {
     /// `GET`.
@@ -94,9 +94,9 @@ pub enum Step {
     Type,
     /// `GETRANGE`.
     Range(i64, i64),
-    /// `TTL` and `PTTL`, in units of so many milliseconds.
+    /// `TTL` and `PTTL`. The number is the unit of the reply, in milliseconds.
     TimeLeft(i64),
-    /// `EXPIRETIME` and `PEXPIRETIME`, likewise.
+    /// `EXPIRETIME` and `PEXPIRETIME`. The number is the unit of the reply, in milliseconds.
     EndTime(i64),
     /// `SET` and its older forms.
     Set(Bytes, When, End, SetReply),
@@ -132,24 +132,24 @@ pub(super) enum Written {
     Nothing,
     /// The value was changed, and keeps its tags.
     Edited,
-    /// It was set or deleted.
+    /// The value was set or deleted.
     Replaced,
 }
 
-/// A key, while steps work on it.
+/// The working copy of a key while steps are applied to it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Slot {
     pub(super) value: Option<Bytes>,
     pub(super) ttl_ms: Option<u64>,
-    /// When it expires, if a client has named that moment.
+    /// When the key expires, if a client has set an absolute time.
     pub(super) moment: Option<i64>,
     /// The time, in milliseconds since 1970.
     pub(super) now_ms: i64,
     pub(super) written: Written,
     pub(super) has_new_end: bool,
-    /// It was set on condition that it is missing, as a lock is.
+    /// Whether the key was set on condition that it was missing, as a lock is.
     pub(super) is_taken: bool,
-    /// The bytes of all values that were computed.
+    /// The total size of all values that were computed, in bytes.
     pub(super) computed: usize,
 }
 
@@ -225,7 +225,7 @@ impl Step {
 }
 
 impl SetReply {
-    pub(super) fn of(self, is_set: bool, previous: Option<Bytes>) -> Reply {
+    pub(super) fn into_reply(self, is_set: bool, previous: Option<Bytes>) -> Reply {
         match self {
             Self::Status if is_set => Reply::OK,
             Self::Status => Reply::Nil,
@@ -236,7 +236,7 @@ impl SetReply {
 }
 
 impl Slot {
-    /// Carries out a step. One that fails changes nothing.
+    /// Applies a step, and returns its reply. A step that fails changes nothing.
     pub(super) fn apply(&mut self, step: &Step) -> Result<Reply, Reply> {
         let previous = self.value.clone();
         Ok(match step {
@@ -248,21 +248,21 @@ impl Slot {
             Step::Range(from, to) => {
                 Reply::Part(previous.unwrap_or_default(), range(self.bytes().len(), *from, *to))
             }
-            Step::TimeLeft(unit) => self.time(*unit, self.ttl_ms.map(count)),
+            Step::TimeLeft(unit) => self.ttl_reply(*unit, self.ttl_ms.map(count)),
             Step::EndTime(unit) => {
                 let end = |ttl| self.moment.unwrap_or(self.now_ms.saturating_add(count(ttl)));
-                self.time(*unit, self.ttl_ms.map(end))
+                self.ttl_reply(*unit, self.ttl_ms.map(end))
             }
             Step::Set(value, when, end, reply) => {
-                let is_set = self.holds(when);
+                let is_set = self.meets_condition(when);
                 if is_set {
                     (self.value, self.written) = (Some(value.clone()), Written::Replaced);
                     self.is_taken = *when == When::Absent;
                     self.expire(*end);
                 }
-                reply.of(is_set, previous)
+                reply.into_reply(is_set, previous)
             }
-            Step::Delete(when) => Reply::count(self.holds(when) && self.delete()),
+            Step::Delete(when) => Reply::count(self.meets_condition(when) && self.delete()),
             Step::Take => {
                 self.delete();
                 Reply::value(previous)
@@ -286,7 +286,7 @@ impl Slot {
             Step::Overwrite(at, part) => self.overwrite(*at, part.as_slice())?,
             Step::Expire(end, conditions) => {
                 let ttl_ms = end.ttl_ms(self.now_ms).unwrap_or(u64::MAX);
-                let holds = conditions.iter().all(|condition| self.has(*condition, ttl_ms));
+                let holds = conditions.iter().all(|condition| self.meets_ttl_condition(*condition, ttl_ms));
                 Reply::count(holds && self.expire(*end))
             }
             Step::Persist => Reply::count(self.ttl_ms.is_some() && self.expire(End::Never)),
@@ -303,7 +303,7 @@ impl Slot {
         self.value.as_ref().map_or(&[], Bytes::as_slice)
     }
 
-    fn holds(&self, when: &When) -> bool {
+    fn meets_condition(&self, when: &When) -> bool {
         match when {
             When::Always => true,
             When::Absent => self.value.is_none(),
@@ -313,7 +313,7 @@ impl Slot {
         }
     }
 
-    fn has(&self, condition: IfTtl, new_ms: u64) -> bool {
+    fn meets_ttl_condition(&self, condition: IfTtl, new_ms: u64) -> bool {
         match condition {
             IfTtl::None => self.ttl_ms.is_none(),
             IfTtl::Some => self.ttl_ms.is_some(),
@@ -322,12 +322,12 @@ impl Slot {
         }
     }
 
-    fn time(&self, unit: i64, ms: Option<i64>) -> Reply {
+    fn ttl_reply(&self, unit: i64, ms: Option<i64>) -> Reply {
         let without = if self.value.is_some() { -1 } else { -2 };
         Reply::Integer(ms.map_or(without, |ms| ms.saturating_add(unit / 2) / unit.max(1)))
     }
 
-    /// Returns whether the key existed.
+    /// Deletes the key, and returns whether it existed.
     fn delete(&mut self) -> bool {
         let existed = self.value.take().is_some();
         (self.ttl_ms, self.moment) = (None, None);
@@ -335,7 +335,7 @@ impl Slot {
         existed
     }
 
-    /// Returns whether the key existed.
+    /// Sets the expiry of the key, and returns whether the key existed.
     fn expire(&mut self, end: End) -> bool {
         let ttl_ms = end.ttl_ms(self.now_ms);
         if ttl_ms == Some(0) {
@@ -350,7 +350,7 @@ impl Slot {
         true
     }
 
-    /// Returns the new length.
+    /// Stores an edited value, and returns its length as a reply.
     fn edit(&mut self, value: Vec<u8>) -> Result<Reply, Reply> {
         let length = value.len();
         if length > VALUE_MAX {
@@ -391,7 +391,8 @@ fn too_long(bytes: usize) -> Reply {
     ))
 }
 
-/// Both ends are included, and a negative one counts from the last byte.
+/// Converts the offsets of `GETRANGE` to a range. Both offsets are inclusive, and a negative one
+/// counts from the last byte.
 fn range(length: usize, from: i64, to: i64) -> Range<usize> {
     if to < from && from < 0 {
         return 0..0;

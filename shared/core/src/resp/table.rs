@@ -3,31 +3,31 @@
 use super::reply::{Reply, shown};
 use crate::access::Right;
 
-/// What a command does.
+/// The category of a command, which determines the right that it needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// It is possible before `AUTH`.
+    /// The command is allowed before `AUTH`.
     Entry,
-    /// It is about the connection or the node.
+    /// The command is about the connection or the node.
     Other,
-    /// It reads keys.
+    /// The command reads keys.
     Read,
-    /// It changes keys.
+    /// The command changes keys.
     Write,
-    /// It deletes all keys.
+    /// The command deletes all keys.
     Flush,
 }
 
-/// A command.
+/// An entry in the table of supported commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Command {
-    /// Its name, in lower case.
+    /// The name, in lower case.
     pub name: &'static str,
-    /// Number of its words; if it is negative, at least so many.
+    /// The number of arguments, including the name. A negative number is a minimum.
     arity: i8,
-    /// What it does.
+    /// The category of the command.
     pub kind: Kind,
-    /// The places of the first and the last key, and the step between keys.
+    /// The positions of the first and the last key, and the step between keys.
     keys: [i8; 3],
 }
 
@@ -68,12 +68,13 @@ pub const COMMANDS: &[Command] = commands! {
     Entry NONE: "auth" -2, "hello" -1, "quit" -1, "reset" 1;
 };
 
-/// The command of this name, in any case.
+/// Returns the command with this name, ignoring case.
 pub fn find(name: &[u8]) -> Option<&'static Command> {
     COMMANDS.iter().find(|command| command.name.as_bytes().eq_ignore_ascii_case(name))
 }
 
-/// Whether a connection that begins with these bytes speaks the Redis protocol; `None`: more bytes must tell.
+/// Returns whether a connection that begins with these bytes speaks the Redis protocol, or `None`
+/// if more bytes are needed.
 pub fn is_redis(bytes: &[u8]) -> Option<bool> {
     let bytes = bytes.trim_ascii_start();
     if bytes.starts_with(b"*") {
@@ -89,10 +90,10 @@ pub fn is_redis(bytes: &[u8]) -> Option<bool> {
     (!COMMANDS.iter().any(begins)).then_some(false)
 }
 
-/// The command that these words call.
+/// Looks up the command that `words` invoke, and checks its number of arguments.
 ///
 /// # Errors
-/// There is none, or it takes another number of arguments.
+/// Fails if the command is unknown, or has the wrong number of arguments.
 pub fn called(words: &[&[u8]]) -> Result<&'static Command, Reply> {
     let (name, arguments) = words.split_first().map_or((&[][..], &[][..]), |(a, b)| (*a, b));
     let Some(command) = find(name) else {
@@ -118,10 +119,10 @@ pub fn called(words: &[&[u8]]) -> Result<&'static Command, Reply> {
 }
 
 impl Command {
-    /// Checks that a caller with this right may call it.
+    /// Checks that a caller with the right `has` may run this command.
     ///
     /// # Errors
-    /// It needs a higher one.
+    /// Returns a `NOPERM` reply if the command needs a higher right.
     pub fn allow(&self, has: Right) -> Result<(), Reply> {
         let needs = match self.kind {
             Kind::Entry | Kind::Other | Kind::Read => Right::Reader,
@@ -137,7 +138,7 @@ impl Command {
         )))
     }
 
-    /// Its entry in the reply to `COMMAND`.
+    /// Returns this command's entry in the reply to `COMMAND`.
     pub(super) fn description(&self) -> Reply {
         let flags = match self.kind {
             Kind::Entry => vec![Reply::Status("no_auth")],

@@ -1,4 +1,5 @@
-//! What needs no node. `tests/tests/resp` compares the commands with a Redis.
+//! Tests of the Redis protocol that need no node. `tests/tests/resp` compares the commands with a
+//! real Redis.
 
 use proptest::prelude::*;
 
@@ -31,7 +32,7 @@ fn batch(lines: &[&str]) -> Batch {
 }
 
 #[test]
-fn a_pipeline_waits_where_the_kind_of_command_changes() {
+fn pipeline_batch_admits_only_commands_of_the_same_class() {
     assert!(batch(&["set a 1"]).admits(&command("incr b")));
     for (first, then) in [("set lock 1 nx", "get a"), ("set a 1", "del lock"), ("get a", "set b 1")]
     {
@@ -40,7 +41,7 @@ fn a_pipeline_waits_where_the_kind_of_command_changes() {
 }
 
 #[test]
-fn a_transaction_sets_a_value_and_its_time_in_one_write() {
+fn transaction_sets_a_value_and_its_ttl_in_one_write() {
     assert!(!batch(&["set a 1"]).admits_in_order(&command("set b 1")));
     assert!(!batch(&["mset a 1 b 1"]).admits_in_order(&command("set a 2")));
     assert!(batch(&["mset a 1 b 1"]).admits_in_order(&command("expire a 5")));
@@ -50,7 +51,7 @@ fn a_transaction_sets_a_value_and_its_time_in_one_write() {
 }
 
 #[test]
-fn a_command_that_was_done_in_part_does_not_say_that_nothing_was_done() {
+fn partly_applied_command_reports_an_unknown_outcome() {
     let down = || Err(Failure::Unavailable("why".to_owned()));
     let result =
         |line, steps: [_; 2]| batch(&[line]).split().1.results(steps).remove(0).unwrap_err();
@@ -62,7 +63,7 @@ fn a_command_that_was_done_in_part_does_not_say_that_nothing_was_done() {
 }
 
 #[test]
-fn a_script_is_known_whatever_its_layout() {
+fn script_is_recognised_regardless_of_its_layout() {
     let release = Some(Script::OnKey(Meaning::IfOwned(Word::Del)));
     let plain =
         "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end return 0";
@@ -77,7 +78,7 @@ fn a_script_is_known_whatever_its_layout() {
 }
 
 #[test]
-fn a_script_changes_only_the_key_that_it_owns() {
+fn lock_script_changes_a_key_only_for_its_owner() {
     let held = || {
         let value = Value { bytes: b"me"[..].into(), ..Value::default() };
         Held { value: Some(value), version: 7, ttl_ms: Some(100), moment: None }
@@ -104,7 +105,7 @@ fn a_script_changes_only_the_key_that_it_owns() {
 }
 
 #[test]
-fn a_late_write_still_ends_at_its_moment() {
+fn delayed_write_keeps_its_absolute_expiry_time() {
     let at = |now| ending_at(8_000, Condition::Version(7), now);
     assert_eq!((at(3_000).kind, at(3_000).expiry), (EditKind::Touch, Expiry::After(5_000)));
     assert_eq!((at(9_000).kind, at(9_000).condition), (EditKind::Delete, Condition::Version(7)));
@@ -120,12 +121,12 @@ fn floats_add_up_as_decimals() {
 }
 
 #[test]
-fn a_pattern_of_many_stars_is_quick() {
+fn pattern_with_many_stars_does_not_take_exponential_time() {
     assert!(!glob::matches(&b"a*".repeat(500), &[b'a'; 499]));
 }
 
 #[test]
-fn first_bytes_tell_a_redis_client() {
+fn redis_client_is_detected_by_its_first_bytes() {
     for (bytes, is) in [
         ("*", Some(true)),
         ("\r\nDel k", Some(true)),
@@ -138,7 +139,7 @@ fn first_bytes_tell_a_redis_client() {
 }
 
 #[test]
-fn a_caller_through_a_published_port_is_no_neighbour() {
+fn caller_through_a_published_port_is_not_a_direct_neighbour() {
     let hex = |address: [u8; 4]| format!("{:08X}", u32::from_ne_bytes(address));
     let gateway = hex([172, 18, 0, 1]);
     let network = hex([172, 18, 0, 0]);
@@ -153,7 +154,7 @@ fn a_caller_through_a_published_port_is_no_neighbour() {
 }
 
 #[test]
-fn a_command_that_copies_its_arguments_is_refused_at_the_second_long_one() {
+fn second_oversized_argument_is_refused_if_the_command_copies_it() {
     let size = ARGUMENT_MAX + 1;
     let pairs = format!("$1\r\nk\r\n${size}\r\n{}\r\n", "x".repeat(size)).repeat(2);
     for (name, wanted) in [("INFO", [None, Some(1)]), ("MSET", [Some(5), Some(1)])] {
@@ -182,7 +183,7 @@ fn a_command_that_copies_its_arguments_is_refused_at_the_second_long_one() {
 
 proptest! {
     #[test]
-    fn a_scan_finds_every_key_by_any_of_its_beginnings(
+    fn scan_prefixes_cover_a_key_for_each_of_its_prefixes(
         db in 0..keys::DATABASES,
         key in prop_oneof![any::<Vec<u8>>(), "[~0:=aü\n]{0,6}".prop_map(String::into_bytes)],
         cut in any::<prop::sample::Index>(),

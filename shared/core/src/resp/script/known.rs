@@ -5,10 +5,10 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::counter::{self, Counter, Start};
 use super::{Meaning, Script, Word, words};
 
-/// No known script is longer, with all its comments.
+/// Maximum length of a script, including comments. All known scripts are shorter.
 const SCRIPT_MAX: usize = 8 * 1024;
 
-/// The scripts of libraries, by the XXH3 of their words.
+/// The scripts of libraries, keyed by the XXH3 hash of their normalized text.
 const OF_LIBRARIES: [(u64, Meaning); 31] = [
     (0xd90a_f8bd_7b52_5ba9, Meaning::IfOwned(Word::Del)), // redis-py, and so django-redis and dogpile: release
     (0x9219_0d51_ba23_64a0, Meaning::IfOwned(Word::Pexpire)), // redis-py 5: reacquire
@@ -20,9 +20,9 @@ const OF_LIBRARIES: [(u64, Meaning); 31] = [
     (0xb2db_ac02_0a02_c423, Meaning::Increment(false)), // django-redis: incr with ignore_key_check
     (0xe0d6_f4f5_9aeb_b28a, Meaning::Swap),             // aiocache: OptimisticLock
     (0x12bc_3825_c800_6f9d, Meaning::Add(Word::Ex)),    // Laravel: add
-    (0xe3e1_66be_7d90_175b, Meaning::Add(Word::Px)),    // the same in milliseconds
+    (0xe3e1_66be_7d90_175b, Meaning::Add(Word::Px)),    // Laravel: add, in milliseconds
     (0x957a_8103_4259_aa84, Meaning::RenewOrPersist),   // Laravel: refresh
-    (0x1e70_469e_aef6_448c, Meaning::RenewOrPersist),   // the same without an else
+    (0x1e70_469e_aef6_448c, Meaning::RenewOrPersist),   // Laravel: refresh, without an else
     (0x4227_0eb6_f1ce_efc8, Meaning::ReleaseOrMissing), // redsync: Unlock
     (0x9f17_9fed_918b_8eb8, Meaning::RenewOrTake),      // redsync: Extend
     (0x5563_e3e8_2a55_62dd, Meaning::Take),             // node-redlock 5: acquire
@@ -52,7 +52,7 @@ const COUNTERS: [(u64, Counter); 7] = [
     (0x8631_d91d_2e5f_5902, Counter::express_rate_limit(Start::IfNoTtlOrRequested)), // 4.2.1 and 4.2.2
     (0xa32c_3d92_5dc1_014e, Counter::express_rate_limit(Start::ResetIfNoTtlOrRequested)), // since 4.2.3
 ];
-/// Likewise, `clear` of fastapi-cache.
+/// The XXH3 hash of the normalized `clear` script of fastapi-cache.
 const CLEAR: u64 = 0x940c_fc5b_5366_b880;
 
 /// The SHA-1 digests by which redis-py, pottery, redsync, limits and cashews call their scripts.
@@ -74,7 +74,8 @@ const DIGESTS: [(&str, Meaning); 14] = [
     ("0f8a745c1b5efe281bd1299ea0d1b2994c6ae601", Meaning::Count(Counter::CASHEWS)),
 ];
 
-/// The script that Redis' manual suggests is written anew in many programs: the words before and after its command.
+/// Variants of the lock script from the Redis manual, which many programs copy. Each entry has the
+/// text before and after the script's command.
 const IF_OWNED: [(&str, &str); 5] = [
     ("if redis.call('get',KEYS[1])==ARGV[1]then return redis.call(", ")else return 0 end"),
     ("if redis.call('get',KEYS[1])==ARGV[1]then return redis.call(", ")end return 0"),
@@ -82,7 +83,7 @@ const IF_OWNED: [(&str, &str); 5] = [
     ("if(redis.call('get',KEYS[1])==ARGV[1])then return redis.call(", ")end return 0"),
     ("if redis.call('get',KEYS[1])~=ARGV[1]then return 0 end return redis.call(", ")"),
 ];
-/// Its commands, with their arguments.
+/// The commands that the manual's lock script may run, with their arguments.
 const COMMANDS: [(&str, &str, Word); 6] = [
     ("del", "KEYS[1]", Word::Del),
     ("unlink", "KEYS[1]", Word::Del),
@@ -92,18 +93,18 @@ const COMMANDS: [(&str, &str, Word); 6] = [
     ("pexpire", "KEYS[1],ARGV[2]", Word::Pexpire),
 ];
 
-/// What a script does, if it is known.
+/// Returns what a script does, or `None` if the script is unknown.
 pub fn recognise(script: &[u8]) -> Option<Script> {
     if script.len() > SCRIPT_MAX {
         return None;
     }
-    let words = words::of(script)?;
+    let words = words::normalize(script)?;
     let hash = xxh3_64(words.text.as_bytes());
     if hash == CLEAR {
         return words.pattern.map(|pattern| Script::Clear(pattern.into_bytes()));
     }
     let of_library = OF_LIBRARIES.iter().find(|(known, _)| *known == hash);
-    let meaning = of_library.map(|(_, meaning)| *meaning).or_else(|| if_owned(&words.text));
+    let meaning = of_library.map(|(_, meaning)| *meaning).or_else(|| recognise_if_owned(&words.text));
     meaning.or_else(|| recognise_counter(hash, &words.text)).map(Script::OnKey)
 }
 
@@ -112,14 +113,14 @@ fn recognise_counter(hash: u64, words: &str) -> Option<Meaning> {
     of_library.or_else(|| counter::parse_redis_manual_counter(words)).map(Meaning::Count)
 }
 
-fn if_owned(words: &str) -> Option<Meaning> {
+fn recognise_if_owned(words: &str) -> Option<Meaning> {
     let within = |(before, after): &(&str, &str)| words.strip_prefix(before)?.strip_suffix(after);
     let call = IF_OWNED.iter().find_map(within)?.strip_prefix('\'')?.split_once("',")?;
     let known = COMMANDS.iter().find(|(name, arguments, _)| (*name, *arguments) == call);
     known.map(|(.., word)| Meaning::IfOwned(*word))
 }
 
-/// The script of a library with this SHA-1, in lower case.
+/// Returns the library script with this lowercase SHA-1 digest.
 pub fn by_digest(digest: &str) -> Option<Script> {
     DIGESTS.iter().find(|(known, _)| *known == digest).map(|(_, meaning)| Script::OnKey(*meaning))
 }

@@ -21,7 +21,7 @@ fn value(text: &str) -> Value {
     Value { bytes: text.as_bytes().into(), ..Value::default() }
 }
 
-fn held(text: &str, ttl_ms: Option<u64>) -> Held {
+fn existing_key(text: &str, ttl_ms: Option<u64>) -> Held {
     Held { value: Some(value(text)), version: 7, ttl_ms, ..Held::default() }
 }
 
@@ -55,33 +55,33 @@ fn a_counter_that_returns_its_sum_needs_no_read() {
 }
 
 #[test]
-fn a_counter_that_returns_its_time_loses_no_race() {
+fn counter_that_returns_its_ttl_is_incremented_without_a_version_check() {
     let steps = call(FLEXIBLE, "2 60");
     assert_eq!(without_reading(&steps, 0), None);
     for (read, sum, left) in [
         (Held::default(), 8, 60_000),
-        (held("4", Some(500)), 8, 500),
-        (held("4", Some(500)), 2, 60_000),
-        (held("0", Some(500)), 2, 500),
+        (existing_key("4", Some(500)), 8, 500),
+        (existing_key("4", Some(500)), 2, 60_000),
+        (existing_key("0", Some(500)), 2, 500),
     ] {
         let plan = plan_for_unwatched_key(&steps, read, 0);
         assert_eq!(plan.edit, Some(increment(2, Expiry::AfterIfNone(60_000))));
         assert_eq!(reply(plan, Outcome::Number(sum)), pair(sum, left));
     }
-    let renewed = plan_for_unwatched_key(&call(EXPRESS, "1 900"), held("4", Some(500)), 0);
+    let renewed = plan_for_unwatched_key(&call(EXPRESS, "1 900"), existing_key("4", Some(500)), 0);
     assert_eq!(renewed.edit, Some(increment(1, Expiry::After(900))));
     assert_eq!(reply(renewed, Outcome::Number(5)), pair(5, 900));
 
-    let endless = plan_for_unwatched_key(&[Step::Add(2), Step::TimeLeft(1)], held("4", None), 0);
+    let endless = plan_for_unwatched_key(&[Step::Add(2), Step::TimeLeft(1)], existing_key("4", None), 0);
     assert_eq!(endless.edit, Some(increment(2, Expiry::Kept)));
     let replies = endless.replies(Some(Outcome::Number(8))).unwrap().unwrap();
     assert_eq!(Reply::Array(replies), pair(8, -1));
 }
 
 #[test]
-fn a_watched_counter_keeps_its_condition_and_is_no_lock() {
+fn watched_counter_keeps_its_version_check_and_is_not_stored_as_a_lock() {
     for steps in [call(FLEXIBLE, "1 60"), call(EXPRESS, "0 60000"), call(LIMITS, "60 1")] {
-        let edit = after_reading(&steps, held("4", Some(500)), 0).edit.unwrap();
+        let edit = after_reading(&steps, existing_key("4", Some(500)), 0).edit.unwrap();
         assert_eq!((edit.condition, edit.expiry), (Condition::Version(7), Expiry::Kept));
         let edit = after_reading(&steps, Held::default(), 0).edit.unwrap();
         assert_eq!((edit.kind, edit.expiry), (EditKind::Store(value("1")), Expiry::After(60_000)));
@@ -89,15 +89,15 @@ fn a_watched_counter_keeps_its_condition_and_is_no_lock() {
 }
 
 #[test]
-fn a_refund_after_the_window_is_forgotten_if_the_script_says_so() {
+fn counter_without_a_ttl_is_reset_only_by_scripts_that_do_so() {
     for (steps, sum) in [(call(EXPRESS, "0 60000"), 1), (call(FLEXIBLE, "1 60"), 0)] {
-        let plan = plan_for_unwatched_key(&steps, held("-1", None), 0);
+        let plan = plan_for_unwatched_key(&steps, existing_key("-1", None), 0);
         assert_eq!(reply(plan, Outcome::Set), pair(sum, 60_000));
     }
 }
 
 #[test]
-fn the_counter_of_the_manual_is_known_with_any_name_and_window() {
+fn redis_manual_counter_is_recognised_with_any_name_and_window() {
     let text = "local n = redis.call('INCR', KEYS[1]) \
                 if n == 1 then redis.call('EXPIRE', KEYS[1], 30) end return n";
     let run = |text: String| {
@@ -131,7 +131,7 @@ fn the_counter_of_the_manual_is_known_with_any_name_and_window() {
 
 #[test]
 fn a_lock_is_taken_if_missing_and_renewed_only_by_its_owner() {
-    let mine = || held("me", Some(100));
+    let mine = || existing_key("me", Some(100));
     let missing = Held::default;
     let taken = || Some((EditKind::Set(value("me")), Expiry::After(50)));
     let renewed = |ms| Some((EditKind::Touch, Expiry::After(ms)));
