@@ -1,5 +1,6 @@
-//! Hits per second of one shard, in this process on one thread:
-//! `cargo run --release -p dsync-core --example cache_store_rate`.
+//! Measures the hits per second of one cache shard on a single thread.
+//!
+//! `cargo run --release -p dsync-core --example cache_store_rate`
 #![expect(clippy::print_stdout, reason = "the figure is the point")]
 #![expect(clippy::disallowed_methods, reason = "a measurement looks at the clock")]
 #![expect(clippy::unwrap_used, reason = "a measurement that cannot go on ends")]
@@ -16,7 +17,7 @@ const LOOKUPS: usize = 10_000_000;
 type Store = Shard<Box<str>, Vec<u8>>;
 
 fn main() {
-    // The largest first: later ones get memory that was resident before.
+    // Run the largest size first, because later runs reuse memory that is already resident.
     for entries in [1_000_000, 100_000, 10_000, 1_000] {
         for policy in [Policy::TinyLfu, Policy::Lru] {
             measure(policy, entries);
@@ -36,10 +37,10 @@ fn measure(policy: Policy, entries: usize) {
     }
     let resident = resident_kb().saturating_sub(before + keys_kb);
     let counted = shard.bytes() / 1024;
-    let all = hits(&mut shard, &keys, &draws(|unit| unit * entries as f64));
-    // The inverse of the sum of 1/x: Zipf with exponent 1.
-    let zipf = hits(&mut shard, &keys, &draws(|unit| (entries as f64).powf(unit) - 1.0));
-    let misses = misses(&mut shard);
+    let all = measure_hits(&mut shard, &keys, &random_indexes(|unit| unit * entries as f64));
+    // Invert the cumulative sum of 1/x to get a Zipf distribution with exponent 1.
+    let zipf = measure_hits(&mut shard, &keys, &random_indexes(|unit| (entries as f64).powf(unit) - 1.0));
+    let misses = measure_misses(&mut shard);
     println!(
         "{policy:?}, {entries} entries: {all:.1} M hits/s of all alike, {zipf:.1} M of Zipf 1; \
          {misses:.1} M misses/s with insertion and eviction; {counted} KB counted, {resident} KB \
@@ -47,8 +48,9 @@ fn measure(policy: Policy, entries: usize) {
     );
 }
 
-/// Places by random numbers from 0 to 1, drawn before the clock runs.
-fn draws(place: impl Fn(f64) -> f64) -> Vec<u32> {
+/// Generates key indexes by applying `place` to random numbers from 0 to 1. They are generated
+/// before the measurement starts.
+fn random_indexes(place: impl Fn(f64) -> f64) -> Vec<u32> {
     let mut state = 1_u64;
     let draw = || {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963);
@@ -60,8 +62,8 @@ fn draws(place: impl Fn(f64) -> f64) -> Vec<u32> {
     std::iter::repeat_with(draw).take(LOOKUPS / 10).collect()
 }
 
-/// Million hits per second.
-fn hits(shard: &mut Store, keys: &[Box<str>], draws: &[u32]) -> f64 {
+/// Measures lookups of existing keys, in millions per second.
+fn measure_hits(shard: &mut Store, keys: &[Box<str>], draws: &[u32]) -> f64 {
     let begun = Instant::now();
     let found: usize = draws
         .iter()
@@ -73,8 +75,8 @@ fn hits(shard: &mut Store, keys: &[Box<str>], draws: &[u32]) -> f64 {
     LOOKUPS as f64 / begun.elapsed().as_secs_f64() / 1e6
 }
 
-/// Million new keys per second.
-fn misses(shard: &mut Store) -> f64 {
+/// Measures misses with insertion and eviction, in millions per second.
+fn measure_misses(shard: &mut Store) -> f64 {
     let begun = Instant::now();
     let mut gone = 0;
     for n in 0..LOOKUPS / 10 {
@@ -89,7 +91,7 @@ fn misses(shard: &mut Store) -> f64 {
     (LOOKUPS / 10) as f64 / begun.elapsed().as_secs_f64() / 1e6
 }
 
-/// Memory of this process.
+/// Returns the resident memory of this process, in KiB.
 fn resident_kb() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find(|line| line.starts_with("VmRSS:")).unwrap_or_default();

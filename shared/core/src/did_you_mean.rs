@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slip_is_near_and_another_word_or_number_is_not() {
+    fn typos_are_suggested_but_other_words_and_numbered_names_are_not() {
         let names = ["mails", "del", "shard-1", "invoices"];
         let found = ["mials", "Mails", "invocie", "invocies_", "decr", "shard-b", "mails"]
             .map(|typed| closest_name(typed, names));

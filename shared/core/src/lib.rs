@@ -54,7 +54,7 @@ pub use protocol::fault::{Code, Effect, Fault};
 /// The name of [`public_api`] in releases up to 0.1.0.
 pub use public_api as promised;
 
-/// The model checkers copy millions of small states.
+/// A faster allocator for tests, because the model checkers copy millions of small states.
 #[cfg(test)]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

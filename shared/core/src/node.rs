@@ -1,4 +1,4 @@
-//! Identity of nodes: roles, greetings, and the directory that nodes exchange in greetings.
+//! Identity of nodes: roles, hellos, and the directory that nodes exchange during discovery.
 
 use std::fmt;
 
@@ -88,7 +88,7 @@ pub fn raft_id(node: &str, random: u64) -> RaftId {
 pub struct ClusterId(pub u64);
 
 impl ClusterId {
-    /// Creates the id of a cluster that is formed at that format, from random bits.
+    /// Creates the id of a cluster that is formed at `format`, from the random bits in `seed`.
     #[doc(hidden)]
     pub fn formed_at(format: Format, seed: u64) -> Self {
         if format.has(Rule::FormatInClusterId) {
@@ -98,7 +98,7 @@ impl ClusterId {
         }
     }
 
-    /// The format at which the cluster was formed.
+    /// Returns the format at which the cluster was formed.
     #[doc(hidden)]
     pub fn format(self) -> Format {
         let low = self.0 & 0xff;
@@ -113,35 +113,35 @@ impl fmt::Display for ClusterId {
     }
 }
 
-/// The greeting that nodes exchange.
+/// The message that nodes exchange during discovery.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// NODE_ID.
+    /// The sender's NODE_ID.
     pub node: Name,
-    /// Its role.
+    /// The sender's role.
     pub role: Role,
-    /// Its advertised address, `host:port`.
+    /// The sender's advertised address, as `host:port`.
     pub address: String,
     /// Increases with every start of the process.
     pub incarnation: u64,
     /// Version of the program.
     pub version: String,
-    /// Its raft id. A node that stores in Redis has none, and sends its [`data_id`] here; 0 while it is not
-    /// connected, and from released nodes.
+    /// The sender's Raft id. A node that uses Redis has none, and sends its [`data_id`] here
+    /// instead. That is 0 while it is not connected, and in hellos from released nodes.
     pub raft_id: RaftId,
     /// Fingerprint of the sender's configured member list (sorted, and including the sender). For a
     /// `JOIN` list the bits are inverted, so that a node of any version that uses PEER_ADDRESSES
     /// never founds a cluster with the sender.
     pub fingerprint: u64,
-    /// The member list itself, to report differences.
+    /// The sender's configured member list, for reporting differences.
     pub members: Vec<String>,
-    /// True if its log contains a membership.
+    /// True if the sender's log contains a membership.
     pub initialized: bool,
-    /// Its cluster, if it has joined one.
+    /// The sender's cluster, if it has joined one.
     pub cluster: Option<ClusterId>,
-    /// Voters of that cluster in its log: name and raft id.
+    /// The name and Raft id of each voter, according to the sender's log.
     pub voters: Vec<(String, RaftId)>,
-    /// All nodes that it knows.
+    /// All nodes that the sender knows.
     pub directory: Vec<DirectoryEntry>,
 }
 
@@ -159,9 +159,10 @@ impl Hello {
         self.raft_id == raft_id(self.node.as_str(), self.raft_id)
     }
 
-    /// Checks that the greeting is small enough to be stored and forwarded. Entries of its
-    /// directory are not checked here: [`Directory::merge`] skips invalid ones, so that they do not
-    /// prevent the greeting.
+    /// Checks that the hello is small enough to be stored and forwarded.
+    ///
+    /// Entries of its directory are not checked here. [`Directory::merge`] skips invalid ones, so
+    /// that they do not cause the whole hello to be rejected.
     ///
     /// # Errors
     /// `InvalidArgument` with the exceeded limit.
@@ -244,20 +245,20 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_id_tells_the_format_that_it_was_formed_at() {
+    fn cluster_id_encodes_the_format_at_which_it_was_formed() {
         for seed in [0, 1, 0xff, 0x1234_5678_9abc_def0, u64::MAX] {
             for format in 1..128 {
                 let id = ClusterId::formed_at(Format(format), seed);
                 assert_eq!(id.format(), Format(format), "{id}");
                 assert_ne!(id.0, 0);
             }
-            // As the first version makes them.
+            // Ids of the first format must match those that the first release creates.
             assert_eq!(ClusterId::formed_at(Format::FIRST, seed), ClusterId(seed | 1));
         }
     }
 
     #[test]
-    fn a_greeting_has_a_size() {
+    fn hello_that_exceeds_a_size_limit_is_rejected() {
         assert_eq!(hello().check(), Ok(()));
         let entry = DirectoryEntry {
             node: hello().node,

@@ -1,9 +1,9 @@
-//! Text from users: encodings of files, and deceptive characters.
+//! Helpers for text from and for users: file encodings, deceptive characters, and formatting.
 
 use std::borrow::Cow;
 
-/// The content of a file as UTF-8 without byte order mark. For example, `>` in PowerShell writes
-/// UTF-16 with one.
+/// Converts the content of a file to UTF-8 without a byte order mark. For example, `>` in
+/// PowerShell writes UTF-16 with such a mark.
 pub fn utf8(bytes: &[u8]) -> Cow<'_, [u8]> {
     match bytes {
         [0xff, 0xfe, rest @ ..] => Cow::Owned(from_utf16(rest, u16::from_le_bytes)),
@@ -16,7 +16,7 @@ pub fn utf8(bytes: &[u8]) -> Cow<'_, [u8]> {
 /// Decodes the text of a file.
 ///
 /// # Errors
-/// Why it is not valid; the message has none of its content.
+/// Fails if the text is not valid UTF-8. The message does not quote the content.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let text = String::from_utf8(utf8(bytes).into_owned());
     text.map_err(|_| "is not valid UTF-8".to_owned())
@@ -35,7 +35,7 @@ pub fn is_deceptive(c: char) -> bool {
         || matches!(c, '\u{061c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
 }
 
-/// A text of at most so many bytes, with a mark in the place of its middle if it is longer. Some languages
+/// Shortens `text` to at most `most` bytes by replacing its middle with an ellipsis. Some languages
 /// name the cause at the beginning of a traceback, and others at the end.
 pub fn abridged(text: &str, most: usize) -> String {
     abridged_after(text, 0, most)
@@ -119,13 +119,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_text_keeps_both_ends_and_whole_characters() {
+    fn abridged_text_keeps_both_ends_and_whole_characters() {
         assert_eq!(abridged("short", 5), "short");
         assert_eq!(abridged(&format!("x{}yz", "é".repeat(50)), 16), "xéé … éyz");
     }
 
     #[test]
-    fn a_text_is_the_same_however_it_was_saved() {
+    fn utf8_and_utf16_files_decode_to_the_same_text() {
         let text = "KEY=ü𝄞\r\n";
         let utf16 = |order: fn(u16) -> [u8; 2], mark: [u8; 2]| -> Vec<u8> {
             mark.into_iter().chain(text.encode_utf16().flat_map(order)).collect()
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn what_deceives_is_told_from_what_is_written() {
+    fn control_and_direction_characters_are_deceptive_but_joiners_are_not() {
         assert!("\u{1b}\n\u{2028}\u{202e}\u{2066}\u{200b}".chars().all(is_deceptive));
         assert!(!"ü می\u{200c}خواهم 👩\u{200d}🚀".chars().any(is_deceptive));
     }

@@ -403,13 +403,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rule_holds_from_its_format_on() {
+    fn rule_applies_in_its_format_and_all_later_ones() {
         let holds = [1, 2, 3, 4].map(|number| Format(number).has(Rule::Levels));
         assert_eq!(holds, [false, false, true, true]);
     }
 
     #[test]
-    fn a_later_level_is_refused_by_name() {
+    fn unsupported_format_is_refused_with_upgrade_advice() {
         assert_eq!(Format::LATEST.check(), Ok(Format::LATEST));
         let why = Format(Format::LATEST.0 + 1).check().unwrap_err();
         assert!(why.contains("uses format 7") && why.contains("up to 6: run the later"), "{why}");

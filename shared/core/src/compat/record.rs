@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unset_field_changes_no_byte() {
+    fn unset_optional_field_does_not_change_the_encoding() {
         let unset = After { amount: 3, ..After::default() };
         assert_eq!(postcard::to_allocvec(&unset).unwrap(), [3, 0]);
         assert_eq!(read_as(&unset), Some(Before { amount: 3 }));
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_field_is_its_tag_and_its_bytes() {
+    fn set_optional_field_is_encoded_as_tag_and_bytes() {
         assert_eq!(postcard::to_allocvec(&with_note()).unwrap(), [3, 1, 1, 3, 2, b'a', b'b']);
         assert_eq!(read_as(&with_note()), Some(with_note()));
     }
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_skips_what_its_reader_does_not_know() {
+    fn reply_skips_unknown_and_unreadable_fields() {
         let later = After { parts: vec![Part { weight: 1 }], ..with_note() };
         assert_eq!(read_as(&later), Some(Reply { amount: 3, flag: false }));
     }

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn the_errors_of_released_nodes_get_their_causes() {
+    fn causes_are_inferred_from_error_texts_of_released_nodes() {
         let redis = |kind: KnownError| Cause::Redis(kind.at("r:1"));
         for (message, cause) in [
             (
@@ -218,7 +218,7 @@ mod tests {
     /// An error between two current nodes may pass through an older node, which keeps only the
     /// text.
     #[test]
-    fn the_text_of_a_cause_is_read_back() {
+    fn cause_round_trips_through_its_text() {
         let cut_off = Cause::CutOff { node: "n-2".to_owned() };
         for cause in [cut_off, Cause::PartlyInvalidated { deleted: 7 }, Cause::RestoreInterrupted] {
             assert_eq!(read(&cause.to_string()), Some(cause));
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_not_taken_for_causes() {
+    fn node_and_lock_names_are_not_mistaken_for_causes() {
         assert_eq!(read("sentinel-1 cannot reach sentinel-2:8001: connection refused"), None);
         assert_eq!(read("Redis-1 forwarded the request to maxmemory:8001: no reply"), None);
         let refusal = Fault::new(Code::NotOwner, format!("the lock \"n {CUT_OFF}\" is held"));

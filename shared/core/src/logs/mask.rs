@@ -1,9 +1,9 @@
 //! Masks secrets in texts that leave the cluster.
 //!
-//! It rather masks too much than too little: values after names that sound like secrets,
-//! credentials in URLs, and the values of such flags.
+//! Masking too much is preferred to masking too little. This masks values whose names suggest a
+//! secret, credentials in URLs, and the values of flags with such names.
 
-/// Replaces a secret.
+/// The text that replaces a secret.
 pub const MASKED: &str = "****";
 
 /// Parts of names of secrets, in lower case and without `-` and `_`.
@@ -24,7 +24,7 @@ const SECRETS: [&str; 12] = [
 /// Short names of secrets, which must match completely.
 const SHORT: [&str; 4] = ["pass", "pwd", "pw", "auth"];
 
-/// True if a value with that name is a secret.
+/// Returns whether `name` suggests that its value is a secret.
 pub fn is_secret(name: &str) -> bool {
     let plain: String =
         name.chars().filter(|c| !matches!(c, '-' | '_')).map(|c| c.to_ascii_lowercase()).collect();
@@ -33,7 +33,7 @@ pub fn is_secret(name: &str) -> bool {
 
 /// Masks all secrets that can be recognised by their context.
 pub fn mask(text: &str) -> String {
-    values(&words(&urls(&mask_tokens(text))))
+    mask_assignments(&mask_flag_values(&mask_urls(&mask_tokens(text))))
 }
 
 /// Masks dsync access tokens anywhere in `text`.
@@ -60,8 +60,8 @@ pub fn mask_tokens(text: &str) -> String {
     )
 }
 
-/// `redis://user:pass@host` becomes `redis://****@host`.
-fn urls(text: &str) -> String {
+/// Masks credentials in URLs: `redis://user:pass@host` becomes `redis://****@host`.
+fn mask_urls(text: &str) -> String {
     let mut safe = String::with_capacity(text.len());
     let mut rest = text;
     while let Some((before, after)) = rest.split_once("://") {
@@ -81,7 +81,7 @@ fn urls(text: &str) -> String {
 }
 
 /// Masks the word after `--password` or `Bearer`.
-fn words(text: &str) -> String {
+fn mask_flag_values(text: &str) -> String {
     let mut hides = false;
     let mut safe = String::with_capacity(text.len());
     for piece in text.split_inclusive(char::is_whitespace) {
@@ -93,20 +93,20 @@ fn words(text: &str) -> String {
             hides = false;
         } else {
             safe.push_str(piece);
-            hides = announces(word);
+            hides = precedes_secret(word);
         }
     }
     safe
 }
 
-fn announces(word: &str) -> bool {
+fn precedes_secret(word: &str) -> bool {
     let bare = word.trim_start_matches(['"', '\'']);
     let flag = bare.starts_with('-') && !bare.contains(['=', ':']) && is_secret(bare);
     flag || matches!(bare, "Bearer" | "bearer" | "Basic" | "requirepass" | "masterauth")
 }
 
 /// Masks `password=x`, `password: x` and `"password": "x"`.
-fn values(text: &str) -> String {
+fn mask_assignments(text: &str) -> String {
     let mut safe = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.find(['=', ':']) {
@@ -114,11 +114,11 @@ fn values(text: &str) -> String {
         let (sign, after) = after.split_at(1);
         safe.extend([before, sign]);
         rest = after;
-        if is_secret(last_name(before)) {
+        if is_secret(trailing_name(before)) {
             let value = after.trim_start();
             let blanks = after.len() - value.len();
             safe.push_str(after.split_at(blanks).0);
-            let (secret, behind) = value.split_at(length(value));
+            let (secret, behind) = value.split_at(value_length(value));
             safe.push_str(if secret.is_empty() { "" } else { MASKED });
             rest = behind;
         }
@@ -127,17 +127,17 @@ fn values(text: &str) -> String {
     safe
 }
 
-/// The name at the end of a text, without quotes.
-fn last_name(text: &str) -> &str {
+/// Returns the name at the end of `text`, without quotes.
+fn trailing_name(text: &str) -> &str {
     let text = text.trim_end().trim_end_matches(['"', '\'', '\\']);
     let is_part = |c: char| c.is_alphanumeric() || matches!(c, '_' | '-');
     let begins = text.char_indices().rev().take_while(|(_, c)| is_part(*c)).last();
     begins.and_then(|(at, _)| text.get(at..)).unwrap_or_default()
 }
 
-/// Length of the value at the start of a text: up to its closing quote, or up to a space outside
-/// quotes.
-fn length(text: &str) -> usize {
+/// Returns the length of the value at the start of `text`, up to its closing quote or to a space
+/// outside quotes.
+fn value_length(text: &str) -> usize {
     let quoted = text.trim_start_matches('\\').starts_with(['"', '\'']);
     let mut open = None;
     let mut escaped = false;
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_are_masked_wherever_they_got() {
+    fn secrets_are_masked_in_urls_flags_and_assignments() {
         for (text, safe) in [
             ("redis://:hunter2@db:6379/0 refused", "redis://****@db:6379/0 refused"),
             ("redis://u:hun@ter2@db a@b", "redis://****@db a@b"),
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn all_else_stays() {
+    fn text_without_secrets_is_unchanged() {
         for text in [
             "",
             "lock deploy/prod is held by ci@build7",
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mask_is_not_masked_again() {
+    fn masking_is_idempotent() {
         let once = mask("url=redis://a:b@c password=x --token y Bearer z");
         assert_eq!(mask(&once), once);
         assert_eq!(once, "url=redis://****@c password=**** --token **** Bearer ****");

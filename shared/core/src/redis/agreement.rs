@@ -11,7 +11,7 @@ pub enum Agreement {
     /// The node is waiting for its peers to confirm its store, because it has Raft data on disk, or
     /// because it is a queue node and a majority has reported a different store.
     Doubted,
-    /// In a round of greetings, at least half of the responding peers used the same store as this
+    /// In a discovery round, at least half of the responding peers used the same store as this
     /// node, and the node has not been outvoted since.
     Confirmed,
     /// Most peers that answered use another store.
@@ -19,7 +19,7 @@ pub enum Agreement {
 }
 
 impl Agreement {
-    /// Returns the new state after a round of greetings in which `same` peers reported this node's
+    /// Returns the new state after a discovery round in which `same` peers reported this node's
     /// store and `different` peers reported another.
     #[must_use]
     pub fn after_greeting_round(self, role: Role, same: usize, different: usize) -> Self {
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silence_confirms_nothing_and_a_tie_stops_only_the_newcomer() {
+    fn silent_peers_change_nothing_and_a_tie_stops_only_an_unconfirmed_node() {
         for (before, same, different, after) in [
             (Doubted, 0, 0, Doubted),
             (Doubted, 0, 2, Doubted),

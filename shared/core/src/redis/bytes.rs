@@ -2,7 +2,7 @@
 
 use super::reply::Read;
 
-/// Appends the low `width` bytes of a number, least significant first; a number that is too large
+/// Appends the low `width` bytes of a number, most significant first. A number that is too large
 /// becomes all ones.
 pub(crate) fn put(into: &mut Vec<u8>, width: usize, number: u64) {
     let bytes = number.to_be_bytes();
@@ -14,12 +14,12 @@ pub(crate) fn put(into: &mut Vec<u8>, width: usize, number: u64) {
     }
 }
 
-/// Appends the length of the following bytes.
+/// Appends a length prefix of `width` bytes.
 pub(crate) fn put_sized(into: &mut Vec<u8>, width: usize, length: usize) {
     put(into, width, u64::try_from(length).unwrap_or(u64::MAX));
 }
 
-/// A reader for bytes.
+/// A cursor for decoding a binary Redis value.
 pub(crate) struct Bytes<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Bytes<'a> {

@@ -111,7 +111,7 @@ pub fn effective_error_code<'a>(outer: &'a str, detail: &'a str) -> &'a str {
 }
 
 impl KnownError {
-    /// The error with that code.
+    /// Returns the kind of error that a Redis error code stands for.
     pub fn of_code(code: &str) -> Option<Self> {
         KNOWN.iter().find(|entry| entry.codes.contains(&code)).map(|entry| entry.kind)
     }
@@ -150,7 +150,7 @@ impl KnownError {
         self.entry().what
     }
 
-    /// How to fix it at that server.
+    /// Returns advice on how to fix this error at `server`.
     pub fn fix(self, server: &str) -> String {
         self.entry().fix.replace("{cli}", &redis_cli(server))
     }
@@ -164,7 +164,8 @@ fn matches_phrase(entry: &Entry, message: &str) -> bool {
     entry.phrases.iter().any(|phrase| message.contains(phrase))
 }
 
-/// `redis-cli` for the server at that address: without one, it would change another server.
+/// Returns a `redis-cli` command line for `server`. It always names a host, because the default
+/// could be a different server.
 pub fn redis_cli(server: &str) -> String {
     match server.rsplit_once(':').filter(|_| !server.contains([',', ' '])) {
         Some((host, port)) => format!("redis-cli -h {host} -p {port}"),
@@ -199,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fix_names_its_server() {
+    fn fix_includes_the_address_of_the_server() {
         let fix = |server| KnownError::Busy.fix(server);
         assert!(fix("r:6380").starts_with("redis-cli -h r -p 6380 SCRIPT KILL"));
         assert!(fix("a:1,b:2").starts_with("redis-cli -h HOST SCRIPT KILL"));

@@ -1,8 +1,8 @@
 //! Keeps nodes of an earlier format from writing.
 //!
 //! A node that was frozen while the format was raised still has its connection, and runs its own
-//! scripts. So the data itself must refuse them. A script reaches the keys of one hash tag only, so
-//! each hash tag has its own `format` key, and is fenced in one step of its own:
+//! scripts. So the data itself must make those scripts fail. A script can access only the keys of
+//! one hash tag, so each hash tag has its own `format` key, and is fenced in a separate step:
 //!
 //! | keys | what scripts of formats 1 and 2 read before they write | since format 3 |
 //! |---|---|---|
@@ -18,14 +18,15 @@ use super::Call;
 use crate::compat::format::Format;
 use crate::{cache, queue};
 
-/// The key with the format for which all of [`calls`] were executed. It is lost together with their
-/// effects, if the store is emptied or an earlier backup is restored.
+/// The key that holds the format for which all [`calls`] were executed. It is lost together with
+/// their effects if the store is emptied or an earlier backup is restored.
 pub const FENCED: &str = "dsync:fenced";
 
-/// The script of [`calls`].
+/// The Lua script that each of the [`calls`] runs.
 pub const FENCE: &str = concat!(include_str!("lua/format.lua"), include_str!("lua/fence.lua"));
 
-/// The calls that fence all keys, in any order and as often as needed. Heartbeats come first.
+/// Returns the script calls that fence all keys. They may run in any order, and repeatedly. The
+/// calls for the heartbeats come first.
 pub fn calls(format: Format) -> Vec<Call> {
     let call = |moved: &[(&[u8], &str)]| {
         let names = moved.iter().map(|(_, name)| name.as_bytes().to_vec());

@@ -8,7 +8,7 @@
 //! | `dsync:formats` | hash | `ROLE/NODE_ID` to an [`Announcement`] |
 //!
 //! Nodes of the first format write only `dsync:layout`. They are detected by heartbeats without an
-//! announcement, and by the greetings of their peers.
+//! announcement, and by the hellos of their peers.
 
 use super::Reply;
 use crate::cache;
@@ -17,11 +17,11 @@ use crate::compat::format::{Format, Member};
 use crate::node::Role;
 use crate::queue;
 
-/// Key of the layout.
+/// The key that holds the layout string.
 pub const LAYOUT: &str = "dsync:layout";
-/// Exists while the format is raised automatically.
+/// A key that exists while the store's format will be raised automatically.
 pub const YOUNG: &str = "dsync:young";
-/// Key of the announcements.
+/// The key of the hash with the nodes' announcements.
 pub const FORMATS: &str = "dsync:formats";
 /// Keys of the heartbeats of queue and cache nodes: before they are [fenced](super::fence), and
 /// after it.
@@ -30,19 +30,19 @@ pub const HEARTBEAT_KEYS: [[&str; 2]; 2] = [
     [cache::redis::HEARTBEAT_KEYS, "dsync:{dsync-cache}:beats"],
 ];
 
-/// The layout string of a format.
+/// Returns the layout string of a format.
 pub fn layout(format: Format) -> String {
     format!("{format}/256")
 }
 
-/// The format of a layout string; `None`: it was not written by dsync.
+/// Parses the format from a layout string. Returns `None` if dsync did not write the string.
 pub fn format_of(layout: &str) -> Option<Format> {
     let number = layout.strip_suffix("/256")?.parse().ok()?;
     Some(Format(number)).filter(|format| *format >= Format::FIRST)
 }
 
-/// The format with which a new store begins: the highest one that all `members` support. `None`
-/// while that is open. The last greetings of the configured `peers` count too.
+/// Returns the initial format of a new store: the highest one that all `members` support, or `None`
+/// while that is undecided. The last hellos of the configured `peers` count too.
 pub fn first_format(members: &[Member], peers: &[Member]) -> Option<Format> {
     let announced = members.iter().chain(peers).filter_map(|member| member.format);
     let lowest = announced.fold(Format::LATEST, Format::min);
@@ -50,32 +50,34 @@ pub fn first_format(members: &[Member], peers: &[Member]) -> Option<Format> {
     (is_known || lowest == Format::FIRST).then_some(lowest)
 }
 
-/// The announcement of a node in the store.
+/// The record in Redis by which a node announces its version and supported format.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Announcement {
-    /// Its role.
+    /// The node's role.
     pub role: Role,
-    /// NODE_ID.
+    /// The node's NODE_ID.
     pub node: String,
-    /// The highest format that it supports.
+    /// The highest format that the node supports.
     pub format: Format,
-    /// The incarnation in its heartbeats: another run may have another version.
+    /// The incarnation that the node uses in its heartbeats. Another incarnation may run another
+    /// version.
     pub incarnation: u64,
-    /// Version of its program.
+    /// The version of dsd that the node runs.
     pub version: String,
-    /// Its advertised address.
+    /// The node's advertised address.
     pub address: String,
     /// Configured nodes that have not announced the latest format.
     pub waits_for: Vec<String>,
 }
 
 impl Announcement {
-    /// Its field in the hash.
+    /// Returns the name of this announcement's field in the hash.
     pub fn field(&self) -> String {
         format!("{}/{}", self.role, self.node)
     }
 
-    /// Its value in the hash: one line per item. Names contain no line feeds.
+    /// Encodes this announcement as a hash value, with one line per item. Names contain no line
+    /// feeds.
     pub fn value(&self) -> String {
         let Self { format, incarnation, version, address, waits_for, .. } = self;
         let head = format!("{format}\n{incarnation}\n{version}\n{address}");
@@ -144,9 +146,10 @@ impl Users {
         Self { announced: announced.collect(), signs: queue.chain(cache).collect() }
     }
 
-    /// All users of the store, the nodes they wait for, and the nodes of that `role` that the
-    /// asking node has in `mine`, by name or address. `heard` returns the greeting data for a role,
-    /// name and address.
+    /// Returns all nodes that use the store, the nodes that they wait for, and the nodes of `role`
+    /// that `mine` lists by name or address.
+    ///
+    /// `heard` returns what discovery knows about the node with a given role, name and address.
     pub fn members(
         &self,
         (role, mine): (Role, &[String]),
@@ -165,11 +168,10 @@ impl Users {
                 said.iter().flat_map(|one| &one.waits_for).map(|one| (heartbeat.role, one)),
             );
             let member = Member {
-                // The last greeting of a node that does not answer now may come from an earlier
-                // run.
+                // The last hello of a node that does not answer now may come from an earlier run.
                 format: said.map(|one| one.format).or(heard.format.filter(|_| heard.up)),
                 version: said.map(|one| one.version.clone()).or(heard.version.clone()),
-                // A node without a greeting counts as up if it has a heartbeat.
+                // A node that has sent no hello counts as up if it has a heartbeat.
                 up: heard.up || heard.version.is_none(),
                 ..heard
             };
@@ -185,8 +187,10 @@ impl Users {
         members.into_values().collect()
     }
 
-    /// The fields of announcements that an earlier run of a live node has made: it may have gone
-    /// back to an earlier format. If they stayed, they would speak for it once it is down.
+    /// Returns the hash fields of announcements from earlier runs of live nodes.
+    ///
+    /// Such a node may have been downgraded. If the old announcement stayed, it would be taken as
+    /// the node's format once the node is down.
     pub fn outdated(&self) -> Vec<String> {
         let is_outdated = |one: &&Announcement| {
             let mut signs = self
@@ -199,8 +203,8 @@ impl Users {
         self.announced.iter().filter(is_outdated).map(Announcement::field).collect()
     }
 
-    /// The configured peers that have not announced the latest format, neither in the store nor in
-    /// their greeting.
+    /// Returns the configured peers that have not announced the latest format, either in the store
+    /// or in their hello.
     pub fn waits_for(&self, peers: &[Member]) -> Vec<String> {
         let knows = |peer: &Member| {
             let said = || {
@@ -213,7 +217,7 @@ impl Users {
     }
 }
 
-/// The fields and values of a hash.
+/// Returns the fields and values in the reply to `HGETALL`.
 fn pairs(hash: Reply) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
     let mut parts = hash.list().unwrap_or_default().into_iter();
     std::iter::from_fn(move || Some((parts.next()?, parts.next()?)))
@@ -241,7 +245,7 @@ mod tests {
         Reply::List(pairs.iter().flat_map(|(field, value)| [bytes(field), bytes(value)]).collect())
     }
 
-    fn beat(node: &str, incarnation: u64) -> (String, String) {
+    fn heartbeat(node: &str, incarnation: u64) -> (String, String) {
         (node.to_owned(), format!("1700000000000 {incarnation} {node}:1"))
     }
 
@@ -250,20 +254,20 @@ mod tests {
         Users::read(hash(&said), [hash(beats), Reply::Nil])
     }
 
-    /// Nobody was greeted.
-    fn silent(role: Role, node: &str, address: &str) -> Member {
+    /// Returns a member from which no hello was received.
+    fn undiscovered_member(role: Role, node: &str, address: &str) -> Member {
         let node = node.to_owned();
         let address = address.to_owned();
         Member { role, node, address, version: None, format: None, up: false }
     }
 
-    fn seen(users: &Users) -> Vec<(String, Option<u16>, bool)> {
-        let members = users.members((Role::Queue, &[]), silent).into_iter();
+    fn member_states(users: &Users) -> Vec<(String, Option<u16>, bool)> {
+        let members = users.members((Role::Queue, &[]), undiscovered_member).into_iter();
         members.map(|one| (one.node, one.format.map(|format| format.0), one.up)).collect()
     }
 
     #[test]
-    fn a_layout_tells_the_format() {
+    fn format_round_trips_through_the_layout_string() {
         for format in [Format::FIRST, Format(2), Format(300)] {
             assert_eq!(format_of(&layout(format)), Some(format));
         }
@@ -272,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn an_announcement_comes_back() {
+    fn announcement_round_trips_through_its_hash_entry() {
         for waits in [&[][..], &["a:1", "b"]] {
             let one = announcement(Role::Cache, "n/1", 7, waits);
             assert_eq!(Announcement::read(&one.field(), &one.value()), Some(one));
@@ -281,46 +285,46 @@ mod tests {
     }
 
     #[test]
-    fn who_lives_without_an_announcement_of_this_run_has_announced_nothing() {
+    fn node_without_announcement_for_its_incarnation_has_no_format() {
         let said = [announcement(Role::Queue, "a", 1, &[]), announcement(Role::Queue, "b", 1, &[])];
-        let users = users(&said, &[beat("a", 1), beat("b", 2), beat("c", 1)]);
+        let users = users(&said, &[heartbeat("a", 1), heartbeat("b", 2), heartbeat("c", 1)]);
         let latest = Some(Format::LATEST.0);
         let wanted = [("a", latest), ("b", None), ("c", None)];
-        assert_eq!(seen(&users), wanted.map(|(node, format)| (node.to_owned(), format, true)));
+        assert_eq!(member_states(&users), wanted.map(|(node, format)| (node.to_owned(), format, true)));
     }
 
     #[test]
-    fn an_announcement_is_outdated_by_another_run_and_not_by_silence() {
+    fn announcement_is_outdated_by_a_new_incarnation_but_not_by_downtime() {
         let said = ["same", "back", "down"].map(|node| announcement(Role::Queue, node, 1, &[]));
-        assert_eq!(users(&said, &[beat("same", 1), beat("back", 2)]).outdated(), ["queue/back"]);
+        assert_eq!(users(&said, &[heartbeat("same", 1), heartbeat("back", 2)]).outdated(), ["queue/back"]);
     }
 
     #[test]
-    fn whom_a_live_node_waits_for_is_waited_for_by_all() {
+    fn peers_awaited_by_live_nodes_are_listed_as_members() {
         let said = [
             announcement(Role::Queue, "a", 1, &["b:1", "d:1"]),
             announcement(Role::Queue, "gone", 1, &["e:1"]),
         ];
-        let users = users(&said, &[beat("a", 1), beat("b", 1)]);
-        let nodes: Vec<_> = seen(&users).into_iter().map(|(node, _, up)| (node, up)).collect();
+        let users = users(&said, &[heartbeat("a", 1), heartbeat("b", 1)]);
+        let nodes: Vec<_> = member_states(&users).into_iter().map(|(node, _, up)| (node, up)).collect();
         let wanted = [("a", true), ("b", true), ("d:1", false)];
         assert_eq!(nodes, wanted.map(|(node, up)| (node.to_owned(), up)));
     }
 
     #[test]
-    fn whom_the_asking_node_waits_for_is_a_member_once() {
-        let users = users(&[announcement(Role::Queue, "a", 1, &[])], &[beat("a", 1)]);
+    fn peers_awaited_by_the_asking_node_are_listed_once() {
+        let users = users(&[announcement(Role::Queue, "a", 1, &[])], &[heartbeat("a", 1)]);
         let mine = ["a".to_owned(), "a:1".to_owned(), "b:1".to_owned()];
-        let members = users.members((Role::Queue, &mine), silent);
+        let members = users.members((Role::Queue, &mine), undiscovered_member);
         assert_eq!(members.iter().map(|one| one.node.as_str()).collect::<Vec<_>>(), ["a", "b:1"]);
     }
 
     #[test]
-    fn a_peer_that_is_down_may_have_announced_it_in_the_store() {
+    fn announcement_in_the_store_counts_for_a_peer_that_is_down() {
         let users = users(&[announcement(Role::Queue, "a", 1, &[])], &[]);
         let peer = |node: &str, format| Member {
             format,
-            ..silent(Role::Queue, &format!("{node}:1"), &format!("{node}:1"))
+            ..undiscovered_member(Role::Queue, &format!("{node}:1"), &format!("{node}:1"))
         };
         let first = Some(Format::FIRST);
         let peers =
@@ -329,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_store_begins_with_what_all_support() {
+    fn new_store_starts_at_the_highest_format_that_all_nodes_support() {
         let first = |members: &[Option<u16>], peers: &[Option<u16>]| {
             let member = |format: &Option<u16>| Member {
                 role: Role::Queue,

@@ -3,7 +3,7 @@
 /// A reply of Redis. A driver converts it from its library's type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// Nothing.
+    /// The nil reply.
     Nil,
     /// A number.
     Int(i64),
@@ -13,11 +13,11 @@ pub enum Reply {
     List(Vec<Self>),
 }
 
-/// The error describes an unexpected reply of a script.
+/// The result of decoding a script's reply. The error describes what was unexpected.
 pub(crate) type Read<T> = Result<T, String>;
 
 impl Reply {
-    fn is_not<T>(&self, wanted: &str) -> Read<T> {
+    fn type_mismatch<T>(&self, wanted: &str) -> Read<T> {
         let mut shown = format!("{self:?}");
         // The reply may be very large.
         if let Some((end, _)) = shown.char_indices().nth(200) {
@@ -29,19 +29,19 @@ impl Reply {
     pub(crate) fn list(self) -> Read<Vec<Self>> {
         match self {
             Self::List(list) => Ok(list),
-            other @ (Self::Nil | Self::Int(_) | Self::Bytes(_)) => other.is_not("a list"),
+            other @ (Self::Nil | Self::Int(_) | Self::Bytes(_)) => other.type_mismatch("a list"),
         }
     }
 
     pub(crate) fn array<const N: usize>(self) -> Read<[Self; N]> {
         let list = self.list()?;
-        list.try_into().or_else(|list| Self::List(list).is_not(&format!("{N} values")))
+        list.try_into().or_else(|list| Self::List(list).type_mismatch(&format!("{N} values")))
     }
 
     pub(crate) fn bytes(self) -> Read<Vec<u8>> {
         match self {
             Self::Bytes(bytes) => Ok(bytes),
-            other @ (Self::Nil | Self::Int(_) | Self::List(_)) => other.is_not("a string"),
+            other @ (Self::Nil | Self::Int(_) | Self::List(_)) => other.type_mismatch("a string"),
         }
     }
 
@@ -50,30 +50,30 @@ impl Reply {
             .map_err(|_| "Redis sent a string that is not UTF-8".to_owned())
     }
 
-    /// The value, or `None` for nil.
+    /// Returns the reply, or `None` if it is nil.
     pub(crate) fn option(self) -> Option<Self> {
         (self != Self::Nil).then_some(self)
     }
 
-    /// A number, also if a script returned it as text.
+    /// Returns the reply as a number, even if the script returned it as text.
     pub(crate) fn int(self) -> Read<i64> {
         match self {
             Self::Int(number) => Ok(number),
             Self::Bytes(bytes) => std::str::from_utf8(&bytes)
                 .ok()
                 .and_then(|text| text.parse().ok())
-                .map_or_else(|| Self::Bytes(bytes).is_not("a number"), Ok),
-            other @ (Self::Nil | Self::List(_)) => other.is_not("a number"),
+                .map_or_else(|| Self::Bytes(bytes).type_mismatch("a number"), Ok),
+            other @ (Self::Nil | Self::List(_)) => other.type_mismatch("a number"),
         }
     }
 
-    /// A number of 0 or more.
+    /// Returns the reply as a number, and fails if it is negative.
     pub(crate) fn count(self) -> Read<u64> {
         let number = self.int()?;
-        u64::try_from(number).or_else(|_| Self::Int(number).is_not("a number of 0 or more"))
+        u64::try_from(number).or_else(|_| Self::Int(number).type_mismatch("a number of 0 or more"))
     }
 
-    /// A number, or `None` if it is below 0.
+    /// Returns the reply as a number, or `None` if it is negative.
     pub(crate) fn count_or_none(self) -> Read<Option<u64>> {
         Ok(u64::try_from(self.int()?).ok())
     }

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn everyone_must_have_announced_the_level_and_whoever_did_may_be_down() {
+    fn upgrade_waits_only_for_members_that_have_not_announced_the_level() {
         let ready = vec![member("a", Some(2), true), member("b", Some(2), false)];
         assert_eq!(upgrade(Format(1), ready.clone()).missing(), [""; 0]);
         let more = [member("c", Some(1), true), member("d", Some(1), false)];
@@ -148,13 +148,13 @@ mod tests {
     }
 
     #[test]
-    fn a_finished_upgrade_lacks_nobody() {
+    fn finished_upgrade_has_no_missing_members() {
         let done = upgrade(Format(2), vec![member("e", None, false)]);
         assert!(done.is_finished() && !done.is_left_open() && done.missing().is_empty());
     }
 
     #[test]
-    fn who_runs_below_the_active_level_is_left_behind() {
+    fn reachable_member_below_the_active_level_is_left_behind() {
         let fine =
             [member("a", Some(2), true), member("b", Some(1), false), member("c", None, true)];
         let all =

@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn exit_reasons_of_released_nodes_get_their_conditions() {
+    fn conditions_are_parsed_from_exit_reasons_of_released_nodes() {
         for (why, condition) in [
             ("it was stopped", Condition::Stopped),
             (
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn what_released_doctors_read_stays_word_for_word() {
+    fn texts_that_released_doctors_parse_are_unchanged() {
         assert_eq!(format_state_mismatch("a", 9), "its state differs from that of a after entry 9");
         let member = "a".to_owned();
         assert_eq!(
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn fixes_of_released_nodes_get_their_kinds() {
+    fn fix_kinds_are_inferred_from_advice_of_released_nodes() {
         assert_eq!(
             parse_fix("correct that setting, and restart it"),
             Fix::restart("correct that setting")
