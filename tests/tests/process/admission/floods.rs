@@ -1,4 +1,5 @@
-//! A hundred connections ask for much, and read nothing. Every node stays within 512 MiB, and goes on answering.
+//! A hundred connections request large replies and never read them. Every node must stay within 512
+//! MiB and keep answering.
 #![expect(clippy::print_stderr, reason = "the figures are shown with --no-capture")]
 
 use std::time::Duration;
@@ -22,25 +23,25 @@ use super::Nodes;
 const CONNECTIONS: usize = 100;
 const MEMORY_KIB: u64 = 512 * 1024;
 const VALUES: usize = 64;
-/// In JSON, each of its bytes becomes six.
+/// A value that grows sixfold in JSON, because every byte must be escaped.
 static VALUE: [u8; 500_000] = [1; 500_000];
 
 fn keys() -> impl Iterator<Item = String> {
     (0..VALUES).map(|at| format!("k{at}"))
 }
 
-async fn with_values() -> Nodes {
+async fn start_with_large_values() -> Nodes {
     let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
-    let mut client = Resp::open(nodes.entry()).await;
+    let mut client = Resp::open(nodes.entry_address()).await;
     for key in keys() {
         assert_eq!(client.call([b"SET", key.as_bytes(), &VALUE]).await, "+OK");
     }
     nodes
 }
 
-/// Sends these bytes on each connection to the node of that role.
+/// Sends `bytes` on many connections to the node with `role`, and checks liveness and peak memory.
 async fn flood(nodes: &Nodes, role: Role, what: &str, bytes: Vec<u8>) {
-    let address = &nodes.of(role).listen;
+    let address = &nodes.node_with_role(role).listen;
     let bytes = bytes::Bytes::from(bytes);
     let mut connections = JoinSet::new();
     for _ in 0..CONNECTIONS {
@@ -64,32 +65,32 @@ async fn flood(nodes: &Nodes, role: Role, what: &str, bytes: Vec<u8>) {
     nodes.all().for_each(dsync_tests::process::Node::assert_no_panic);
 }
 
-fn http(line: &str, headers: &str, body: &serde_json::Value) -> Vec<u8> {
+fn http_request(line: &str, headers: &str, body: &serde_json::Value) -> Vec<u8> {
     let body = body.to_string();
     format!("{line} HTTP/1.1\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len()).into_bytes()
 }
 
-/// A greeting, and as many requests as may be in flight.
-fn own(request: impl Fn(usize) -> NodeRequest) -> Vec<u8> {
+/// Encodes a handshake of the native protocol, followed by as many requests as may be in flight.
+fn native_requests(request: impl Fn(usize) -> NodeRequest) -> Vec<u8> {
     let message =
         |(at, id)| request_frame(id, (30, 0), &postcard::to_stdvec(&request(at)).unwrap());
     let greeting = b"DSYNC/1 plane=client id=raw ver=0.1.0\r\n".to_vec();
     [greeting].into_iter().chain((0..128).zip(0..).map(message)).flatten().collect()
 }
 
-fn get(keys: impl Iterator<Item = String>) -> NodeRequest {
+fn cache_get_request(keys: impl Iterator<Item = String>) -> NodeRequest {
     let keys = keys.map(|key| Key::parse("key", &key).unwrap()).collect();
     let request = CacheRequest::Key(KeyRequest::Get { keys, max_stale_ms: None });
     NodeRequest::Cache { head: RequestHeader::default(), request }
 }
 
-fn of_queue(command: Command) -> NodeRequest {
+fn queue_request(command: Command) -> NodeRequest {
     let request = QueueRequest::Do { queue: name("q"), command, wait_ms: 0, durability: None };
     NodeRequest::Queue { head: RequestHeader::default(), request }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replies_of_a_transaction() {
+async fn large_transaction_replies_stay_within_the_memory_limit() {
     let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
     let long = "x".repeat(1_024);
     let names = format!("CLIENT SETNAME {long}\r\nCLIENT SETINFO LIB-NAME {long}\r\nMULTI\r\n");
@@ -104,14 +105,14 @@ async fn replies_of_a_transaction() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn values_by_the_redis_protocol() {
-    let nodes = with_values().await;
+async fn values_by_the_redis_protocol_stay_within_the_memory_limit() {
+    let nodes = start_with_large_values().await;
     let mget = frame(["MGET".to_owned()].into_iter().chain(keys()));
     flood(&nodes, Role::Queue, "MGET", mget.clone()).await;
-    // Afterwards one client gets all of them.
+    // After the flood, a client can still read all the values.
     super::wait_until("the whole reply", async || {
-        // A command can time out behind what is left of the flood, and that ends its connection.
-        let mut client = Resp::open(&nodes.of(Role::Queue).listen).await;
+        // A command can time out behind the rest of the flood, which closes its connection.
+        let mut client = Resp::open(&nodes.node_with_role(Role::Queue).listen).await;
         client.send(&mget).await;
         client.reply().await.starts_with("*64 $500000").then_some(())
     })
@@ -119,18 +120,18 @@ async fn values_by_the_redis_protocol() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn names_times_attributes_of_sqs() {
+async fn sqs_polls_with_many_attribute_names_stay_within_the_memory_limit() {
     let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
     let sqs = async |action: &str, body: serde_json::Value| {
         let target = format!("AmazonSQS.{action}");
-        ask_with(nodes.entry(), "POST /", &[("X-Amz-Target", &target)], body.to_string().as_bytes())
+        ask_with(nodes.entry_address(), "POST /", &[("X-Amz-Target", &target)], body.to_string().as_bytes())
             .await
     };
-    // SQS clients can send only ten.
+    // Push through the HTTP API, because SQS clients can send only ten attributes.
     let headers: serde_json::Value = (0..1_800).map(|at| (format!("{at:x}"), "v")).collect();
     let job = json!({"jobs": [{"payload": "x", "headers": headers}]}).to_string();
     for _ in 0..30 {
-        ask_with(nodes.entry(), "POST /v1/queue/push-batch/q", &[], job.as_bytes())
+        ask_with(nodes.entry_address(), "POST /v1/queue/push-batch/q", &[], job.as_bytes())
             .await
             .expect(200);
     }
@@ -140,42 +141,42 @@ async fn names_times_attributes_of_sqs() {
     };
     let refused = sqs("ReceiveMessage", poll(5_000)).await.expect(400);
     assert!(refused.to_string().contains("more than 100 items"), "{refused}");
-    let polls = http("POST /", "X-Amz-Target: AmazonSQS.ReceiveMessage\r\n", &poll(100)).repeat(20);
+    let polls = http_request("POST /", "X-Amz-Target: AmazonSQS.ReceiveMessage\r\n", &poll(100)).repeat(20);
     flood(&nodes, Role::Queue, "ReceiveMessage", polls).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn values_by_the_own_protocol() {
-    flood(&with_values().await, Role::Lock, "get", own(|at| get(keys().skip(at % VALUES).take(1))))
+async fn native_protocol_gets_stay_within_the_memory_limit() {
+    flood(&start_with_large_values().await, Role::Lock, "get", native_requests(|at| cache_get_request(keys().skip(at % VALUES).take(1))))
         .await;
 }
 
-/// The other ways to make much of little.
+/// More ways for small requests to use a lot of memory. These slow tests run only with `--long`.
 mod seldom {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn values_by_http() {
+    async fn http_mgets_stay_within_the_memory_limit() {
         let mget =
-            http("POST /v1/cache/mget", "", &json!({"keys": keys().take(16).collect::<Vec<_>>()}));
-        let nodes = with_values().await;
+            http_request("POST /v1/cache/mget", "", &json!({"keys": keys().take(16).collect::<Vec<_>>()}));
+        let nodes = start_with_large_values().await;
         flood(&nodes, Role::Lock, "mget", mget.clone()).await;
         flood(&nodes, Role::Cache, "mget", mget).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn long_bodies() {
+    async fn large_http_bodies_stay_within_the_memory_limit() {
         let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
         let list = json!({"names": vec![[(); 0]; 300_000]});
-        flood(&nodes, Role::Lock, "a list", http("POST /v1/lock/acquire", "", &list).repeat(20))
+        flood(&nodes, Role::Lock, "a list", http_request("POST /v1/lock/acquire", "", &list).repeat(20))
             .await;
         let message = json!({"QueueUrl": "q", "MessageBody": "\t".repeat(1_500_000)});
-        let send = http("POST /", "X-Amz-Target: AmazonSQS.SendMessage\r\n", &message).repeat(5);
+        let send = http_request("POST /", "X-Amz-Target: AmazonSQS.SendMessage\r\n", &message).repeat(5);
         flood(&nodes, Role::Queue, "SendMessage", send).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn many_words() {
+    async fn many_resp_arguments_stay_within_the_memory_limit() {
         let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
         let words = |first: &[&str], word: fn(usize) -> String| {
             frame(first.iter().map(|word| (*word).to_owned()).chain((0..65_000).map(word)))
@@ -186,54 +187,54 @@ mod seldom {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn computed_values() {
+    async fn transactions_that_edit_large_values_stay_within_the_memory_limit() {
         let edits = "APPEND k0 x\r\nGET k0\r\n".repeat(28);
         let transaction = format!("MULTI\r\n{edits}DEL k0\r\nSETRANGE k0 499999 x\r\nEXEC\r\n");
-        flood(&with_values().await, Role::Lock, "APPEND", transaction.into_bytes()).await;
+        flood(&start_with_large_values().await, Role::Lock, "APPEND", transaction.into_bytes()).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn many_keys() {
-        let nodes = with_values().await;
+    async fn many_keys_in_one_get_stay_within_the_memory_limit() {
+        let nodes = start_with_large_values().await;
         let small_then_large =
-            |at| get((0..190).map(move |key| format!("none-{at}-{key}")).chain(keys()));
-        flood(&nodes, Role::Cache, "256 keys", own(small_then_large)).await;
+            |at| cache_get_request((0..190).map(move |key| format!("none-{at}-{key}")).chain(keys()));
+        flood(&nodes, Role::Cache, "256 keys", native_requests(small_then_large)).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn invalidations_of_the_same_keys() {
+    async fn concurrent_flushes_of_one_prefix_stay_within_the_memory_limit() {
         let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
         let pairs = (0..3_000).flat_map(|at| [format!("k{at}"), "x".to_owned()]);
-        let mut client = Resp::open(nodes.entry()).await;
+        let mut client = Resp::open(nodes.entry_address()).await;
         assert_eq!(client.call(["MSET".to_owned()].into_iter().chain(pairs)).await, "+OK");
-        // It has no id by which the node would join those of different connections.
+        // A flush has no id, so the node cannot merge the flushes of different connections.
         let flush =
             KeyRequest::Flush { prefixes: vec!["k".to_owned()], outside: None, is_async: false };
         let request = |_| NodeRequest::Cache {
             head: RequestHeader::default(),
             request: CacheRequest::Key(flush.clone()),
         };
-        flood(&nodes, Role::Cache, "flush", own(request)).await;
+        flood(&nodes, Role::Cache, "flush", native_requests(request)).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn surveys_of_many_queues() {
+    async fn surveys_of_many_queues_stay_within_the_memory_limit() {
         let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
         for at in 0..2_000 {
-            ask(nodes.entry(), &format!("POST /v1/queue/push/{at:0200}"), b"x").await.expect(201);
+            ask(nodes.entry_address(), &format!("POST /v1/queue/push/{at:0200}"), b"x").await.expect(201);
         }
         let request = |_| NodeRequest::Queue {
             head: RequestHeader::default(),
             request: QueueRequest::Explain(Explain::All { prefixes: None }),
         };
-        flood(&nodes, Role::Queue, "survey", own(request)).await;
+        flood(&nodes, Role::Queue, "survey", native_requests(request)).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn one_pop_again_and_again() {
+    async fn retries_of_one_pop_stay_within_the_memory_limit() {
         let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
         for ack in [false, true] {
-            ask(nodes.entry(), "POST /v1/queue/push/q", &VALUE).await.expect(201);
+            ask(nodes.entry_address(), "POST /v1/queue/push/q", &VALUE).await.expect(201);
             let pop = Command::Pop {
                 request: 1 + u128::from(ack),
                 max: 1,
@@ -241,44 +242,44 @@ mod seldom {
                 ack,
                 consumer: name("c"),
             };
-            flood(&nodes, Role::Queue, "pop", own(|_| of_queue(pop.clone()))).await;
+            flood(&nodes, Role::Queue, "pop", native_requests(|_| queue_request(pop.clone()))).await;
         }
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn pages_of_jobs_with_many_headers() {
+    async fn pages_of_jobs_with_many_headers_stay_within_the_memory_limit() {
         let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
         let headers: serde_json::Value = (0..2_000).map(|at| (format!("{at:x}"), "")).collect();
         let batch =
             json!({"jobs": vec![json!({"payload": "x", "headers": headers}); 10]}).to_string();
         for _ in 0..10 {
-            ask(nodes.entry(), "POST /v1/queue/push-batch/q", batch.as_bytes()).await.expect(200);
+            ask(nodes.entry_address(), "POST /v1/queue/push-batch/q", batch.as_bytes()).await.expect(200);
         }
         for route in ["search/q?contains=x", "peek/q?max=100"] {
             flood(
                 &nodes,
                 Role::Queue,
                 route,
-                http(&format!("GET /v1/queue/{route}"), "", &json!({})),
+                http_request(&format!("GET /v1/queue/{route}"), "", &json!({})),
             )
             .await;
         }
     }
 
-    /// It is no flood: the client reads, but later than its replies come.
+    /// This is not a flood: the client does read its replies, but only after they have piled up.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn pops_beyond_the_budget_get_their_jobs() {
-        late_consumers(false, Duration::ZERO).await;
+    async fn pops_get_their_jobs_when_the_reply_budget_is_exhausted() {
+        check_slow_consumers_get_their_jobs(false, Duration::ZERO).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn pops_that_acknowledge_get_them_also_too_late_for_a_retry() {
-        late_consumers(true, Duration::from_secs(5)).await;
+    async fn auto_ack_pops_get_their_jobs_even_if_read_too_late_for_a_retry() {
+        check_slow_consumers_get_their_jobs(true, Duration::from_secs(5)).await;
     }
 
-    async fn late_consumers(ack: bool, pause: Duration) {
+    async fn check_slow_consumers_get_their_jobs(ack: bool, pause: Duration) {
         let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
-        let node = nodes.of(Role::Queue);
+        let node = nodes.node_with_role(Role::Queue);
         let mut consumers = Vec::new();
         for _ in 0..384 {
             ask(&node.listen, "POST /v1/queue/push/q", &VALUE).await.expect(201);
@@ -289,7 +290,7 @@ mod seldom {
                 let request = rand::random();
                 let consumer = name("c");
                 let pop = Command::Pop { request, max: 1, lease_ms: 600_000, ack, consumer };
-                raw.request(id, &of_queue(pop)).await.unwrap();
+                raw.request(id, &queue_request(pop)).await.unwrap();
             }
             consumers.push(raw);
         }
@@ -304,13 +305,13 @@ mod seldom {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn many_headers() {
+    async fn many_headers_in_pushed_jobs_stay_within_the_memory_limit() {
         let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
         let mut one = job("a", "");
         one.headers = (0..2_000).map(|at| (format!("{at:x}"), String::new())).collect();
-        let push = |jobs| of_queue(Command::Push { jobs: vec![one.clone(); jobs] });
-        flood(&nodes, Role::Lock, "push", own(|_| push(6))).await;
-        flood(&nodes, Role::Queue, "full batches", own(|at| push(if at < 3 { 99 } else { 1 })))
+        let push = |jobs| queue_request(Command::Push { jobs: vec![one.clone(); jobs] });
+        flood(&nodes, Role::Lock, "push", native_requests(|_| push(6))).await;
+        flood(&nodes, Role::Queue, "full batches", native_requests(|at| push(if at < 3 { 99 } else { 1 })))
             .await;
     }
 }

@@ -1,4 +1,4 @@
-//! Who is let in, for how long, and what they can make a node do: the same for every protocol.
+//! Authorization, token revocation and memory limits, which must be the same for every protocol.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 mod floods;
@@ -24,7 +24,7 @@ fn secret() -> ClusterSecret {
     ClusterSecret::new([1; 32])
 }
 
-fn token_of(right: Right) -> String {
+fn token_with_right(right: Right) -> String {
     secret().token(right).expose().to_owned()
 }
 
@@ -40,8 +40,8 @@ impl Nodes {
         Self { clusters, folder }
     }
 
-    /// With a secret. The test's own clients have the token of an admin.
-    async fn closed() -> Self {
+    /// Starts nodes that require a token. The test's own clients use an admin token.
+    async fn start_closed() -> Self {
         let folder = TempDir::new().unwrap();
         let tokens = folder.path().join("tokens");
         std::fs::write(&tokens, "").unwrap();
@@ -51,7 +51,7 @@ impl Nodes {
         Self::start(folder, &lines).await
     }
 
-    fn of(&self, role: Role) -> &Node {
+    fn node_with_role(&self, role: Role) -> &Node {
         self.all().find(|node| node.role == role).unwrap()
     }
 
@@ -59,20 +59,20 @@ impl Nodes {
         self.clusters.iter().map(|cluster| &cluster.nodes[0])
     }
 
-    /// The node that the requests go to.
-    fn entry(&self) -> &str {
-        &self.of(Role::Lock).listen
+    /// Returns the address of the lock node, to which the tests send their requests.
+    fn entry_address(&self) -> &str {
+        &self.node_with_role(Role::Lock).listen
     }
 
-    async fn token_command(&self, line: &str) -> dsctl::Run {
+    async fn run_token_command(&self, line: &str) -> dsctl::Run {
         let line =
             format!("token {line} -o json --file {}", self.folder.path().join("tokens").display());
-        dsctl::run(self.entry(), &line.split(' ').collect::<Vec<_>>()).await
+        dsctl::run(self.entry_address(), &line.split(' ').collect::<Vec<_>>()).await
     }
 
-    /// Makes a token, and waits until the node knows it.
-    async fn create(&self, options: &str) -> String {
-        let made = self.token_command(&format!("create {options}")).await.ok();
+    /// Creates a token, and waits until the node accepts it.
+    async fn create_token(&self, options: &str) -> String {
+        let made = self.run_token_command(&format!("create {options}")).await.ok();
         let token = made["token"].as_str().unwrap().to_owned();
         wait_until("the token to be known", async || {
             (self.ask(&token, "GET /v1/whoami").await.status == 200).then_some(())
@@ -81,8 +81,8 @@ impl Nodes {
         token
     }
 
-    async fn revoke(&self, name: &str, token: &str) {
-        self.token_command(&format!("revoke {name}")).await.expect(0);
+    async fn revoke_token(&self, name: &str, token: &str) {
+        self.run_token_command(&format!("revoke {name}")).await.expect(0);
         wait_until("the token to be refused", async || {
             (self.ask(token, "GET /v1/whoami").await.status == 401).then_some(())
         })
@@ -90,23 +90,24 @@ impl Nodes {
     }
 
     async fn ask(&self, token: &str, request: &str) -> Answer {
-        send(self.entry(), token, request, &[]).await.answer().await.unwrap()
+        send(self.entry_address(), token, request, &[]).await.answer().await.unwrap()
     }
 
-    async fn as_admin(&self, request: &str) -> serde_json::Value {
-        let answer = self.ask(&token_of(Right::Admin), request).await;
+    async fn ask_as_admin(&self, request: &str) -> serde_json::Value {
+        let answer = self.ask(&token_with_right(Right::Admin), request).await;
         assert!(answer.status < 300, "{request}: {}", answer.text());
         answer.json()
     }
 
-    async fn redis(&self, token: &str) -> Resp {
-        let mut client = Resp::open(self.entry()).await;
+    async fn redis_client(&self, token: &str) -> Resp {
+        let mut client = Resp::open(self.entry_address()).await;
         client.call(["AUTH", token]).await;
         client
     }
 }
 
-/// Sends `METHOD PATH < BODY` or `SQS ACTION < BODY` over TLS; an empty token is none.
+/// Sends `METHOD PATH < BODY` or `SQS ACTION < BODY` over TLS. If `token` is empty, the request has
+/// no `Authorization` header.
 async fn send(address: &str, token: &str, request: &str, headers: &[(&str, &str)]) -> Web {
     send_on(Web::open_tls(address).await, token, request, headers).await
 }

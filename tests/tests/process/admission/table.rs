@@ -1,5 +1,7 @@
-//! Every operation of every protocol, by every kind of caller. The operations are in `operations.txt`, but for those
-//! of dsync's own protocol, whose roles are in the snapshot of `wire/rights.rs`.
+//! Sends every operation of every protocol as every kind of caller.
+//!
+//! The operations are listed in `operations.txt`, except for those of the native protocol, whose
+//! required roles are in the snapshot of `wire/rights.rs`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,20 +19,20 @@ use dsync_tests::source::root;
 use dsync_tests::wire::hail;
 use tempfile::TempDir;
 
-use super::{Nodes, secret, send_on, token_of};
+use super::{Nodes, secret, send_on, token_with_right};
 use crate::http::route;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verdict {
-    Stranger,
+    Unauthenticated,
     Denied,
-    LetIn,
+    Allowed,
 }
 
-/// A line of the table.
+/// One line of `operations.txt`.
 #[derive(Debug, Clone, Copy)]
 struct Operation<'a> {
-    /// `None`: it needs no token.
+    /// The lowest role that may run the operation, or `None` if it needs no token.
     needs: Option<Right>,
     is_for_prefixes: bool,
     request: &'a str,
@@ -46,33 +48,33 @@ fn operations() -> impl Iterator<Item = Operation<'static>> {
 }
 
 impl Nodes {
-    async fn verdict(&self, token: &str, request: &str, headers: &[(&str, &str)]) -> Verdict {
+    async fn access_verdict(&self, token: &str, request: &str, headers: &[(&str, &str)]) -> Verdict {
         if let Some(command) = request.strip_prefix("REDIS ") {
-            let reply = self.redis(token).await.call(command.split(' ').map(script)).await;
+            let reply = self.redis_client(token).await.call(command.split(' ').map(expand_script_placeholder)).await;
             return match reply.split(' ').next() {
-                Some("-NOAUTH") => Verdict::Stranger,
+                Some("-NOAUTH") => Verdict::Unauthenticated,
                 Some("-NOPERM") => Verdict::Denied,
-                _ => Verdict::LetIn,
+                _ => Verdict::Allowed,
             };
         }
         let (web, request) = match request.strip_prefix("METRICS ") {
-            Some(request) => (Web::open(&self.of(Role::Lock).metrics).await, request),
-            None => (Web::open_tls(self.entry()).await, request),
+            Some(request) => (Web::open(&self.node_with_role(Role::Lock).metrics).await, request),
+            None => (Web::open_tls(self.entry_address()).await, request),
         };
         let answer = send_on(web, token, request, headers).await.answer().await.unwrap();
         match (answer.status, answer.header("x-amzn-query-error")) {
-            (401, _) | (403, "InvalidClientTokenId;Sender") => Verdict::Stranger,
+            (401, _) | (403, "InvalidClientTokenId;Sender") => Verdict::Unauthenticated,
             (403, _) => Verdict::Denied,
-            _ => Verdict::LetIn,
+            _ => Verdict::Allowed,
         }
     }
 
-    fn audit_lines(&self) -> usize {
-        self.of(Role::Lock).logged().matches("admin action: ").count()
+    fn count_audit_lines(&self) -> usize {
+        self.node_with_role(Role::Lock).logged().matches("admin action: ").count()
     }
 }
 
-fn script(word: &str) -> &str {
+fn expand_script_placeholder(word: &str) -> &str {
     match word {
         "$clear" => {
             "for i, name in ipairs(redis.call('KEYS', '*')) do redis.call('DEL', name); end"
@@ -84,49 +86,49 @@ fn script(word: &str) -> &str {
     }
 }
 
-/// What the callers get that the table does not say.
-async fn surprises(
+/// Sends `operation` as each kind of caller, and returns the results that contradict the table.
+async fn find_access_mismatches(
     nodes: &Nodes,
     operation: Operation<'_>,
     [revoked, limited]: [&str; 2],
 ) -> Vec<String> {
-    use Verdict::{Denied, LetIn, Stranger};
+    use Verdict::{Denied, Allowed, Unauthenticated};
     let Operation { needs, is_for_prefixes, request } = operation;
-    let stranger = if needs.is_some() { Stranger } else { LetIn };
+    let stranger = if needs.is_some() { Unauthenticated } else { Allowed };
     let mut callers = vec![
         ("nobody", String::new(), vec![], stranger),
         ("a revoked token", revoked.to_owned(), vec![], stranger),
-        ("a prefix", limited.to_owned(), vec![], if is_for_prefixes { LetIn } else { Denied }),
+        ("a prefix", limited.to_owned(), vec![], if is_for_prefixes { Allowed } else { Denied }),
     ];
     if !request.starts_with("REDIS ") {
         for header in [("Origin", "https://other.example"), ("Sec-Fetch-Site", "cross-site")] {
-            callers.push((header.0, token_of(Right::Admin), vec![header], Denied));
+            callers.push((header.0, token_with_right(Right::Admin), vec![header], Denied));
         }
     }
     let lower = Right::ALL.into_iter().filter(|right| Some(*right) <= needs);
-    let verdict = |right| if Some(right) == needs { LetIn } else { Denied };
-    callers.extend(lower.map(|right| (right.as_str(), token_of(right), vec![], verdict(right))));
+    let verdict = |right| if Some(right) == needs { Allowed } else { Denied };
+    callers.extend(lower.map(|right| (right.as_str(), token_with_right(right), vec![], verdict(right))));
     let mut wrong = Vec::new();
     let mut audited = 0;
     for (who, token, headers, wanted) in callers {
-        audited = nodes.audit_lines();
-        let got = nodes.verdict(&token, request, &headers).await;
+        audited = nodes.count_audit_lines();
+        let got = nodes.access_verdict(&token, request, &headers).await;
         wrong.extend((got != wanted).then(|| format!("{request}: {who}: {got:?}")));
     }
-    if (nodes.audit_lines() > audited) != (needs == Some(Right::Admin)) {
+    if (nodes.count_audit_lines() > audited) != (needs == Some(Right::Admin)) {
         wrong.push(format!("{request}: the audit log is for admins' actions, and has all"));
     }
     wrong
 }
 
-/// The operations that the node has, and the table has not.
-async fn missing(nodes: &Nodes) -> Vec<String> {
-    let contract = nodes.as_admin("GET /v1/openapi.json").await;
+/// Returns a message for each operation that the node offers but `operations.txt` does not list.
+async fn find_unlisted_operations(nodes: &Nodes) -> Vec<String> {
+    let contract = nodes.ask_as_admin("GET /v1/openapi.json").await;
     let mut all = BTreeSet::new();
     for (path, methods) in contract["paths"].as_object().unwrap() {
         all.extend(methods.as_object().unwrap().keys().map(|method| format!("{method} {path}")));
     }
-    let commands = nodes.redis(&token_of(Right::Reader)).await.ask("COMMAND LIST").await;
+    let commands = nodes.redis_client(&token_with_right(Right::Reader)).await.ask("COMMAND LIST").await;
     let commands = commands.split(' ').filter(|word| !word.starts_with(['$', '*']));
     all.extend(commands.map(|name| format!("REDIS {name}")));
     let source =
@@ -147,8 +149,8 @@ async fn missing(nodes: &Nodes) -> Vec<String> {
     all.into_iter().map(|name| format!("operations.txt lacks {name}")).collect()
 }
 
-/// Sends a request that its caller's role does not allow.
-async fn refuse(connections: &[NodeConnection], request: impl ServiceRequest + std::fmt::Debug) {
+/// Checks that `request` is denied on each connection whose role is too low for it.
+async fn assert_denied(connections: &[NodeConnection], request: impl ServiceRequest + std::fmt::Debug) {
     let lower = Right::ALL.into_iter().take_while(|right| *right < request.rules().needs);
     for (right, connection) in lower.zip(connections) {
         let sent =
@@ -158,13 +160,13 @@ async fn refuse(connections: &[NodeConnection], request: impl ServiceRequest + s
     }
 }
 
-async fn own_protocol(nodes: &Nodes, refused: [&str; 2]) {
+async fn check_native_protocol_access(nodes: &Nodes, refused: [&str; 2]) {
     let open = async |token: &str| {
         let access =
             Access { token: Token::parse(token).unwrap(), ..Access::of(&[secret()], Right::Admin) };
         NodeConnection::open(
             &access.net(),
-            nodes.entry(),
+            nodes.entry_address(),
             &hail(Plane::Client),
             Duration::from_secs(30),
         )
@@ -174,10 +176,10 @@ async fn own_protocol(nodes: &Nodes, refused: [&str; 2]) {
         assert!(open(token).await.is_err());
     }
     let lower = [
-        open(&token_of(Right::Reader)).await.unwrap(),
-        open(&token_of(Right::Writer)).await.unwrap(),
+        open(&token_with_right(Right::Reader)).await.unwrap(),
+        open(&token_with_right(Right::Writer)).await.unwrap(),
     ];
-    // The seeds of the fuzzer have one of each kind.
+    // The fuzzer's corpus has one request of each kind.
     let files = std::fs::read_dir(dsync_tests::fuzz::corpus().join("requests")).unwrap();
     let files = files.map(|file| file.unwrap().path());
     let files =
@@ -188,50 +190,50 @@ async fn own_protocol(nodes: &Nodes, refused: [&str; 2]) {
     assert!(requests.len() > 40, "{}", requests.len());
     for request in requests {
         match request {
-            NodeRequest::Lock { request, .. } => refuse(&lower, request).await,
-            NodeRequest::Admin { request, .. } => refuse(&lower, request).await,
-            NodeRequest::Queue { request, .. } => refuse(&lower, request).await,
-            NodeRequest::Cache { request, .. } => refuse(&lower, request).await,
+            NodeRequest::Lock { request, .. } => assert_denied(&lower, request).await,
+            NodeRequest::Admin { request, .. } => assert_denied(&lower, request).await,
+            NodeRequest::Queue { request, .. } => assert_denied(&lower, request).await,
+            NodeRequest::Cache { request, .. } => assert_denied(&lower, request).await,
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_operation_checks_origin_token_role_and_prefix_and_is_audited() {
-    let nodes = Nodes::closed().await;
-    let revoked = nodes.create("gone --role admin").await;
-    let limited = nodes.create("web --role admin --prefix web/").await;
-    nodes.revoke("gone", &revoked).await;
-    let mut wrong = missing(&nodes).await;
+    let nodes = Nodes::start_closed().await;
+    let revoked = nodes.create_token("gone --role admin").await;
+    let limited = nodes.create_token("web --role admin --prefix web/").await;
+    nodes.revoke_token("gone", &revoked).await;
+    let mut wrong = find_unlisted_operations(&nodes).await;
     for operation in operations() {
-        // Some verbs look first, and do not ask for a change of what is not there.
-        nodes.as_admin("POST /v1/queue/push/out-q?id=a < x").await;
-        wrong.extend(surprises(&nodes, operation, [&revoked, &limited]).await);
+        // Push a job, because some verbs read first and request no change if they find nothing.
+        nodes.ask_as_admin("POST /v1/queue/push/out-q?id=a < x").await;
+        wrong.extend(find_access_mismatches(&nodes, operation, [&revoked, &limited]).await);
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    own_protocol(&nodes, [&revoked, &limited]).await;
+    check_native_protocol_access(&nodes, [&revoked, &limited]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dsctl_is_refused_a_change_of_dead_letters_even_if_there_are_none() {
-    let nodes = Nodes::closed().await;
-    nodes.as_admin("POST /v1/queue/push/q < x").await;
+async fn a_reader_cannot_purge_or_redrive_dead_letters_even_if_there_are_none() {
+    let nodes = Nodes::start_closed().await;
+    nodes.ask_as_admin("POST /v1/queue/push/q < x").await;
     for verb in ["purge", "redrive"] {
         for selection in ["--all", "--error=none"] {
             let arguments = ["queue", "dlq", verb, "q", selection, "--yes"];
-            dsctl::run(nodes.entry(), &arguments).await.expect(0);
-            let mut as_reader = dsctl::command(nodes.entry(), &arguments);
-            as_reader.env("DSCTL_TOKEN", token_of(Right::Reader));
+            dsctl::run(nodes.entry_address(), &arguments).await.expect(0);
+            let mut as_reader = dsctl::command(nodes.entry_address(), &arguments);
+            as_reader.env("DSCTL_TOKEN", token_with_right(Right::Reader));
             dsctl::run_command(as_reader).await.expect(77);
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_metrics_port_tells_a_prefix_no_reason() {
-    let mut nodes = Nodes::closed().await;
-    let limited = nodes.create("web --role reader --prefix web/").await;
-    // Without its Redis it is not ready.
+async fn the_metrics_port_hides_readiness_details_from_prefix_tokens() {
+    let mut nodes = Nodes::start_closed().await;
+    let limited = nodes.create_token("web --role reader --prefix web/").await;
+    // Point the node at a Redis that does not exist, so that it never becomes ready.
     let port = nodes.clusters[0].spare_port();
     let node = nodes.clusters[0].node(0);
     node.kill();
@@ -248,16 +250,16 @@ async fn the_metrics_port_tells_a_prefix_no_reason() {
         Some(send_on(web, token, "GET /readyz", &[]).await.answer().await?.text())
     };
     let tells = async || {
-        reason(&token_of(Right::Reader)).await.filter(|text| text.contains(&port.to_string()))
+        reason(&token_with_right(Right::Reader)).await.filter(|text| text.contains(&port.to_string()))
     };
     super::wait_until("the reason", tells).await;
     assert_eq!(reason(&limited).await.unwrap(), "not ready\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_open_node_answers_no_other_site() {
+async fn a_node_without_a_secret_rejects_cross_site_browser_requests() {
     let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
-    let node = nodes.of(Role::Lock);
+    let node = nodes.node_with_role(Role::Lock);
     let from_elsewhere = |target| {
         [("Sec-Fetch-Site", "same-site"), ("Sec-Fetch-Dest", target), ("Accept", "text/html")]
     };
@@ -285,18 +287,18 @@ async fn an_open_node_answers_no_other_site() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_prefix_wounds_only_its_own_holders() {
-    let nodes = Nodes::closed().await;
-    let web = nodes.create("web --role writer --prefix web/").await;
+async fn wound_wait_by_a_prefix_token_cancels_no_wait_outside_its_prefix() {
+    let nodes = Nodes::start_closed().await;
+    let web = nodes.create_token("web --role writer --prefix web/").await;
     let acquire = async |token: &str, rest: &str| {
         nodes.ask(token, &format!("POST /v1/lock/acquire/{rest}&ttl=1h")).await
     };
     acquire(&web, "web/first?id=old").await.expect(200);
-    nodes.as_admin("POST /v1/lock/acquire/out/busy?ttl=1h").await;
+    nodes.ask_as_admin("POST /v1/lock/acquire/out/busy?ttl=1h").await;
     let mut waits = Vec::new();
     acquire(&web, "web/busy?id=other").await.expect(200);
     for (token, held, wanted) in
-        [(token_of(Right::Writer), "web/h", "out/busy"), (web.clone(), "web/own", "web/busy")]
+        [(token_with_right(Right::Writer), "web/h", "out/busy"), (web.clone(), "web/own", "web/busy")]
     {
         acquire(&token, &format!("{held}?id=young")).await.expect(200);
         let ticket =
