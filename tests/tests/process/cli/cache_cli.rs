@@ -1,4 +1,4 @@
-//! `dsctl cache` against real nodes: the documents that scripts read, the exit codes they act on.
+//! `dsctl cache` against real nodes: the JSON documents and exit codes that scripts rely on.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::io::Write as _;
@@ -12,30 +12,30 @@ use dsync_tests::process::{Cluster, Plan, Run, dsctl};
 use serde_json::Value;
 use tokio::time::sleep;
 
-/// The lease of these nodes.
+/// The duration of a cache node's lease in these tests.
 const LEASE: Duration = Duration::from_secs(2);
 
-async fn start() -> Nodes {
+async fn start_nodes() -> Nodes {
     Nodes::start(false, false, "").await
 }
 
-/// Runs `dsctl cache … -o json` at those endpoints.
-async fn at(endpoints: &str, arguments: &[&str]) -> Run {
+/// Runs `dsctl cache … -o json` against `endpoints`.
+async fn run_cache_via(endpoints: &str, arguments: &[&str]) -> Run {
     dsctl::run(endpoints, &[&["cache"], arguments, &["-o", "json"]].concat()).await
 }
 
-/// The same at any node.
-async fn cache(nodes: &Nodes, arguments: &[&str]) -> Run {
-    at(&nodes.cluster.endpoints(), arguments).await
+/// Runs `dsctl cache … -o json` with all nodes as endpoints.
+async fn run_cache(nodes: &Nodes, arguments: &[&str]) -> Run {
+    run_cache_via(&nodes.cluster.endpoints(), arguments).await
 }
 
-/// The same at one.
-async fn cache_at(nodes: &Nodes, node: usize, arguments: &[&str]) -> Run {
-    at(&nodes.cluster.nodes[node].listen, arguments).await
+/// Runs `dsctl cache … -o json` against a single node.
+async fn run_cache_at(nodes: &Nodes, node: usize, arguments: &[&str]) -> Run {
+    run_cache_via(&nodes.cluster.nodes[node].listen, arguments).await
 }
 
-/// Runs it with that on stdin.
-async fn cache_fed(nodes: &Nodes, arguments: &[&str], input: &[u8]) -> Run {
+/// Runs `dsctl cache … -o json` with `input` on stdin.
+async fn run_cache_with_stdin(nodes: &Nodes, arguments: &[&str], input: &[u8]) -> Run {
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(input).unwrap();
     std::io::Seek::rewind(&mut file).unwrap();
@@ -49,13 +49,13 @@ fn items(document: &Value) -> Vec<Value> {
     shape::field(document, "/items", Is::List).as_array().unwrap().clone()
 }
 
-/// A version in a document.
+/// Returns the `version` field of a document.
 fn version(document: &Value) -> String {
     shape::field(document, "/version", Is::Id).as_str().unwrap().to_owned()
 }
 
-async fn refused(nodes: &Nodes, arguments: &[&str], code: i32, text: &str) -> Value {
-    let run = cache(nodes, arguments).await;
+async fn assert_fails(nodes: &Nodes, arguments: &[&str], code: i32, text: &str) -> Value {
+    let run = run_cache(nodes, arguments).await;
     let document = run.expect(code).json();
     shape::error(&document, code);
     let message = document["error"]["message"].as_str().unwrap();
@@ -64,14 +64,14 @@ async fn refused(nodes: &Nodes, arguments: &[&str], code: i32, text: &str) -> Va
 }
 
 #[tokio::test]
-async fn a_key_is_set_read_changed_and_deleted_with_the_promised_fields() {
-    let nodes = start().await;
-    refused(&nodes, &["get", "k"], 66, "no key k").await;
-    let set = cache(&nodes, &["set", "k", "one", "--ttl", "1h", "--tag", "t"]).await.ok();
+async fn set_get_and_del_return_the_documented_fields() {
+    let nodes = start_nodes().await;
+    assert_fails(&nodes, &["get", "k"], 66, "no key k").await;
+    let set = run_cache(&nodes, &["set", "k", "one", "--ttl", "1h", "--tag", "t"]).await.ok();
     let fields = [("/key", Is::Text), ("/version", Is::Id), ("/served_by", Is::Text)];
     shape::document(&set, "CacheSet", &fields);
     let first = version(&set);
-    let got = cache_at(&nodes, 1, &["get", "k"]).await.ok();
+    let got = run_cache_at(&nodes, 1, &["get", "k"]).await.ok();
     let fields = [
         ("/key", Is::Text),
         ("/value", Is::Text),
@@ -88,94 +88,94 @@ async fn a_key_is_set_read_changed_and_deleted_with_the_promised_fields() {
     assert!(got["ttl_ms"].as_u64().unwrap() > 3_500_000, "{got}");
     assert!(got["state"] == "shared" || got["state"] == "memory", "{got}");
 
-    refused(&nodes, &["set", "k", "x", "--nx"], 73, &format!("version {first}")).await;
-    let unmet = refused(&nodes, &["set", "other", "x", "--xx"], 73, "no key other").await;
+    assert_fails(&nodes, &["set", "k", "x", "--nx"], 73, &format!("version {first}")).await;
+    let unmet = assert_fails(&nodes, &["set", "other", "x", "--xx"], 73, "no key other").await;
     assert_eq!(
         (&unmet["error"]["outcome"], &unmet["error"]["retryable"]),
         (&"none".into(), &false.into())
     );
-    let set = cache(&nodes, &["set", "k", "two", "--if-version", &first]).await.ok();
-    refused(&nodes, &["set", "k", "x", "--if-version", &first], 73, &version(&set)).await;
-    let got = cache_at(&nodes, 2, &["get", "k"]).await.ok();
+    let set = run_cache(&nodes, &["set", "k", "two", "--if-version", &first]).await.ok();
+    assert_fails(&nodes, &["set", "k", "x", "--if-version", &first], 73, &version(&set)).await;
+    let got = run_cache_at(&nodes, 2, &["get", "k"]).await.ok();
     assert_eq!((&got["value"], &got["ttl_ms"]), (&"two".into(), &Value::Null), "no time to live");
     let plain = nodes.cluster.dsctl(&["cache", "get", "k", "-o", "plain"]).await;
     assert_eq!(plain.expect(0).stdout.trim_end(), "two");
 
-    refused(&nodes, &["del", "k", "--if-version", &first], 73, &version(&set)).await;
-    let deleted = cache(&nodes, &["del", "k", "never"]).await.ok();
+    assert_fails(&nodes, &["del", "k", "--if-version", &first], 73, &version(&set)).await;
+    let deleted = run_cache(&nodes, &["del", "k", "never"]).await.ok();
     let fields = [("/items/0/key", Is::Text), ("/items/0/result", Is::Text)];
     shape::document(&deleted, "CacheDeletionList", &fields);
     let results: Vec<Value> = items(&deleted).iter().map(|one| one["result"].clone()).collect();
     assert_eq!(results, ["deleted", "missing"]);
-    refused(&nodes, &["get", "k"], 66, "no key k").await;
+    assert_fails(&nodes, &["get", "k"], 66, "no key k").await;
 }
 
 #[tokio::test]
-async fn numbers_are_counted_and_nothing_else() {
-    let nodes = start().await;
-    let sum = cache(&nodes, &["incr", "n"]).await.ok();
+async fn incr_adds_to_integers_and_rejects_text_and_overflow() {
+    let nodes = start_nodes().await;
+    let sum = run_cache(&nodes, &["incr", "n"]).await.ok();
     let fields = [("/number", Is::Text), ("/version", Is::Id), ("/served_by", Is::Text)];
     shape::document(&sum, "CacheSum", &fields);
     assert_eq!(sum["number"], "1");
-    let sum = cache_at(&nodes, 1, &["incr", "n", "-5"]).await.ok();
+    let sum = run_cache_at(&nodes, 1, &["incr", "n", "-5"]).await.ok();
     assert_eq!(sum["number"], "-4");
-    assert_eq!(cache_at(&nodes, 2, &["get", "n"]).await.ok()["value"], "-4");
-    cache(&nodes, &["set", "text", "abc"]).await.ok();
-    refused(&nodes, &["incr", "text"], 65, "decimal integer").await;
+    assert_eq!(run_cache_at(&nodes, 2, &["get", "n"]).await.ok()["value"], "-4");
+    run_cache(&nodes, &["set", "text", "abc"]).await.ok();
+    assert_fails(&nodes, &["incr", "text"], 65, "decimal integer").await;
     let largest = i64::MAX.to_string();
-    cache(&nodes, &["set", "n", &largest]).await.ok();
-    refused(&nodes, &["incr", "n"], 65, "64 bits").await;
-    assert_eq!(cache(&nodes, &["get", "n"]).await.ok()["value"], largest);
+    run_cache(&nodes, &["set", "n", &largest]).await.ok();
+    assert_fails(&nodes, &["incr", "n"], 65, "64 bits").await;
+    assert_eq!(run_cache(&nodes, &["get", "n"]).await.ok()["value"], largest);
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_text_come_back_as_they_were_and_too_many_are_65() {
-    let nodes = start().await;
-    cache_fed(&nodes, &["set", "k", "-"], &[0, 255, 128]).await.ok();
-    let got = cache_at(&nodes, 1, &["get", "k"]).await.ok();
+async fn binary_values_round_trip_and_oversized_values_exit_65() {
+    let nodes = start_nodes().await;
+    run_cache_with_stdin(&nodes, &["set", "k", "-"], &[0, 255, 128]).await.ok();
+    let got = run_cache_at(&nodes, 1, &["get", "k"]).await.ok();
     assert_eq!((&got["value_base64"], &got["value"]), (&"AP+A".into(), &Value::Null));
     let largest = vec![b'x'; 512 * 1024];
-    cache_fed(&nodes, &["set", "k"], &largest).await.ok();
-    let got = cache_at(&nodes, 2, &["get", "k"]).await.ok();
+    run_cache_with_stdin(&nodes, &["set", "k"], &largest).await.ok();
+    let got = run_cache_at(&nodes, 2, &["get", "k"]).await.ok();
     assert_eq!(got["value"].as_str().map(str::len), Some(largest.len()));
-    let larger = cache_fed(&nodes, &["set", "k"], &[&largest[..], b"x"].concat()).await;
+    let larger = run_cache_with_stdin(&nodes, &["set", "k"], &[&largest[..], b"x"].concat()).await;
     shape::error(&larger.expect(65).json(), 65);
-    refused(&nodes, &["set", "k", "@/nonexistent"], 66, "/nonexistent").await;
+    assert_fails(&nodes, &["set", "k", "@/nonexistent"], 66, "/nonexistent").await;
 }
 
 #[tokio::test]
 async fn many_keys_are_set_listed_read_and_invalidated() {
-    let nodes = start().await;
-    let set = cache(&nodes, &["mset", "u/1=a", "u/2=b=c", "v/1=d", "--tag", "red"]).await.ok();
+    let nodes = start_nodes().await;
+    let set = run_cache(&nodes, &["mset", "u/1=a", "u/2=b=c", "v/1=d", "--tag", "red"]).await.ok();
     shape::document(&set, "CacheSetList", &[("/items/0/version", Is::Id)]);
     assert!(items(&set).iter().all(|one| one["result"] == "set"), "{set}");
-    let got = cache_at(&nodes, 1, &["mget", "u/2", "none", "u/1"]).await.ok();
+    let got = run_cache_at(&nodes, 1, &["mget", "u/2", "none", "u/1"]).await.ok();
     shape::document(&got, "CacheValueList", &[("/items/0/state", Is::Text)]);
     let values: Vec<Value> = items(&got).iter().map(|one| one["value"].clone()).collect();
     assert_eq!(values, ["b=c".into(), Value::Null, "a".into()]);
-    let listed = cache_at(&nodes, 2, &["keys", "--prefix", "u/"]).await.ok();
+    let listed = run_cache_at(&nodes, 2, &["keys", "--prefix", "u/"]).await.ok();
     let fields =
         [("/items/0/key", Is::Text), ("/items/0/version", Is::Id), ("/items/0/bytes", Is::Number)];
     shape::document(&listed, "CacheKeyList", &fields);
     assert_eq!(items(&listed).len(), 2);
-    let tagged = cache(&nodes, &["keys", "--tag", "red", "--limit", "2"]).await.ok();
+    let tagged = run_cache(&nodes, &["keys", "--tag", "red", "--limit", "2"]).await.ok();
     assert_eq!(items(&tagged).len(), 2);
     let of_request = ["--request-id", "77"];
     let by_prefix = [&["invalidate", "--prefix", "u/"], &of_request[..]].concat();
-    let gone = cache_at(&nodes, 1, &by_prefix).await.ok();
+    let gone = run_cache_at(&nodes, 1, &by_prefix).await.ok();
     shape::document(&gone, "CacheInvalidation", &[("/deleted", Is::Number)]);
     assert_eq!(gone["deleted"], 2);
-    refused(&nodes, &["get", "u/1"], 66, "u/1").await;
-    assert_eq!(cache(&nodes, &by_prefix).await.ok()["deleted"], 2, "the first answer");
+    assert_fails(&nodes, &["get", "u/1"], 66, "u/1").await;
+    assert_eq!(run_cache(&nodes, &by_prefix).await.ok()["deleted"], 2, "the first answer");
     let by_tag = [&["invalidate", "--tag", "red"], &of_request[..]].concat();
-    assert_eq!(cache(&nodes, &by_tag).await.ok()["deleted"], 1, "that is another request");
-    assert!(items(&cache(&nodes, &["keys"]).await.ok()).is_empty());
+    assert_eq!(run_cache(&nodes, &by_tag).await.ok()["deleted"], 1, "that is another request");
+    assert!(items(&run_cache(&nodes, &["keys"]).await.ok()).is_empty());
 }
 
 #[tokio::test]
-async fn bad_input_is_64_and_names_the_value() {
-    let nodes = start().await;
-    cache(&nodes, &["set", "k", "v"]).await.ok();
+async fn invalid_arguments_exit_64_and_the_error_names_the_value() {
+    let nodes = start_nodes().await;
+    run_cache(&nodes, &["set", "k", "v"]).await.ok();
     let long = "k".repeat(1_025);
     for (arguments, text) in [
         (&["get", ""][..], ""),
@@ -193,20 +193,20 @@ async fn bad_input_is_64_and_names_the_value() {
         (&["invalidate", "--prefix", ""], "every key"),
         (&["keys", "--limit", "0"], "0"),
     ] {
-        refused(&nodes, arguments, 64, text).await;
+        assert_fails(&nodes, arguments, 64, text).await;
     }
-    assert_eq!(cache(&nodes, &["get", "k"]).await.ok()["value"], "v", "nothing was changed");
+    assert_eq!(run_cache(&nodes, &["get", "k"]).await.ok()["value"], "v", "nothing was changed");
 }
 
 #[tokio::test]
-async fn the_copies_of_a_key_and_the_nodes_are_looked_at_with_the_directory() {
+async fn inspect_view_and_stats_report_copies_and_nodes_in_directory_mode() {
     let mut nodes = Nodes::start(true, false, "").await;
-    let set = cache_at(&nodes, 0, &["set", "k", "one"]).await.ok();
+    let set = run_cache_at(&nodes, 0, &["set", "k", "one"]).await.ok();
     for node in 0..3 {
-        cache_at(&nodes, node, &["get", "k"]).await.ok();
+        run_cache_at(&nodes, node, &["get", "k"]).await.ok();
     }
-    assert_eq!(cache_at(&nodes, 1, &["get", "k"]).await.ok()["state"], "shared");
-    let seen = cache(&nodes, &["inspect", "k"]).await.ok();
+    assert_eq!(run_cache_at(&nodes, 1, &["get", "k"]).await.ok()["state"], "shared");
+    let seen = run_cache(&nodes, &["inspect", "k"]).await.ok();
     let fields = [
         ("/key", Is::Text),
         ("/version", Is::Id),
@@ -223,12 +223,12 @@ async fn the_copies_of_a_key_and_the_nodes_are_looked_at_with_the_directory() {
     assert_eq!((version(&seen), &seen["directory"]), (version(&set), &"shared".into()));
     let lines = seen["lines"].as_array().unwrap();
     assert!(lines.len() == 3 && lines.iter().all(|line| line["state"] == "S"), "{seen}");
-    // A key that is not there has a home, too.
-    let absent = cache(&nodes, &["inspect", "absent"]).await.ok();
+    // A key that does not exist also has a home node.
+    let absent = run_cache(&nodes, &["inspect", "absent"]).await.ok();
     shape::document(&absent, "CacheInspection", &[("/home", Is::Text)]);
     assert_eq!(absent["version"], Value::Null);
 
-    let view = cache(&nodes, &["view"]).await.ok();
+    let view = run_cache(&nodes, &["view"]).await.ok();
     let fields = [
         ("/epoch", Is::Id),
         ("/store", Is::Text),
@@ -241,25 +241,25 @@ async fn the_copies_of_a_key_and_the_nodes_are_looked_at_with_the_directory() {
     shape::document(&view, "CacheView", &fields);
     let homes: u64 = items(&view).iter().map(|one| one["partitions"].as_u64().unwrap()).sum();
     assert_eq!((items(&view).len(), homes), (3, 1_024));
-    let lost = cache(&nodes, &["lost"]).await.ok();
+    let lost = run_cache(&nodes, &["lost"]).await.ok();
     shape::document(&lost, "CacheLostList", &[("/unreachable", Is::List)]);
     assert!(items(&lost).is_empty(), "{lost}");
-    a_dead_node_is_a_row(&mut nodes).await;
+    check_dead_node_is_reported(&mut nodes).await;
 }
 
 #[tokio::test]
-async fn a_key_and_the_nodes_are_looked_at() {
-    let mut nodes = start().await;
-    let set = cache_at(&nodes, 0, &["set", "k", "one"]).await.ok();
-    let seen = cache(&nodes, &["inspect", "k"]).await.ok();
+async fn inspect_and_stats_report_a_key_and_the_nodes() {
+    let mut nodes = start_nodes().await;
+    let set = run_cache_at(&nodes, 0, &["set", "k", "one"]).await.ok();
+    let seen = run_cache(&nodes, &["inspect", "k"]).await.ok();
     let fields = [("/home", Is::Text), ("/directory", Is::Text), ("/lines/2/state", Is::Text)];
     shape::document(&seen, "CacheInspection", &fields);
     assert_eq!(version(&seen), version(&set));
-    a_dead_node_is_a_row(&mut nodes).await;
+    check_dead_node_is_reported(&mut nodes).await;
 }
 
-async fn a_dead_node_is_a_row(nodes: &mut Nodes) {
-    let stats = cache(nodes, &["stats"]).await.ok();
+async fn check_dead_node_is_reported(nodes: &mut Nodes) {
+    let stats = run_cache(nodes, &["stats"]).await.ok();
     let fields = [
         ("/items/0/node", Is::Text),
         ("/items/0/reachable", Is::Bool),
@@ -272,48 +272,48 @@ async fn a_dead_node_is_a_row(nodes: &mut Nodes) {
     shape::document(&stats, "CacheStatsList", &fields);
     assert_eq!(items(&stats).len(), 3);
     nodes.cluster.node(2).kill();
-    let stats = cache(nodes, &["stats"]).await.ok();
+    let stats = run_cache(nodes, &["stats"]).await.ok();
     let rows = items(&stats);
     let dead: Vec<_> = rows.iter().filter(|one| one["reachable"] == false).collect();
     assert_eq!((rows.len(), dead.len()), (3, 1), "{stats}");
     assert_eq!((&dead[0]["node"], &dead[0]["entries"]), (&"node-cache-3".into(), &Value::Null));
     assert!(dead[0]["error"].is_string(), "{stats}");
-    // There may be more that only the dead one knows of.
-    let run = cache(nodes, &["lost"]).await;
+    // `cache lost` fails, because the dead node may know of further lost writes.
+    let run = run_cache(nodes, &["lost"]).await;
     let lost = run.expect(69).json();
     assert_eq!(lost["unreachable"][0]["node"], "node-cache-3", "{lost}");
-    // What the dead one had is served by the others.
+    // The remaining nodes serve the keys of the dead node.
     nodes.all_serve(2).await;
-    assert_eq!(cache(nodes, &["get", "k"]).await.ok()["value"], "one");
+    assert_eq!(run_cache(nodes, &["get", "k"]).await.ok()["value"], "one");
 }
 
 #[tokio::test]
-async fn without_a_memory_only_who_allows_it_gets_an_old_value() {
-    let mut nodes = start().await;
-    cache_at(&nodes, 0, &["set", "k", "one"]).await.ok();
-    cache_at(&nodes, 0, &["get", "k"]).await.ok();
+async fn without_a_quorum_only_reads_with_max_stale_succeed() {
+    let mut nodes = start_nodes().await;
+    run_cache_at(&nodes, 0, &["set", "k", "one"]).await.ok();
+    run_cache_at(&nodes, 0, &["get", "k"]).await.ok();
     for other in [1, 2] {
         nodes.cluster.node(other).kill();
     }
     sleep(LEASE + Duration::from_millis(500)).await;
-    let run = cache_at(&nodes, 0, &["get", "k", "--timeout", "2s"]).await;
+    let run = run_cache_at(&nodes, 0, &["get", "k", "--timeout", "2s"]).await;
     shape::error(&run.expect(69).json(), 69);
     let read = ["get", "k", "--max-stale", "10m", "--timeout", "4s"];
-    let old = cache_at(&nodes, 0, &read).await.ok();
+    let old = run_cache_at(&nodes, 0, &read).await.ok();
     assert_eq!((&old["value"], &old["state"]), (&"one".into(), &"stale".into()));
     assert!(old["stale_ms"].as_u64().unwrap() < 60_000, "{old}");
     let read = ["get", "k", "--max-stale", "1ms", "--timeout", "2s"];
-    cache_at(&nodes, 0, &read).await.expect(69);
-    let run = cache_at(&nodes, 0, &["set", "k", "two", "--timeout", "2s"]).await;
+    run_cache_at(&nodes, 0, &read).await.expect(69);
+    let run = run_cache_at(&nodes, 0, &["set", "k", "two", "--timeout", "2s"]).await;
     shape::error(&run.expect(69).json(), 69);
     nodes.cluster.kill_all();
-    refused(&nodes, &["get", "k", "--timeout", "2s"], 69, "").await;
-    refused(&nodes, &["stats", "--timeout", "2s"], 69, "").await;
+    assert_fails(&nodes, &["get", "k", "--timeout", "2s"], 69, "").await;
+    assert_fails(&nodes, &["stats", "--timeout", "2s"], 69, "").await;
 }
 
 #[tokio::test]
-async fn nodes_of_other_roles_hand_requests_on() {
-    let nodes = start().await;
+async fn nodes_of_other_roles_forward_cache_requests() {
+    let nodes = start_nodes().await;
     let lines = format!("CLUSTER_ADDRESSES={}\n", nodes.cluster.endpoints());
     for role in [Role::Lock, Role::Queue] {
         let plan = Plan { size: 1, role: Some(role), lines: lines.clone(), ..Plan::default() };
@@ -322,24 +322,24 @@ async fn nodes_of_other_roles_hand_requests_on() {
         let key = format!("by-{role}");
         let set = others
             .wait_until("it to know the cache nodes", async || {
-                let run = at(&through, &["set", &key, "x"]).await;
+                let run = run_cache_via(&through, &["set", &key, "x"]).await;
                 (run.code == 0).then(|| run.json())
             })
             .await;
         assert!(set["served_by"].as_str().unwrap().starts_with("node-cache-"), "{set}");
-        assert_eq!(at(&through, &["get", &key]).await.ok()["value"], "x");
-        assert_eq!(cache(&nodes, &["get", &key]).await.ok()["value"], "x");
-        at(&through, &["set", &key, "y", "--nx"]).await.expect(73);
-        assert_eq!(items(&at(&through, &["view"]).await.ok()).len(), 3);
-        assert_eq!(items(&at(&through, &["stats"]).await.ok()).len(), 3);
-        let inspected = at(&through, &["inspect", &key]).await.ok();
+        assert_eq!(run_cache_via(&through, &["get", &key]).await.ok()["value"], "x");
+        assert_eq!(run_cache(&nodes, &["get", &key]).await.ok()["value"], "x");
+        run_cache_via(&through, &["set", &key, "y", "--nx"]).await.expect(73);
+        assert_eq!(items(&run_cache_via(&through, &["view"]).await.ok()).len(), 3);
+        assert_eq!(items(&run_cache_via(&through, &["stats"]).await.ok()).len(), 3);
+        let inspected = run_cache_via(&through, &["inspect", &key]).await.ok();
         assert_eq!(inspected["lines"].as_array().map(Vec::len), Some(3), "{inspected}");
     }
 }
 
 #[tokio::test]
-async fn a_command_loads_once_and_one_that_fails_stores_nothing() {
-    let nodes = start().await;
+async fn or_load_runs_the_loader_once_and_stores_nothing_if_it_fails() {
+    let nodes = start_nodes().await;
     let folder = tempfile::tempdir().unwrap();
     let endpoints = nodes.cluster.endpoints();
     let runs = folder.path().join("runs");
@@ -348,7 +348,7 @@ async fn a_command_loads_once_and_one_that_fails_stores_nothing() {
         dsctl::run(&endpoints, &arguments).await
     };
     assert_eq!(load("echo part; sleep 600 & exit 3").await.expect(3).stdout, "");
-    // The first to load dies with its dsctl, and another one takes over.
+    // The first loader kills its `dsctl`, so another loader must take over.
     let script = format!(
         "echo run >>{0}; [ $(wc -l <{0}) = 1 ] && kill -9 $PPID; sleep 0.3; printf value",
         runs.display()
@@ -362,34 +362,34 @@ async fn a_command_loads_once_and_one_that_fails_stores_nothing() {
 }
 
 #[tokio::test]
-async fn several_values_come_from_files_and_are_printed_whole() {
-    let nodes = start().await;
+async fn mset_reads_values_from_files_and_mget_prints_them_in_full() {
+    let nodes = start_nodes().await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("value");
     let long = "x".repeat(200);
     std::fs::write(&file, [0, 255]).unwrap();
-    cache(&nodes, &["mset", &format!("a=@{}", file.display()), &format!("b={long}")]).await.ok();
-    cache(&nodes, &["mset", "c=@ada"]).await.expect(66);
-    cache(&nodes, &["mset", "c=@ada", "--literal"]).await.ok();
+    run_cache(&nodes, &["mset", &format!("a=@{}", file.display()), &format!("b={long}")]).await.ok();
+    run_cache(&nodes, &["mset", "c=@ada"]).await.expect(66);
+    run_cache(&nodes, &["mset", "c=@ada", "--literal"]).await.ok();
     let run = nodes.cluster.dsctl(&["cache", "mget", "a", "b", "c", "-o", "plain"]).await;
     let values: Vec<_> = run.stdout.lines().filter_map(|line| line.split('\t').nth(1)).collect();
     assert_eq!(values, ["base64:AP8=", &long, "@ada"]);
 }
 
 #[tokio::test]
-async fn an_invalidation_goes_on_beyond_its_timeout() {
-    let nodes = start().await;
+async fn a_large_invalidation_completes_despite_a_short_timeout() {
+    let nodes = start_nodes().await;
     let set = dsync::cache::Set::new("x").tag("t").unwrap();
     let sets = (0..60_000).map(|number| (number.to_string(), set.clone()));
     assert!(nodes.client(0).set_many(sets).await.unwrap().iter().all(Result::is_ok));
-    let done = cache(&nodes, &["invalidate", "--tag", "t", "--timeout", "3s"]).await.ok();
+    let done = run_cache(&nodes, &["invalidate", "--tag", "t", "--timeout", "3s"]).await.ok();
     assert_eq!(done["deleted"], 60_000);
-    assert!(items(&cache(&nodes, &["keys"]).await.ok()).is_empty());
+    assert!(items(&run_cache(&nodes, &["keys"]).await.ok()).is_empty());
 }
 
 #[tokio::test]
-async fn the_bench_measures_and_leaves_nothing() {
-    let nodes = start().await;
+async fn bench_cache_reports_results_and_leaves_no_keys() {
+    let nodes = start_nodes().await;
     let arguments = [
         "bench",
         "cache",
@@ -419,5 +419,5 @@ async fn the_bench_measures_and_leaves_nothing() {
     let missed =
         nodes.cluster.dsctl(&[&arguments[..], &["--slo", "rate=1000000000"]].concat()).await;
     missed.expect(1);
-    assert!(items(&cache(&nodes, &["keys"]).await.ok()).is_empty(), "no key is left");
+    assert!(items(&run_cache(&nodes, &["keys"]).await.ok()).is_empty(), "no key is left");
 }

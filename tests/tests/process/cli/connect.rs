@@ -15,14 +15,14 @@ async fn lock_and_unlock(client: &Client) -> Result<(), LockError> {
 }
 
 #[tokio::test]
-async fn a_list_of_endpoints_is_enough_though_one_is_down() {
+async fn a_client_connects_although_one_endpoint_is_down() {
     let mut cluster = Cluster::start(1).await;
     let endpoints = format!("127.0.0.1:{}, {}", cluster.spare_port(), cluster.endpoints());
     lock_and_unlock(&Client::connect(&endpoints).unwrap()).await.unwrap();
 }
 
 #[tokio::test]
-async fn the_variables_of_dsctl_open_a_cluster_with_a_secret() {
+async fn a_client_authenticates_with_the_environment_variables_of_dsctl() {
     let secrets = [ClusterSecret::new([1; 32])];
     Access::of(&secrets, Right::Admin).enter();
     let lines = format!("CLUSTER_SECRET={}\n", secrets[0].print());

@@ -1,4 +1,4 @@
-//! `dsctl` while it waits, watches and holds: signals, readers that go away, and rare exit codes.
+//! `dsctl` while it waits for, watches or holds a lock: signals, closed pipes and rare exit codes.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};
@@ -30,7 +30,7 @@ impl Background {
         send(self.0.id(), signal);
     }
 
-    async fn code(&mut self) -> i32 {
+    async fn exit_code(&mut self) -> i32 {
         let deadline = Instant::now() + Duration::from_secs(20);
         loop {
             if let Some(status) = self.0.try_wait().unwrap() {
@@ -41,7 +41,7 @@ impl Background {
         }
     }
 
-    /// Lines of stdout up to the first one that `last` accepts.
+    /// Reads stdout up to and including the first line for which `last` returns true.
     async fn lines_until(&mut self, last: fn(&str) -> bool) -> Vec<String> {
         let stdout = self.0.stdout.take().unwrap();
         let reading = spawn_blocking(move || {
@@ -74,8 +74,8 @@ async fn acquire(cluster: &Cluster, lock: &str, owner: &str, more: &[&str]) -> S
     shape::field(&grant, "/token", Is::Id).as_str().unwrap().to_owned()
 }
 
-/// Holders and waiters of a lock.
-async fn people(cluster: &Cluster, lock: &str) -> (usize, usize) {
+/// Returns the number of holders and the number of waiters of a lock.
+async fn count_holders_and_waiters(cluster: &Cluster, lock: &str) -> (usize, usize) {
     let run = cluster.dsctl(&["lock", "show", lock, "-o", "json"]).await;
     if run.code == 66 {
         return (0, 0);
@@ -85,9 +85,9 @@ async fn people(cluster: &Cluster, lock: &str) -> (usize, usize) {
     (count("/holders"), count("/waiters"))
 }
 
-async fn until_people(cluster: &Cluster, lock: &str, wanted: (usize, usize)) {
+async fn wait_for_holders_and_waiters(cluster: &Cluster, lock: &str, wanted: (usize, usize)) {
     let what = format!("{wanted:?} holders and waiters of {lock}");
-    cluster.wait_until(&what, async || (people(cluster, lock).await == wanted).then_some(())).await;
+    cluster.wait_until(&what, async || (count_holders_and_waiters(cluster, lock).await == wanted).then_some(())).await;
 }
 
 #[tokio::test]
@@ -98,22 +98,22 @@ async fn a_signal_withdraws_a_waiting_request() {
         [(Signal::INT, 130), (Signal::TERM, 143), (Signal::HUP, 129), (Signal::QUIT, 131)]
     {
         let mut waiting = Background::start(&cluster, &["lock", "acquire", "a", "--wait", "10m"]);
-        until_people(&cluster, "a", (1, 1)).await;
+        wait_for_holders_and_waiters(&cluster, "a", (1, 1)).await;
         waiting.signal(signal);
-        assert_eq!(waiting.code().await, code);
-        until_people(&cluster, "a", (1, 0)).await;
+        assert_eq!(waiting.exit_code().await, code);
+        wait_for_holders_and_waiters(&cluster, "a", (1, 0)).await;
     }
 }
 
 #[tokio::test]
-async fn keepalive_releases_when_asked_to_end_and_says_when_the_lock_is_lost() {
+async fn keepalive_releases_on_sigterm_and_exits_80_when_the_lock_is_lost() {
     let cluster = Cluster::start(1).await;
     let arguments = ["lock", "acquire", "a", "--ttl", "10m", "--keepalive", "-o", "jsonl"];
     let mut holding = Background::start(&cluster, &arguments);
     holding.lines_until(|_| true).await;
     holding.signal(Signal::TERM);
-    assert_eq!(holding.code().await, 0);
-    assert_eq!(people(&cluster, "a").await, (0, 0));
+    assert_eq!(holding.exit_code().await, 0);
+    assert_eq!(count_holders_and_waiters(&cluster, "a").await, (0, 0));
 
     let mut holding = Background::start(&cluster, &arguments);
     let line = holding.lines_until(|_| true).await.concat();
@@ -121,23 +121,23 @@ async fn keepalive_releases_when_asked_to_end_and_says_when_the_lock_is_lost() {
     let token = grant["token"].as_str().unwrap();
     let force = ["lock", "force-release", "a", "--token", token, "--reason", "a test"];
     cluster.dsctl(&force).await.expect(0);
-    assert_eq!(holding.code().await, 80);
+    assert_eq!(holding.exit_code().await, 80);
 }
 
 #[tokio::test]
-async fn a_watch_ends_when_nobody_reads_it_on_a_quiet_cluster() {
+async fn a_watch_exits_when_its_stdout_is_closed_even_without_new_events() {
     let cluster = Cluster::start(1).await;
     acquire(&cluster, "a", "holder", &["--ttl", "10m"]).await;
     for arguments in [&["lock", "list"][..], &["lock", "show", "a"]] {
         let arguments = [arguments, &["--watch", "-o", "jsonl"]].concat();
         let mut watch = Background::start(&cluster, &arguments);
         watch.lines_until(|_| true).await;
-        assert_eq!(watch.code().await, 0, "{arguments:?}");
+        assert_eq!(watch.exit_code().await, 0, "{arguments:?}");
     }
 }
 
 #[tokio::test]
-async fn a_reader_that_is_gone_before_the_start_is_no_failure() {
+async fn dsctl_exits_0_if_its_stdout_pipe_is_already_closed() {
     let cluster = Cluster::start(1).await;
     for arguments in [&["lock", "list"][..], &["help", "exit-codes"], &["--help"]] {
         let (reader, writer) = std::io::pipe().unwrap();
@@ -152,12 +152,12 @@ async fn a_reader_that_is_gone_before_the_start_is_no_failure() {
 }
 
 #[tokio::test]
-async fn a_watch_tells_what_happens_to_its_lock_and_to_no_other() {
+async fn a_watch_prints_only_the_events_of_its_own_lock() {
     let cluster = Cluster::start(1).await;
     let token = acquire(&cluster, "a", "holder", &["--ttl", "10m"]).await;
     let arguments = ["lock", "show", "a", "--watch", "-o", "jsonl"];
     let mut watch = Background::start(&cluster, &arguments);
-    // The first document shows that it watches.
+    // The first document shows that the watch has started.
     let stdout = watch.0.stdout.take().unwrap();
     let mut reader = BufReader::new(stdout);
     let (reader, first) = spawn_blocking(move || {
@@ -171,7 +171,7 @@ async fn a_watch_tells_what_happens_to_its_lock_and_to_no_other() {
     acquire(&cluster, "b", "other", &["--ttl", "1s"]).await;
     cluster
         .wait_until("the other session to end", async || {
-            (people(&cluster, "b").await.0 == 0).then_some(())
+            (count_holders_and_waiters(&cluster, "b").await.0 == 0).then_some(())
         })
         .await;
     cluster.dsctl(&["lock", "release", "a", "--token", &token]).await.expect(0);
@@ -194,17 +194,17 @@ async fn deadlocks_shows_who_waits_for_whom() {
     acquire(&cluster, "a", "one", &["--ttl", "10m"]).await;
     let waiting = ["lock", "acquire", "a", "--owner", "two", "--wait", "10m"];
     let mut waiting = Background::start(&cluster, &waiting);
-    until_people(&cluster, "a", (1, 1)).await;
+    wait_for_holders_and_waiters(&cluster, "a", (1, 1)).await;
     let graph = cluster.dsctl(&["lock", "deadlocks", "-o", "json"]).await.ok();
     let row = &graph["items"][0];
     assert_eq!(row["waiter"], "two", "{graph:#}");
     assert_eq!((&row["lock"], &row["holder"]), (&"a".into(), &"one".into()), "{graph:#}");
     waiting.signal(Signal::INT);
-    assert_eq!(waiting.code().await, 130);
+    assert_eq!(waiting.exit_code().await, 130);
 }
 
 #[tokio::test]
-async fn a_grant_that_cannot_be_printed_is_given_back() {
+async fn a_lock_is_released_if_its_grant_cannot_be_printed() {
     let cluster = Cluster::start(1).await;
     let full = async |arguments: &[&str]| -> Run {
         let arguments = arguments.to_vec();
@@ -221,8 +221,8 @@ async fn a_grant_that_cannot_be_printed_is_given_back() {
     };
     let run = full(&["lock", "acquire", "a", "-o", "json"]).await;
     assert!(run.expect(70).stderr.contains("the lock was released"), "{run}");
-    assert_eq!(people(&cluster, "a").await, (0, 0));
-    // Under a name of the user's the grant may be known to an earlier run.
+    assert_eq!(count_holders_and_waiters(&cluster, "a").await, (0, 0));
+    // With `--request-id`, an earlier run may already know the grant, so the lock is kept.
     let named = ["lock", "acquire", "a", "--request-id", "ff", "-o", "json"];
     let run = full(&named).await;
     let token = cluster.dsctl(&named).await.ok()["token"].as_str().unwrap().to_owned();
@@ -230,18 +230,18 @@ async fn a_grant_that_cannot_be_printed_is_given_back() {
 }
 
 #[tokio::test]
-async fn a_release_that_is_repeated_under_its_id_ends_as_the_first_one_did() {
+async fn a_release_retried_with_its_request_id_has_the_same_result_as_the_first() {
     let cluster = Cluster::start(1).await;
     acquire(&cluster, "a", "tester@bench", &[]).await;
     let release = ["lock", "release", "a", "--request-id", "ab", "-o", "json"];
     let first = cluster.dsctl(&release).await.ok();
-    // Somebody else has it by now.
+    // Another owner acquires the lock before the retry.
     acquire(&cluster, "a", "other", &[]).await;
     let again = cluster.dsctl(&release).await.ok();
     assert_eq!(first["token"], again["token"], "{again:#}");
     let show = cluster.dsctl(&["lock", "show", "a", "-o", "json"]).await.ok();
     assert_eq!(show["holders"][0]["owner"], "other", "{show:#}");
-    // An id that a whole script uses does not pass for the release of another lock.
+    // Reusing the request id for another lock must fail, instead of counting as a retry.
     acquire(&cluster, "b", "tester@bench", &[]).await;
     let show = cluster.dsctl(&["lock", "show", "b", "-o", "json"]).await.ok();
     let token = show["holders"][0]["token"].as_str().unwrap();
@@ -250,7 +250,7 @@ async fn a_release_that_is_repeated_under_its_id_ends_as_the_first_one_did() {
 }
 
 #[tokio::test]
-async fn rare_exit_codes_are_as_promised() {
+async fn rare_errors_exit_with_their_documented_codes() {
     let cluster = Cluster::start(1).await;
     let folder = cluster.folder();
     acquire(&cluster, "a", "someone", &["--ttl", "10m"]).await;
@@ -279,7 +279,7 @@ async fn rare_exit_codes_are_as_promised() {
 }
 
 #[tokio::test]
-async fn what_does_not_dial_works_wherever_the_cluster_is_said_to_be() {
+async fn offline_commands_work_despite_invalid_endpoints_or_contexts() {
     let home = tempfile::tempdir().unwrap();
     let run = async |endpoints: &str, arguments: &[&str]| {
         let mut command = dsctl::command(endpoints, arguments);
@@ -305,7 +305,7 @@ async fn what_does_not_dial_works_wherever_the_cluster_is_said_to_be() {
 }
 
 #[tokio::test]
-async fn an_interrupted_bench_does_not_wait_for_a_cluster_that_says_nothing() {
+async fn an_interrupted_bench_does_not_wait_for_an_unresponsive_cluster() {
     let cluster = Cluster::start(1).await;
     let arguments = ["bench", "lock", "-c", "4", "--duration", "10m", "--timeout", "1h"];
     let mut bench = Background::start(&cluster, &arguments);
@@ -319,16 +319,17 @@ async fn an_interrupted_bench_does_not_wait_for_a_cluster_that_says_nothing() {
         node.signal(Signal::STOP);
     }
     bench.signal(Signal::INT);
-    bench.code().await;
+    bench.exit_code().await;
 }
 
-/// A node that takes connections and answers nothing, and how many it took.
-fn deaf_node() -> (String, Arc<AtomicUsize>) {
+/// Starts a fake node that completes the handshake but answers no request. Returns its address and
+/// a counter of accepted connections.
+fn start_unresponsive_node() -> (String, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let taken = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&taken);
-    // Ends with the test's process.
+    // This thread runs until the test process exits.
     std::thread::spawn(move || {
         let mut kept = Vec::new();
         for stream in listener.incoming() {
@@ -342,9 +343,9 @@ fn deaf_node() -> (String, Arc<AtomicUsize>) {
     (address, taken)
 }
 
-/// Interrupts a `dsctl` that waits for an answer.
-async fn interrupted(arguments: &[&str]) -> i32 {
-    let (address, taken) = deaf_node();
+/// Sends SIGINT to a `dsctl` that is waiting for a reply, and returns its exit code.
+async fn interrupt_waiting_dsctl(arguments: &[&str]) -> i32 {
+    let (address, taken) = start_unresponsive_node();
     let mut command = dsctl::command(&address, arguments);
     let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let mut waiting = Background(child);
@@ -354,13 +355,13 @@ async fn interrupted(arguments: &[&str]) -> i32 {
         sleep(Duration::from_millis(20)).await;
     }
     waiting.signal(Signal::INT);
-    waiting.code().await
+    waiting.exit_code().await
 }
 
 #[tokio::test]
 async fn an_interrupted_bench_does_not_wait_for_its_sessions_to_open() {
     let arguments = ["bench", "lock", "-c", "4", "--connections", "1", "--timeout", "1h"];
-    assert_eq!(interrupted(&arguments).await, 130);
+    assert_eq!(interrupt_waiting_dsctl(&arguments).await, 130);
 }
 
 #[tokio::test]
@@ -368,6 +369,6 @@ async fn an_interrupted_snapshot_leaves_no_file() {
     let target = tempfile::tempdir().unwrap();
     let file = target.path().join("b.snap");
     let arguments = ["raft", "snapshot", "save", file.to_str().unwrap(), "--timeout", "1h"];
-    assert_eq!(interrupted(&arguments).await, 130);
+    assert_eq!(interrupt_waiting_dsctl(&arguments).await, 130);
     assert_eq!(fs::read_dir(target.path()).unwrap().count(), 0);
 }

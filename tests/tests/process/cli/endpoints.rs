@@ -1,4 +1,4 @@
-//! `dsctl` pointed at something that is no dsd: it says what it found, and ends in time.
+//! `dsctl` with wrong endpoints or contexts: it reports what it found, and does not hang.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
@@ -10,8 +10,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
-/// A server that answers whatever comes with the same bytes, then closes.
-async fn server(ports: &mut Ports, answer: &'static [u8]) -> (String, JoinHandle<()>) {
+/// Starts a server that replies to any input with `answer` and closes the connection. If `answer`
+/// is empty, the connection stays open.
+async fn start_fake_server(ports: &mut Ports, answer: &'static [u8]) -> (String, JoinHandle<()>) {
     let address = format!("127.0.0.1:{}", ports.take());
     let listener = TcpListener::bind(&address).await.unwrap();
     let task = tokio::spawn(async move {
@@ -30,7 +31,7 @@ async fn server(ports: &mut Ports, answer: &'static [u8]) -> (String, JoinHandle
     (address, task)
 }
 
-async fn fails_with(endpoint: &str, codes: &[i32], words: &[&str]) {
+async fn assert_fails_with(endpoint: &str, codes: &[i32], words: &[&str]) {
     let arguments = ["raft", "leader", "--timeout", "3s", "-o", "json"];
     let run = dsctl::run(endpoint, &arguments).await;
     assert!(codes.contains(&run.code), "{endpoint}: {run}");
@@ -41,13 +42,13 @@ async fn fails_with(endpoint: &str, codes: &[i32], words: &[&str]) {
 }
 
 #[tokio::test]
-async fn a_refused_port_ends_with_69() {
+async fn a_refused_connection_exits_69() {
     let mut ports = Ports::claim();
-    fails_with(&format!("127.0.0.1:{}", ports.take()), &[69], &["refused"]).await;
+    assert_fails_with(&format!("127.0.0.1:{}", ports.take()), &[69], &["refused"]).await;
 }
 
 #[tokio::test]
-async fn redis_http_ssh_and_noise_end_with_76_and_are_named() {
+async fn redis_http_ssh_and_unknown_servers_are_identified_and_exit_76() {
     let mut ports = Ports::claim();
     let redis = b"-ERR unknown command 'DSYNC/1', with args beginning with: \r\n";
     let http = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n";
@@ -57,28 +58,28 @@ async fn redis_http_ssh_and_noise_end_with_76_and_are_named() {
         (b"SSH-2.0-OpenSSH_9.2p1 Debian-2\r\n", &["not a dsd", "no dsd", "foreign", "ssh"][..]),
         (b"\x00\xff\xfe garbage \r\n", &["not a dsd", "no dsd", "foreign"][..]),
     ] {
-        let (address, server) = server(&mut ports, answer).await;
-        fails_with(&address, &[76], words).await;
+        let (address, server) = start_fake_server(&mut ports, answer).await;
+        assert_fails_with(&address, &[76], words).await;
         server.abort();
     }
 }
 
 #[tokio::test]
-async fn another_protocol_version_ends_with_76() {
+async fn an_incompatible_protocol_version_exits_76() {
     let mut ports = Ports::claim();
     let answer = b"DSYNC/1 OK id=node-lock-1 role=lock cluster=- proto=7..9 ver=99.0.0\r\n";
-    let (address, server) = server(&mut ports, answer).await;
-    fails_with(&address, &[76], &["version", "protocol", "proto"]).await;
+    let (address, server) = start_fake_server(&mut ports, answer).await;
+    assert_fails_with(&address, &[76], &["version", "protocol", "proto"]).await;
     server.abort();
 }
 
 #[tokio::test]
-async fn a_server_that_says_nothing_ends_in_time() {
+async fn dsctl_times_out_on_a_silent_server() {
     let mut ports = Ports::claim();
-    let (address, server) = server(&mut ports, b"").await;
+    let (address, server) = start_fake_server(&mut ports, b"").await;
     let begin = tokio::time::Instant::now();
-    fails_with(&address, &[69, 75, 76], &["answer", "silent", "time", "greet"]).await;
-    // Generous: the machine may be busy. What must not happen is an end that never comes.
+    assert_fails_with(&address, &[69, 75, 76], &["answer", "silent", "time", "greet"]).await;
+    // The limit is generous because the machine may be busy. It only has to catch a hang.
     assert_within(begin.elapsed(), std::time::Duration::from_secs(60));
     server.abort();
 }
@@ -96,10 +97,10 @@ async fn one_good_endpoint_among_bad_ones_is_enough() {
 }
 
 #[tokio::test]
-async fn a_node_of_another_cluster_is_refused_by_the_nodes_of_this_one() {
+async fn a_node_restarted_with_the_peers_of_another_cluster_rejoins_its_own() {
     let mut here = Cluster::start(3).await;
     let there = Cluster::start(1).await;
-    // A node of this cluster comes back with an address list that leads to the other one.
+    // Restart a node with peer addresses that point to the other cluster.
     here.node(2).kill();
     let stranger = here.node(2);
     let lines = std::fs::read_to_string(&stranger.env_file).unwrap();
@@ -116,7 +117,8 @@ async fn a_node_of_another_cluster_is_refused_by_the_nodes_of_this_one() {
         .collect();
     std::fs::write(&stranger.env_file, moved.join("\n") + "\n").unwrap();
     here.node(2).spawn();
-    // The membership on disk wins: it finds its own cluster again and the other one stays alone.
+    // The membership on disk takes precedence: the node rejoins its own cluster, and the other
+    // cluster keeps its single voter.
     here.wait_until("three voters that apply alike", async || {
         let leader = here.leader().await?;
         let views = here.raft().await;
@@ -132,7 +134,7 @@ async fn a_node_of_another_cluster_is_refused_by_the_nodes_of_this_one() {
 }
 
 #[tokio::test]
-async fn a_plan_without_a_node_of_its_own_waits_and_says_for_whom() {
+async fn a_lone_node_waits_for_its_peers_and_logs_their_addresses() {
     let mut cluster = Cluster::prepare(Plan::default());
     cluster.node(0).spawn();
     let second = cluster.nodes[1].listen.clone();
@@ -145,14 +147,14 @@ async fn a_plan_without_a_node_of_its_own_waits_and_says_for_whom() {
         .await;
     let run = cluster.dsctl(&["raft", "leader", "--timeout", "2s", "-o", "json"]).await;
     shape::error(&run.expect(69).json(), 69);
-    // The two others come: now there is a cluster.
+    // Once the other two nodes start, the cluster forms.
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
 }
 
-/// An address was used again, for a node of another cluster: the lock would be granted in both.
+/// An address may be reused by a node of another cluster. Both clusters could then grant the lock.
 #[tokio::test]
-async fn endpoints_of_two_clusters_take_no_lock() {
+async fn acquire_fails_if_the_endpoints_belong_to_two_clusters() {
     let (one, other) = tokio::join!(Cluster::start(1), Cluster::start(1));
     let mixed = format!("{},{}", one.endpoints(), other.endpoints());
     for _ in 0..6 {
@@ -165,16 +167,16 @@ async fn endpoints_of_two_clusters_take_no_lock() {
     }
 }
 
-/// `dsctl` without endpoints, with its contexts in that folder.
-async fn by_context(folder: &Path, arguments: &[&str]) -> dsctl::Run {
+/// Runs `dsctl` without endpoints, so that it uses the contexts stored in `folder`.
+async fn run_with_contexts(folder: &Path, arguments: &[&str]) -> dsctl::Run {
     let mut command = dsctl::command("", arguments);
     command.env("XDG_CONFIG_HOME", folder).env_remove("DSCTL_ENDPOINTS");
     dsctl::run_command(command).await
 }
 
-/// The addresses of a context lead to another cluster by now: its locks are not those that were meant.
+/// If a context's addresses now point to another cluster, `dsctl` would acquire the wrong locks.
 #[tokio::test]
-async fn a_context_stays_with_its_cluster() {
+async fn a_context_is_rejected_if_its_endpoints_point_to_another_cluster() {
     let (one, other) = tokio::join!(Cluster::start(1), Cluster::start(1));
     let home = one.folder();
     let add = |at: &Cluster| {
@@ -182,47 +184,47 @@ async fn a_context_stays_with_its_cluster() {
     };
     let take = |name: &'static str| ["lock", "acquire", name, "--ttl", "10m"];
     let added = add(&one);
-    by_context(home, &added.each_ref().map(String::as_str)).await.expect(0);
-    by_context(home, &take("first")).await.expect(0);
+    run_with_contexts(home, &added.each_ref().map(String::as_str)).await.expect(0);
+    run_with_contexts(home, &take("first")).await.expect(0);
     let file = home.join("dsctl/contexts.json");
     let text = std::fs::read_to_string(&file).unwrap();
     std::fs::write(&file, text.replace(&one.endpoints(), &other.endpoints())).unwrap();
-    let refused = by_context(home, &take("second")).await;
+    let refused = run_with_contexts(home, &take("second")).await;
     let said = &refused.expect(76).stderr;
     assert!(said.contains("context prod belongs to another cluster"), "{said}");
     assert_eq!(other.dsctl(&["lock", "list", "-o", "name"]).await.expect(0).stdout, "");
-    // As it says.
+    // Adding the context again, as the error suggests, binds it to the new cluster.
     let added = add(&other);
-    by_context(home, &added.each_ref().map(String::as_str)).await.expect(0);
-    by_context(home, &take("second")).await.expect(0);
+    run_with_contexts(home, &added.each_ref().map(String::as_str)).await.expect(0);
+    run_with_contexts(home, &take("second")).await.expect(0);
 }
 
-/// Its addresses are those of the machine that it comes from, and so are its files.
+/// The addresses and node files of an exported context may be valid only on the original machine.
 #[tokio::test]
-async fn an_imported_context_leads_where_the_flag_says() {
+async fn the_endpoints_flag_overrides_the_addresses_of_an_imported_context() {
     let [there, here] = [(); 2].map(|()| tempfile::TempDir::new().unwrap());
     let node = there.path().join("node.env");
     let lines = "NODE_ID=n\nNODE_TYPE=lock\nNODE_PORT=1\n";
     std::fs::write(&node, lines).unwrap();
     let add = ["context", "add", "prod", "-e", "127.0.0.1:1", "--node-file"];
-    by_context(there.path(), &[&add[..], &[node.to_str().unwrap()]].concat()).await.expect(0);
-    let exported = by_context(there.path(), &["context", "export", "prod"]).await;
+    run_with_contexts(there.path(), &[&add[..], &[node.to_str().unwrap()]].concat()).await.expect(0);
+    let exported = run_with_contexts(there.path(), &["context", "export", "prod"]).await;
     let file = here.path().join("context.json");
     std::fs::write(&file, &exported.expect(0).stdout).unwrap();
     std::fs::remove_file(node).unwrap();
     let import =
         ["context", "import", &format!("@{}", file.display()), "-o", "json"].map(str::to_owned);
     let import = import.each_ref().map(String::as_str);
-    let kept = by_context(here.path(), &import).await.ok();
+    let kept = run_with_contexts(here.path(), &import).await.ok();
     assert_eq!(kept["endpoints"], serde_json::json!(["127.0.0.1:1"]));
-    let moved = by_context(here.path(), &[&["-e", "127.0.0.1:2"], &import[..]].concat()).await.ok();
+    let moved = run_with_contexts(here.path(), &[&["-e", "127.0.0.1:2"], &import[..]].concat()).await.ok();
     assert_eq!(moved["endpoints"], serde_json::json!(["127.0.0.1:2"]));
     assert_eq!(moved["node_files"], serde_json::json!([]), "{moved}");
 }
 
-/// Twenty at once, on a file that is a link, and as many tokens on one list.
+/// Adds 20 contexts to a symlinked file and 20 tokens to one token file, all at the same time.
 #[tokio::test]
-async fn files_that_many_change_at_once_lose_nothing() {
+async fn concurrent_updates_of_context_and_token_files_are_not_lost() {
     let home = tempfile::TempDir::new().unwrap();
     let file = home.path().join("dsctl/contexts.json");
     let real = home.path().join("real.json");
@@ -235,10 +237,10 @@ async fn files_that_many_change_at_once_lose_nothing() {
         let tokens = tokens.to_str().unwrap();
         async move {
             let name = format!("c{n}");
-            by_context(home, &["context", "add", &name, "--endpoints", "127.0.0.1:1"])
+            run_with_contexts(home, &["context", "add", &name, "--endpoints", "127.0.0.1:1"])
                 .await
                 .expect(0);
-            by_context(home, &["token", "create", &name, "--role", "reader", "--file", tokens])
+            run_with_contexts(home, &["token", "create", &name, "--role", "reader", "--file", tokens])
                 .await
                 .expect(0);
         }
@@ -251,9 +253,9 @@ async fn files_that_many_change_at_once_lose_nothing() {
     assert_eq!(std::fs::read_to_string(&tokens).unwrap().matches("reader").count(), 20);
 }
 
-/// The change was made, and nobody may make it twice.
+/// The change has been made, and the caller must learn that so as not to repeat it.
 #[tokio::test]
-async fn an_answer_that_stdout_does_not_take_is_told_on_stderr() {
+async fn a_result_is_printed_on_stderr_if_stdout_is_full() {
     let cluster = Cluster::start(1).await;
     for format in ["json", "table"] {
         let take = ["lock", "acquire", format, "--ttl", "10m", "-o", format];

@@ -1,4 +1,5 @@
-//! Two Rafts at one list of endpoints, and a queue in Redis: `dsctl` speaks with the one that is meant.
+//! `dsctl` must address the right Raft group when its endpoints belong to two groups, or include
+//! queue nodes that use Redis.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -12,11 +13,11 @@ use dsync_tests::process::web::ask;
 use dsync_tests::process::{Cluster, Plan, Run, dsctl};
 use serde_json::Value;
 
-async fn queues(size: usize) -> Cluster {
+async fn start_queue_cluster(size: usize) -> Cluster {
     Cluster::start_plan(Plan { size, role: Some(Role::Queue), ..Plan::default() }).await
 }
 
-async fn redis_queue(redis: &Redis) -> Cluster {
+async fn start_redis_queue_cluster(redis: &Redis) -> Cluster {
     let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
     let mut cluster =
         Cluster::prepare(Plan { size: 1, role: Some(Role::Queue), lines, ..Plan::default() });
@@ -25,8 +26,8 @@ async fn redis_queue(redis: &Redis) -> Cluster {
     cluster
 }
 
-/// Runs `dsctl … -o json` with the endpoints of both.
-async fn both(a: &Cluster, b: &Cluster, arguments: &[&str]) -> Run {
+/// Runs `dsctl … -o json` with the endpoints of both clusters.
+async fn run_on_both(a: &Cluster, b: &Cluster, arguments: &[&str]) -> Run {
     let endpoints = format!("{},{}", a.endpoints(), b.endpoints());
     dsctl::run(&endpoints, &[arguments, &["-o", "json"]].concat()).await
 }
@@ -35,45 +36,45 @@ fn roles(document: &Value) -> Vec<&str> {
     document["items"].as_array().unwrap().iter().map(|one| one["role"].as_str().unwrap()).collect()
 }
 
-/// The role and the node that answered.
-fn served(document: &Value) -> (&str, &str) {
+/// Returns the role and the name of the node that answered.
+fn role_and_serving_node(document: &Value) -> (&str, &str) {
     (document["role"].as_str().unwrap(), document["served_by"].as_str().unwrap())
 }
 
 #[tokio::test]
-async fn a_raft_is_steered_by_its_own_nodes_whichever_endpoint_answers_first() {
-    let (locks, jobs) = tokio::join!(Cluster::start(1), queues(1));
+async fn raft_commands_reach_the_right_group_whichever_endpoint_answers_first() {
+    let (locks, jobs) = tokio::join!(Cluster::start(1), start_queue_cluster(1));
     let file = |name: &str| locks.folder().join(name).to_str().unwrap().to_owned();
     let lock_file = file("locks.snap");
     let queue_file = file("jobs.snap");
     locks.dsctl(&["lock", "acquire", "kept", "--ttl", "10m"]).await.expect(0);
     jobs.dsctl(&["queue", "push", "kept", "x"]).await.expect(0);
-    // Each run begins at another endpoint.
+    // Repeat, because the endpoint that is tried first varies between runs.
     for _ in 0..6 {
-        let saved = both(&locks, &jobs, &["raft", "snapshot", "save", &lock_file]).await.ok();
-        assert_eq!(served(&saved), ("lock", "node-lock-1"));
+        let saved = run_on_both(&locks, &jobs, &["raft", "snapshot", "save", &lock_file]).await.ok();
+        assert_eq!(role_and_serving_node(&saved), ("lock", "node-lock-1"));
         let asked = ["raft", "snapshot", "save", &queue_file, "--role", "queue"];
-        assert_eq!(served(&both(&locks, &jobs, &asked).await.ok()), ("queue", "node-queue-1"));
-        let probed = both(&locks, &jobs, &["raft", "probe", "--role", "queue"]).await.ok();
+        assert_eq!(role_and_serving_node(&run_on_both(&locks, &jobs, &asked).await.ok()), ("queue", "node-queue-1"));
+        let probed = run_on_both(&locks, &jobs, &["raft", "probe", "--role", "queue"]).await.ok();
         assert_eq!(probed["items"][0]["leader"], "node-queue-1");
         assert_eq!(roles(&probed), ["queue"]);
     }
     locks.dsctl(&["lock", "acquire", "later", "--ttl", "10m"]).await.expect(0);
     jobs.dsctl(&["queue", "push", "later", "x"]).await.expect(0);
-    // The file says whose it is.
+    // The snapshot file records which role it belongs to.
     let restored =
-        both(&locks, &jobs, &["raft", "snapshot", "restore", &queue_file, "--yes"]).await.ok();
-    assert_eq!(served(&restored), ("queue", "node-queue-1"));
+        run_on_both(&locks, &jobs, &["raft", "snapshot", "restore", &queue_file, "--yes"]).await.ok();
+    assert_eq!(role_and_serving_node(&restored), ("queue", "node-queue-1"));
     let names = async |cluster: &Cluster, noun| {
         cluster.dsctl(&[noun, "list", "-o", "name"]).await.expect(0).stdout.clone()
     };
     assert_eq!(names(&jobs, "queue").await, "kept\n");
     assert_eq!(names(&locks, "lock").await, "kept\nlater\n", "the locks are as they were");
     let wrong = ["raft", "snapshot", "restore", &queue_file, "--yes", "--role", "lock"];
-    let refused = both(&locks, &jobs, &wrong).await;
+    let refused = run_on_both(&locks, &jobs, &wrong).await;
     let message = refused.expect(64).json()["error"]["message"].clone();
     assert!(message.as_str().unwrap().contains("is from a queue node"), "{message}");
-    both(&locks, &jobs, &["raft", "snapshot", "restore", &lock_file, "--yes"]).await.ok();
+    run_on_both(&locks, &jobs, &["raft", "snapshot", "restore", &lock_file, "--yes"]).await.ok();
     let list = locks.dsctl(&["lock", "list", "-o", "json"]).await.ok();
     let held = |name: &str| {
         let items = list["items"].as_array().unwrap();
@@ -83,8 +84,8 @@ async fn a_raft_is_steered_by_its_own_nodes_whichever_endpoint_answers_first() {
 }
 
 #[tokio::test]
-async fn leadership_goes_to_a_node_of_its_own_group() {
-    let (locks, jobs) = tokio::join!(Cluster::start(1), queues(3));
+async fn raft_transfer_uses_the_group_of_the_target_node() {
+    let (locks, jobs) = tokio::join!(Cluster::start(1), start_queue_cluster(3));
     let leader = jobs.wait_for_leader().await;
     let other = format!("node-queue-{}", (leader.at + 1) % 3 + 1);
     let endpoints = format!("{},{}", locks.endpoints(), jobs.endpoints());
@@ -96,7 +97,7 @@ async fn leadership_goes_to_a_node_of_its_own_group() {
     let message = run.expect(64).json()["error"]["message"].clone();
     assert!(message.as_str().unwrap().contains("node-queue-1 is a queue node"), "{message}");
 
-    // A named follower hands on what only the leader can do.
+    // A follower that is addressed by name forwards requests that only the leader can handle.
     let leader = jobs.wait_for_leader().await;
     let follower = jobs.nodes[(leader.at + 1) % 3].name.clone();
     let options = CallOptions {
@@ -109,22 +110,22 @@ async fn leadership_goes_to_a_node_of_its_own_group() {
 }
 
 #[tokio::test]
-async fn every_raft_is_shown() {
-    let (locks, jobs) = tokio::join!(Cluster::start(1), queues(1));
-    let peers = both(&locks, &jobs, &["raft", "peers"]).await.ok();
+async fn status_commands_show_every_raft_group() {
+    let (locks, jobs) = tokio::join!(Cluster::start(1), start_queue_cluster(1));
+    let peers = run_on_both(&locks, &jobs, &["raft", "peers"]).await.ok();
     assert_eq!(roles(&peers), ["lock", "queue"]);
-    let only = both(&locks, &jobs, &["raft", "peers", "--role", "queue"]).await.ok();
+    let only = run_on_both(&locks, &jobs, &["raft", "peers", "--role", "queue"]).await.ok();
     assert_eq!(roles(&only), ["queue"]);
-    let leader = both(&locks, &jobs, &["raft", "leader"]).await.ok();
+    let leader = run_on_both(&locks, &jobs, &["raft", "leader"]).await.ok();
     assert_eq!(leader["leader"]["node"], "node-lock-1");
     assert_eq!(leader["groups"][1]["leader"]["node"], "node-queue-1");
-    let topology = both(&locks, &jobs, &["cluster", "topology"]).await.ok();
+    let topology = run_on_both(&locks, &jobs, &["cluster", "topology"]).await.ok();
     let parts: Vec<_> = topology["nodes"].as_array().unwrap().iter().map(|n| &n["part"]).collect();
     assert_eq!(parts, ["leader", "leader"]);
-    let waited = both(&locks, &jobs, &["cluster", "wait", "--for", "leader"]).await.ok();
+    let waited = run_on_both(&locks, &jobs, &["cluster", "wait", "--for", "leader"]).await.ok();
     assert_eq!(waited["found"], "lock: node-lock-1 leads; queue: node-queue-1 leads");
 
-    // Where there are queue nodes alone, theirs is the one that is meant.
+    // If there are only queue nodes, commands default to their Raft group.
     let alone = async |words: &[&str]| jobs.dsctl(&[words, &["-o", "json"]].concat()).await.ok();
     assert_eq!(alone(&["raft", "leader"]).await["leader"]["node"], "node-queue-1");
     assert_eq!(alone(&["raft", "status"]).await["node"], "node-queue-1");
@@ -133,20 +134,20 @@ async fn every_raft_is_shown() {
 }
 
 #[tokio::test]
-async fn a_queue_in_redis_has_no_raft_and_hides_none() {
+async fn a_queue_in_redis_has_no_raft_group_and_does_not_hide_the_lock_group() {
     let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
-    let (locks, jobs) = tokio::join!(Cluster::start(1), redis_queue(&redis));
+    let (locks, jobs) = tokio::join!(Cluster::start(1), start_redis_queue_cluster(&redis));
     let file = locks.folder().join("locks.snap");
     for _ in 0..6 {
         let words = ["raft", "snapshot", "save", file.to_str().unwrap()];
-        let saved = both(&locks, &jobs, &words);
-        assert_eq!(served(&saved.await.ok()), ("lock", "node-lock-1"));
+        let saved = run_on_both(&locks, &jobs, &words);
+        assert_eq!(role_and_serving_node(&saved.await.ok()), ("lock", "node-lock-1"));
     }
     let endpoints = format!("{},{}", locks.endpoints(), jobs.endpoints());
     let peers = dsctl::run(&endpoints, &["raft", "peers"]).await;
     let shown = &peers.expect(0).stdout;
     assert!(shown.contains("the queue nodes keep jobs in Redis and have no Raft group"), "{shown}");
-    both(&locks, &jobs, &["cluster", "wait", "--for", "leader"]).await.ok();
+    run_on_both(&locks, &jobs, &["cluster", "wait", "--for", "leader"]).await.ok();
 
     for words in [
         &["raft", "leader"][..],

@@ -1,4 +1,4 @@
-//! Whatever comes in, the node lives, grows little, and serves the next good call.
+//! A node survives malformed and hostile input, and serves the next valid request.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -17,10 +17,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Sends the bytes and waits until the node closes, answers, or the time has passed.
+/// Sends `bytes` and returns the start of the reply, which is empty if the node closes the
+/// connection or the read times out.
 async fn send(address: &str, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).await.unwrap();
-    // A node that closes early is free to: what counts is that it lives on.
+    // The node may close the connection early, so a failed write is not an error.
     drop(stream.write_all(bytes).await);
     let mut answer = vec![0; 1024];
     let read = timeout(Duration::from_secs(10), stream.read(&mut answer)).await;
@@ -29,7 +30,7 @@ async fn send(address: &str, bytes: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn strangers_are_told_what_this_is() {
+async fn strangers_speaking_http_or_resp_get_a_reply_that_names_dsync() {
     let cluster = Cluster::start(1).await;
     let address = cluster.endpoints();
     let http = send(&address, b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await;
@@ -41,8 +42,8 @@ async fn strangers_are_told_what_this_is() {
 }
 
 #[tokio::test]
-async fn cut_and_altered_bytes_of_good_calls_do_no_harm() {
-    // A proxy that alters every third piece stands between the client and the node.
+async fn a_node_survives_truncated_and_corrupted_requests() {
+    // A proxy between the client and the node corrupts about every third chunk.
     let plan = Plan { size: 1, proxied: true, seed: 11, ..Plan::default() };
     let cluster = Cluster::start_plan(plan).await;
     let rule = dsync_tests::process::proxy::Rule {
@@ -55,7 +56,7 @@ async fn cut_and_altered_bytes_of_good_calls_do_no_harm() {
     let client = dsync_tests::process::cluster::client_of(vec![through], "altered");
     for i in 0..100 {
         let options = CallOptions { timeout: Duration::from_millis(300), ..CallOptions::default() };
-        // Most fail, and how is the client's matter; the node must not care.
+        // Most calls fail. Their errors are ignored, because this test only checks the node.
         drop(client.lock(LockRequest::Get { lock: name(&format!("x-{i}")) }, options).await);
     }
     let corrupted = cluster.faults.fired().corrupted.load(std::sync::atomic::Ordering::Relaxed);
@@ -65,8 +66,8 @@ async fn cut_and_altered_bytes_of_good_calls_do_no_harm() {
     cluster.dsctl(&["lock", "acquire", "a", "-o", "json"]).await.ok();
 }
 
-/// Requests that a hostile or broken client may make: each is answered, none has an effect.
-fn hostile(session: SessionId, random: &mut SmallRng) -> Vec<(&'static str, Command)> {
+/// Returns invalid commands that a hostile or broken client might send. None may have an effect.
+fn invalid_commands(session: SessionId, random: &mut SmallRng) -> Vec<(&'static str, Command)> {
     let want = |lock: &str, mode| LockSpec { lock: name(lock), mode };
     let acquire = |wants: Vec<LockSpec>, wait_ms| Command::Acquire {
         wants,
@@ -131,8 +132,8 @@ fn hostile(session: SessionId, random: &mut SmallRng) -> Vec<(&'static str, Comm
     ]
 }
 
-/// Sends a request that is bound to be refused and tells what came back.
-async fn refused(client: &Client, request: LockRequest) -> String {
+/// Sends a request that must not be granted, and returns the reply or error as text.
+async fn send_expecting_no_grant(client: &Client, request: LockRequest) -> String {
     let options = CallOptions { timeout: Duration::from_secs(10), ..CallOptions::default() };
     match client.lock(request, options).await.and_then(|a| a.result) {
         Ok(dsync::api::LockReply::Outcome(Outcome::Granted(grants))) => {
@@ -144,13 +145,13 @@ async fn refused(client: &Client, request: LockRequest) -> String {
 }
 
 #[tokio::test]
-async fn requests_that_break_a_rule_are_answered_and_change_nothing() {
+async fn invalid_lock_requests_are_answered_and_change_nothing() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client("hostile");
     let session = holdings::open(&client, "hostile", 60_000).await;
     let mut random = SmallRng::seed_from_u64(3);
-    for (seq, (what, command)) in (1..).zip(hostile(session, &mut random)) {
-        let answer = refused(&client, holdings::request(session, seq, command)).await;
+    for (seq, (what, command)) in (1..).zip(invalid_commands(session, &mut random)) {
+        let answer = send_expecting_no_grant(&client, holdings::request(session, seq, command)).await;
         println!("{what}: {answer:.120}");
     }
     for ttl_ms in [0, u64::MAX] {
@@ -162,7 +163,7 @@ async fn requests_that_break_a_rule_are_answered_and_change_nothing() {
         };
         let key = RequestKey::Detached(random.random());
         let request = Request { key, first_outstanding: u64::MAX, command };
-        refused(&client, LockRequest::Do(request)).await;
+        send_expecting_no_grant(&client, LockRequest::Do(request)).await;
     }
     for request in [
         LockRequest::KeepAlive { session: SessionId(u64::MAX) },
@@ -177,7 +178,7 @@ async fn requests_that_break_a_rule_are_answered_and_change_nothing() {
         LockRequest::Events { from_index: u64::MAX, wait_ms: u64::MAX },
         LockRequest::Validate { lock: name("a"), token: Token(u64::MAX) },
     ] {
-        refused(&client, request).await;
+        send_expecting_no_grant(&client, request).await;
     }
     assert_eq!(holdings::list(&client).await, [], "something is held or waited for");
     for node in &cluster.nodes {
@@ -186,22 +187,23 @@ async fn requests_that_break_a_rule_are_answered_and_change_nothing() {
     cluster.dsctl(&["lock", "acquire", "a", "-o", "json"]).await.ok();
 }
 
-/// In the environment of the process that shall panic.
-const ON_PURPOSE: &str = "DSYNC_TEST_PANIC";
+/// The environment variable that tells the child process to panic.
+const PANIC_VARIABLE: &str = "DSYNC_TEST_PANIC";
 
-/// What a panic looks like in a log is for dsd to say: the tests that look for one have to know it.
+/// `dsd` chooses the log format of a panic, and the tests that search logs for panics must match
+/// it.
 #[test]
-fn a_panic_is_found_in_what_dsd_logs() {
-    if std::env::var_os(ON_PURPOSE).is_some() {
+fn the_test_harness_detects_a_panic_in_the_log_of_dsd() {
+    if std::env::var_os(PANIC_VARIABLE).is_some() {
         let config = dsd::app::dev::lock_node(0, &[1], std::path::Path::new(""));
         dsd::telemetry::init(&config).unwrap();
         assert!(std::panic::catch_unwind(|| panic!("no such seat")).is_err());
         return;
     }
-    // The hook is the process's: this test runs itself in another one.
+    // The panic hook is global to a process, so this test runs itself in a child process.
     let output = std::process::Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "cli::input::a_panic_is_found_in_what_dsd_logs", "--nocapture"])
-        .env(ON_PURPOSE, "1")
+        .args(["--exact", "cli::input::the_test_harness_detects_a_panic_in_the_log_of_dsd", "--nocapture"])
+        .env(PANIC_VARIABLE, "1")
         .output();
     let said = String::from_utf8_lossy(&output.unwrap().stderr).into_owned();
     assert_eq!(panics(&said).len(), 1, "{said}");

@@ -4,12 +4,12 @@ use dsync_tests::process::shape::{self, Is};
 use dsync_tests::process::{Cluster, Plan, dsctl};
 use serde_json::Value;
 
-fn text(document: &Value, path: &str) -> String {
+fn text_field(document: &Value, path: &str) -> String {
     shape::field(document, path, Is::Text).as_str().unwrap_or_default().to_owned()
 }
 
 #[tokio::test]
-async fn lock_commands_give_the_promised_fields() {
+async fn lock_commands_return_the_documented_fields() {
     let cluster = Cluster::start(3).await;
     let acquire = ["lock", "acquire", "deploy/prod", "--ttl", "30s", "-o", "json"];
     let held = cluster.dsctl(&acquire).await.ok();
@@ -29,7 +29,7 @@ async fn lock_commands_give_the_promised_fields() {
     );
     assert_eq!((&held["name"], &held["mode"]), (&"deploy/prod".into(), &"exclusive".into()));
     assert_eq!(held["owner"], "tester@bench");
-    let token = text(&held, "/token");
+    let token = text_field(&held, "/token");
 
     let show = cluster.dsctl(&["lock", "show", "deploy/prod", "-o", "json"]).await.ok();
     shape::document(
@@ -74,7 +74,7 @@ async fn lock_commands_give_the_promised_fields() {
     assert_eq!(released["released"], true);
     assert_eq!(released["token"], token.as_str());
 
-    // The token holds no more: 73 whether it is shown again or given back again.
+    // The token is stale now, so both a second release and a validation exit with 73.
     let again = cluster.dsctl(&release).await;
     shape::error(&again.expect(73).json(), 73);
     let stale = cluster.dsctl(&validate).await;
@@ -82,7 +82,7 @@ async fn lock_commands_give_the_promised_fields() {
 }
 
 #[tokio::test]
-async fn a_held_lock_is_refused_waited_for_and_handed_on() {
+async fn a_held_lock_is_refused_to_others_and_granted_to_a_waiter_on_release() {
     let lines = "LOCK_DELAY_MS=5000\n".to_owned();
     let cluster = Cluster::start_plan(Plan { lines, ..Plan::default() }).await;
     let held = cluster.dsctl(&["lock", "acquire", "a", "--ttl", "60s", "-o", "json"]).await.ok();
@@ -123,24 +123,24 @@ async fn a_held_lock_is_refused_waited_for_and_handed_on() {
     let number = |v: &Value| v["token"].as_str().and_then(|t| t.parse::<u64>().ok());
     assert!(number(&granted) > number(&held), "{granted:#}");
 
-    let token = text(&granted, "/token");
+    let token = text_field(&granted, "/token");
     let force = ["lock", "force-release", "a", "--token", &token, "--reason", "test", "-o", "json"];
     cluster.dsctl(&force).await.ok();
     shape::error(&cluster.dsctl(&force).await.expect(73).json(), 73);
-    // A lock-delay runs now: free, and yet not to be had at once.
+    // During the lock delay, the lock has no holder but cannot be acquired yet.
     let soon = cluster.dsctl(&["lock", "acquire", "a", "--no-wait", "-o", "json"]).await;
     shape::error(&soon.expect(75).json(), 75);
     cluster.dsctl(&["lock", "acquire", "a", "--wait", "30s", "-o", "json"]).await.ok();
 }
 
 #[tokio::test]
-async fn sharers_permits_and_conversion_work_from_the_shell() {
+async fn shared_locks_permits_and_conversion_work_through_dsctl() {
     let cluster = Cluster::start(3).await;
     let shared = ["lock", "acquire", "r", "--shared", "-o", "json"];
     let one = cluster.dsctl(&[&shared[..], &["--owner", "one"]].concat()).await.ok();
     let two = cluster.dsctl(&[&shared[..], &["--owner", "two"]].concat()).await.ok();
     assert_eq!((&one["mode"], &two["mode"]), (&"shared".into(), &"shared".into()));
-    let token = text(&one, "/token");
+    let token = text_field(&one, "/token");
     let upgrade = ["lock", "convert", "r", "--token", &token, "--to", "exclusive", "-o", "json"];
     cluster.dsctl(&upgrade).await.expect(75);
     cluster.dsctl(&["lock", "release", "r", "--owner", "two"]).await.expect(0);
@@ -157,7 +157,7 @@ async fn sharers_permits_and_conversion_work_from_the_shell() {
 }
 
 #[tokio::test]
-async fn raft_cluster_and_node_commands_give_the_promised_fields() {
+async fn raft_cluster_and_node_commands_return_the_documented_fields() {
     let cluster = Cluster::start(3).await;
     let leader = cluster.dsctl(&["raft", "leader", "-o", "json"]).await.ok();
     shape::document(
@@ -202,7 +202,7 @@ async fn raft_cluster_and_node_commands_give_the_promised_fields() {
             ("/items/0/problems", Is::List),
         ],
     );
-    let address = text(&leader, "/leader/address");
+    let address = text_field(&leader, "/leader/address");
     for arguments in [
         vec!["cluster", "topology"],
         vec!["cluster", "wait", "--for", "leader"],
@@ -223,7 +223,7 @@ async fn raft_cluster_and_node_commands_give_the_promised_fields() {
 }
 
 #[tokio::test]
-async fn bench_prints_its_figures_and_leaves_nothing() {
+async fn bench_lock_reports_results_and_leaves_no_locks() {
     let cluster = Cluster::start(3).await;
     let bench = ["bench", "lock", "--clients", "4", "--duration", "1s", "-o", "json"];
     let figures = cluster.dsctl(&bench).await.ok();
@@ -247,7 +247,7 @@ async fn bench_prints_its_figures_and_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn every_output_format_is_what_it_says() {
+async fn lock_list_prints_each_output_format_correctly() {
     let cluster = Cluster::start(1).await;
     cluster.dsctl(&["lock", "acquire", "a", "-o", "json"]).await.ok();
     cluster.dsctl(&["lock", "acquire", "b", "-o", "json"]).await.ok();
@@ -269,7 +269,7 @@ async fn every_output_format_is_what_it_says() {
 }
 
 #[tokio::test]
-async fn wrong_use_ends_with_64_before_anything_is_dialed() {
+async fn usage_errors_exit_64_before_connecting() {
     let long = "x".repeat(256);
     let huge = "x".repeat(100_000);
     for arguments in [
@@ -296,7 +296,7 @@ async fn wrong_use_ends_with_64_before_anything_is_dialed() {
         vec!["raft", "leader", "-e", "127.0.0.1:65536"],
         vec!["cluster", "wait", "--for", "nodes=0"],
     ] {
-        // Nobody listens on that port: dialing would end with 69.
+        // Nothing listens on this port, so an attempt to connect would exit with 69.
         let run = dsctl::run("127.0.0.1:1", &arguments).await;
         run.expect(64);
         let said = run.stderr.len() + run.stdout.len();
@@ -309,7 +309,7 @@ async fn wrong_use_ends_with_64_before_anything_is_dialed() {
 }
 
 #[tokio::test]
-async fn without_a_quorum_commands_say_so_and_end_with_69() {
+async fn commands_report_an_error_without_a_quorum() {
     let mut cluster = Cluster::start(3).await;
     cluster.dsctl(&["lock", "acquire", "a", "--ttl", "1h", "-o", "json"]).await.ok();
     for at in [1, 2] {
@@ -328,14 +328,14 @@ async fn without_a_quorum_commands_say_so_and_end_with_69() {
             shape::error(&run.json(), run.code);
         }
     }
-    // It takes an election timeout until the node that led knows that it does not any more.
+    // A former leader needs an election timeout to notice that it no longer leads.
     cluster
         .wait_until("`raft leader` to end with 69", async || {
             let run = cluster.dsctl(&["raft", "leader", "--timeout", "2s", "-o", "json"]).await;
             (run.code == 69).then(|| shape::error(&run.json(), 69))
         })
         .await;
-    // Rows for the dead, not silence.
+    // Dead nodes are listed as unreachable instead of being omitted.
     let peers = cluster.dsctl(&["raft", "peers", "--timeout", "2s", "-o", "json"]).await;
     let peers = peers.json();
     let rows = shape::field(&peers, "/items", Is::List).as_array().cloned().unwrap_or_default();

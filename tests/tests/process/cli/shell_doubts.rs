@@ -1,4 +1,4 @@
-//! Slips at the shell: what `dsctl` says of them, and what it prints for people.
+//! How `dsctl` reports typos and other likely mistakes, and how it formats output for people.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -9,7 +9,7 @@ use dsync_ops::policy::Unknown;
 use dsync_tests::process::{Dev, Run, binaries, dsctl};
 use tempfile::TempDir;
 
-/// A user's bash, with a cluster.
+/// Runs bash scripts in a temporary folder, against a `dsd dev` cluster.
 pub(super) struct Shell {
     dev: Dev,
     folder: TempDir,
@@ -33,18 +33,18 @@ impl Shell {
     }
 }
 
-/// The verbs that `dsctl` has, each with what an unknown name means.
+/// Lists the `dsctl` verbs that take a name, each with its policy for unknown names.
 macro_rules! verbs {
     ($noun:ident: $($verb:ident $cli:ident $http:ident $effect:ident $unknown:ident;)*) => {
         [$((stringify!($verb), stringify!($cli), Unknown::$unknown)),*]
             .into_iter()
             .filter(|(_, cli, unknown)| *cli != "none" && *unknown != Unknown::Unnamed)
-            .map(|(verb, _, unknown)| (kebab(verb), unknown))
+            .map(|(verb, _, unknown)| (to_kebab_case(verb), unknown))
             .collect::<Vec<_>>()
     };
 }
 
-fn kebab(name: &str) -> String {
+fn to_kebab_case(name: &str) -> String {
     let letter =
         |c: char| if c.is_uppercase() { format!("-{}", c.to_lowercase()) } else { c.to_string() };
     name.chars().map(letter).collect::<String>().trim_start_matches('-').to_owned()
@@ -52,7 +52,7 @@ fn kebab(name: &str) -> String {
 
 /// The first example in the help of each verb is run with two letters of its name swapped.
 #[tokio::test]
-async fn every_verb_does_with_a_mistyped_name_what_its_policy_says() {
+async fn every_verb_handles_a_mistyped_name_according_to_its_policy() {
     let shell = Shell::start();
     let mut wrong = Vec::new();
     for (noun, verbs) in [
@@ -70,7 +70,7 @@ async fn every_verb_does_with_a_mistyped_name_what_its_policy_says() {
             let mut typed: Vec<char> = name.chars().collect();
             typed.swap(1, 2);
             let typed: String = typed.into_iter().collect();
-            // Without what waits.
+            // Remove the flags that would make the command block.
             let flags = example
                 .replacen(name, &typed, if verb == "import" { 1 } else { 2 })
                 .replace("--wait 10s", "")
@@ -103,7 +103,7 @@ async fn every_verb_does_with_a_mistyped_name_what_its_policy_says() {
 }
 
 #[tokio::test]
-async fn a_first_push_is_quiet_and_what_is_doubtful_is_a_line() {
+async fn suspicious_input_is_reported_on_stderr_and_ordinary_input_is_not() {
     let shell = Shell::start();
     for (line, code, said) in [
         ("dsctl queue push mails x", 0, ""),
@@ -135,7 +135,7 @@ async fn a_first_push_is_quiet_and_what_is_doubtful_is_a_line() {
 }
 
 #[tokio::test]
-async fn lines_are_jobs_as_people_save_them_and_a_receipt_may_begin_with_a_dash() {
+async fn lines_are_jobs_despite_bom_or_crlf_and_a_receipt_may_begin_with_a_dash() {
     let shell = Shell::start();
     let text = r#"set -e; printf '\357\273\277a b\r\n\n\377\n@c' | dsctl queue push q --lines -o plain | cut -f 2
         dsctl queue pop q -n 3 --ack -o jsonl | jq -r '.payload // .payload_base64'
@@ -144,7 +144,7 @@ async fn lines_are_jobs_as_people_save_them_and_a_receipt_may_begin_with_a_dash(
 }
 
 #[tokio::test]
-async fn without_a_cluster_one_short_error_names_dsd_dev() {
+async fn without_a_cluster_dsctl_prints_a_short_error_that_suggests_dsd_dev() {
     let mut alone = Command::new("unshare");
     alone.args([
         "-rn",
@@ -158,7 +158,7 @@ async fn without_a_cluster_one_short_error_names_dsd_dev() {
 }
 
 #[tokio::test]
-async fn tables_fit_a_terminal_of_80_columns_and_programs_get_all() {
+async fn tables_fit_80_columns_and_plain_output_keeps_every_column() {
     let shell = Shell::start();
     let fill = "dsctl lock acquire deploy/prod --owner ci@build-agent-17 --note 'build 4711 of main' --ttl 5m
         dsctl queue push mails hello; dsctl queue push mails hello; dsctl queue pop mails --lease 5m; dsctl cache set k v";
@@ -187,8 +187,8 @@ async fn tables_fit_a_terminal_of_80_columns_and_programs_get_all() {
 }
 
 #[tokio::test]
-async fn a_watch_that_has_missed_events_says_that_the_lock_is_free() {
-    // A restore makes watchers list again.
+async fn a_watch_that_missed_events_reports_that_the_lock_is_free() {
+    // A restore forces watchers to read the current state again.
     let text = "dsctl lock acquire l --ttl 5m >/dev/null
         dsctl lock show l --watch -o json > seen 2>/dev/null &
         until [ -s seen ]; do sleep 0.05; done; dsctl lock release l
@@ -198,7 +198,7 @@ async fn a_watch_that_has_missed_events_says_that_the_lock_is_free() {
 }
 
 #[tokio::test]
-async fn a_list_of_dead_letters_says_when_it_ends_at_its_maximum() {
+async fn dlq_list_reports_when_max_truncates_the_list() {
     let shell = Shell::start();
     let text = "seq 2 | dsctl queue push q --lines &&
         dsctl queue reject q $(dsctl queue pop q --max 2 --lease 1h -o name) --error bad";

@@ -1,15 +1,17 @@
-//! Nobody gets a lock or a job while the work of the last holder goes on, and nobody frees that of another.
+//! A lock or job must not be handed over while its last holder's processes still run, and a script
+//! must not release another script's lock.
 
 use std::fs;
 
 use super::shell_doubts::Shell;
 
-/// It ignores INT and HUP, and needs a while after TERM.
+/// A worker script that ignores SIGINT and SIGHUP, and takes half a second to exit after SIGTERM.
 const WORKER: &str = "trap '' INT HUP; trap 'sleep 0.5; echo worker >> log; exit' TERM; touch began
 while :; do sleep 0.1; done";
 
-/// Starts a command with a worker, and signals it when that runs. Job control leaves INT to background jobs.
-fn stopped(command: &str, stop: &str) -> String {
+/// Returns a script that starts `command`, waits until its worker runs, and then runs `stop`. Job
+/// control is on, because otherwise background jobs ignore SIGINT.
+fn start_and_stop_script(command: &str, stop: &str) -> String {
     format!(
         "set -m; rm -f began log; {command} & run=$!
         until [ -e began ]; do sleep 0.05; done; {stop}; wait $run; echo next >> log; cat log"
@@ -17,7 +19,7 @@ fn stopped(command: &str, stop: &str) -> String {
 }
 
 #[tokio::test]
-async fn whichever_signal_ends_a_command_its_workers_end_before_the_release() {
+async fn workers_exit_before_the_lock_is_released_whichever_signal_ends_the_command() {
     let shell = Shell::start();
     fs::write(shell.folder().join("worker"), WORKER).unwrap();
     for (job, stop) in [
@@ -33,23 +35,23 @@ async fn whichever_signal_ends_a_command_its_workers_end_before_the_release() {
         ("echo $$ > pid; sh worker & wait", "kill -RTMIN+3 $(cat pid)"),
     ] {
         let command = format!("dsctl lock run l --ttl 1m -- sh -c '{job}' >/dev/null 2>&1");
-        let run = shell.run(&stopped(&command, stop)).await;
+        let run = shell.run(&start_and_stop_script(&command, stop)).await;
         assert_eq!(run.stdout, "worker\nnext\n", "{job}; {stop}: {run}");
     }
 }
 
 #[tokio::test]
-async fn a_command_that_has_reloaded_ends_by_itself_and_leaves_its_daemon() {
+async fn a_command_that_exits_normally_after_sighup_leaves_its_daemon_running() {
     let shell = Shell::start();
     fs::write(shell.folder().join("worker"), WORKER).unwrap();
     let job = "trap \"touch go\" HUP; setsid sh worker & echo $! > pid; until [ -e go ]; do sleep 0.05; done; true";
     let text =
-        stopped(&format!("dsctl lock run l -- sh -c '{job}' >/dev/null 2>&1"), "kill -HUP $run");
+        start_and_stop_script(&format!("dsctl lock run l -- sh -c '{job}' >/dev/null 2>&1"), "kill -HUP $run");
     assert_eq!(shell.run(&format!("{text}; kill -9 $(cat pid)")).await.expect(0).stdout, "next\n");
 }
 
 #[tokio::test]
-async fn the_workers_of_a_job_end_before_it_goes_back() {
+async fn the_workers_of_a_job_exit_before_it_returns_to_the_queue() {
     let shell = Shell::start();
     fs::write(shell.folder().join("worker"), WORKER).unwrap();
     shell.run("dsctl queue push q x").await.expect(0);
@@ -57,7 +59,7 @@ async fn the_workers_of_a_job_end_before_it_goes_back() {
     let command =
         format!("{work} -- sh -c 'echo $$ > pid; setsid sh worker & wait' >/dev/null 2>&1");
     for stop in ["kill $run", "kill -KILL $(cat pid)"] {
-        let run = shell.run(&stopped(&command, stop)).await;
+        let run = shell.run(&start_and_stop_script(&command, stop)).await;
         assert_eq!(run.stdout, "worker\nnext\n", "{stop}: {run}");
     }
 }
@@ -73,13 +75,13 @@ async fn a_closed_pipe_ends_the_worker_and_costs_no_job_an_attempt() {
 }
 
 #[tokio::test]
-async fn a_job_that_was_refused_does_not_free_the_lock_of_another() {
+async fn a_script_that_failed_to_acquire_cannot_release_another_scripts_lock() {
     let shell = Shell::start();
     let job = "trap 'dsctl lock release deploy >/dev/null; echo $1 $?' EXIT
         timeout 60 dsctl lock acquire deploy --ttl 5m >/dev/null || exit
         touch held; until [ -e go ]; do sleep 0.05; done";
     fs::write(shell.folder().join("job"), job).unwrap();
-    // In one process group, and each in its own.
+    // Run the scripts in a shared process group, and then in separate groups.
     for control in ["+m", "-m"] {
         let text = format!(
             "set {control}; rm -f held go; sh job first & until [ -e held ]; do sleep 0.05; done
@@ -92,7 +94,7 @@ async fn a_job_that_was_refused_does_not_free_the_lock_of_another() {
 }
 
 #[tokio::test]
-async fn a_later_step_and_a_subshell_may_release_and_the_lock_of_a_program_needs_its_owner() {
+async fn a_later_step_may_release_without_a_token_but_an_http_lock_needs_the_owner_flag() {
     let shell = Shell::start();
     let text = "release() { \"$@\" >/dev/null; echo $?; }
         sh -c 'dsctl lock acquire a; true' >/dev/null; release setsid -w sh -c 'dsctl lock release a; exit $?'
@@ -105,14 +107,14 @@ async fn a_later_step_and_a_subshell_may_release_and_the_lock_of_a_program_needs
 }
 
 #[tokio::test]
-async fn a_script_releases_what_its_running_subshell_has_acquired() {
+async fn a_script_can_release_a_lock_that_its_running_subshell_acquired() {
     let text = "(dsctl lock acquire a >/dev/null; touch held; until [ -e go ]; do sleep 0.05; done) &
         until [ -e held ]; do sleep 0.05; done; dsctl lock release a >/dev/null; echo $?; touch go; wait";
     assert_eq!(Shell::start().run(text).await.stdout, "0\n");
 }
 
 #[tokio::test]
-async fn a_wait_says_for_whom_and_ends_at_its_limit_also_with_again() {
+async fn lock_run_names_the_holder_while_waiting_and_times_out_even_with_again() {
     let shell = Shell::start();
     let text = "dsctl lock acquire m --owner ann --ttl 5m >/dev/null
         dsctl lock run m --again --wait 0.2 -- true 2>/dev/null; echo $?
@@ -124,7 +126,7 @@ async fn a_wait_says_for_whom_and_ends_at_its_limit_also_with_again() {
 }
 
 #[tokio::test]
-async fn no_turn_is_skipped_in_the_pause_after_a_loss() {
+async fn lock_run_with_no_wait_does_not_skip_its_command_during_the_lock_delay() {
     let shell = Shell::start();
     let text = "token=$(dsctl lock acquire l -o token); dsctl lock run l -n -E 0 -- echo held
         dsctl lock force-release l --token $token --reason gone >/dev/null
@@ -133,7 +135,7 @@ async fn no_turn_is_skipped_in_the_pause_after_a_loss() {
 }
 
 #[tokio::test]
-async fn a_signal_counts_although_the_command_has_ended_before_it_is_noticed() {
+async fn a_signal_stops_the_workers_even_if_the_command_exits_before_dsctl_sees_it() {
     let shell = Shell::start();
     fs::write(shell.folder().join("worker"), WORKER).unwrap();
     let job = "trap \"exit 1\" TERM; echo $$ > pid; sh worker & wait";
@@ -148,18 +150,18 @@ async fn a_signal_counts_although_the_command_has_ended_before_it_is_noticed() {
 }
 
 #[tokio::test]
-async fn the_workers_of_a_job_that_fails_during_a_stop_end_before_its_retry() {
+async fn the_workers_of_a_job_that_fails_during_shutdown_exit_before_its_retry() {
     let shell = Shell::start();
     fs::write(shell.folder().join("worker"), WORKER).unwrap();
     shell.run("dsctl queue push q x").await.expect(0);
     let job = "trap \"exit 1\" TERM; echo $$ > pid; sh worker & wait";
     let command = format!("dsctl queue work q --grace 30s -- sh -c '{job}' >/dev/null 2>&1");
-    let run = shell.run(&stopped(&command, "kill $run $(cat pid)")).await;
+    let run = shell.run(&start_and_stop_script(&command, "kill $run $(cat pid)")).await;
     assert_eq!(run.stdout, "worker\nnext\n", "{run}");
 }
 
 #[tokio::test]
-async fn a_worker_whose_log_is_not_read_still_supervises_after_a_signal() {
+async fn queue_work_stops_its_command_on_a_signal_even_if_stderr_is_blocked() {
     let shell = Shell::start();
     fs::write(shell.folder().join("worker"), WORKER).unwrap();
     let text = "dsctl queue push q x >/dev/null; mkfifo pipe; exec 7<>pipe
@@ -171,7 +173,7 @@ async fn a_worker_whose_log_is_not_read_still_supervises_after_a_signal() {
 }
 
 #[tokio::test]
-async fn a_lost_lease_ends_the_grace_of_a_stop() {
+async fn losing_the_job_lease_cuts_the_shutdown_grace_period_short() {
     let job = "trap \"touch asked\" TERM; touch began; while :; do sleep 0.1; done";
     let text = format!(
         "dsctl queue push q x --id j >/dev/null
@@ -183,20 +185,20 @@ async fn a_lost_lease_ends_the_grace_of_a_stop() {
 }
 
 #[tokio::test]
-async fn the_terminal_does_not_stop_dsctl_while_its_command_runs() {
+async fn sigttin_and_sigttou_do_not_suspend_dsctl_while_its_command_runs() {
     let text = "set -m; dsctl lock run l -- sh -c 'kill -TTIN $PPID; kill -TTOU $PPID' & wait $!";
     Shell::start().run(text).await.expect(0);
 }
 
 #[tokio::test]
-async fn a_worker_outlives_the_signals_of_a_log_rotation() {
+async fn queue_work_survives_sigusr1_and_sigusr2() {
     let text = "dsctl queue push q x
         dsctl queue work q --max-jobs 1 -- sh -c 'kill -USR1 $PPID; kill -USR2 $PPID'";
     Shell::start().run(text).await.expect(0);
 }
 
 #[tokio::test]
-async fn an_alarm_ends_dsctl_and_also_a_command_that_ignores_it() {
+async fn sigalrm_terminates_dsctl_and_a_command_that_ignores_the_signal() {
     let shell = Shell::start();
     let job = "trap '' ALRM; setsid sleep 600 & echo $! > pid; kill -ALRM $PPID; wait";
     fs::write(shell.folder().join("job"), job).unwrap();

@@ -4,11 +4,12 @@ use std::fs;
 
 use super::shell_doubts::Shell;
 
-/// Holds a file lock in a daemon that has left its session and its environment, and in a foreground step.
+/// A script that holds a file lock both in the foreground and in a daemon, which has its own
+/// session and an empty environment.
 const JOB: &str = "exec 9> busy; flock 9; (env -i setsid sleep 40 &); echo $PPID > guardian; touch began; sleep 40; true";
 
 #[tokio::test]
-async fn everything_that_a_command_has_started_dies_with_dsctl() {
+async fn all_descendants_of_a_command_die_when_dsctl_is_killed() {
     let shell = Shell::start();
     fs::write(shell.folder().join("job"), JOB).unwrap();
     for (verb, victim) in [
@@ -27,7 +28,7 @@ async fn everything_that_a_command_has_started_dies_with_dsctl() {
 }
 
 #[tokio::test]
-async fn leftovers_are_stopped_on_request_and_reported_after_a_failure() {
+async fn leftover_processes_are_stopped_on_request_and_reported_after_a_failure() {
     let shell = Shell::start();
     let job = "setsid sleep 40 >/dev/null 2>&1 & echo $! > pid; exit $1";
     fs::write(shell.folder().join("job"), job).unwrap();

@@ -1,5 +1,7 @@
-//! `dsctl lock run` wherever a shell script runs, whatever ends it: nobody runs without the lock, no lock is left
-//! behind, and the exit code tells the truth.
+//! Runs `dsctl lock run` in each typical environment, and ends it in each possible way.
+//!
+//! The command must never run without the lock, the lock must not be left behind, and the exit code
+//! must be correct.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
@@ -16,11 +18,11 @@ use rustix::process::Signal;
 
 use crate::raft::upgrade::name_as_the_first_version;
 
-/// What a command of its own makes of the exit code.
+/// Maps the exit code of `dsctl` to that of the program that wraps it.
 type MapExitCode = fn(i32) -> i32;
 
-/// Where `"$@"`, the command, runs.
-const PLACES: [(&str, &str, MapExitCode); 8] = [
+/// The environments to test: a name, a script that runs `"$@"`, and its effect on the exit code.
+const ENVIRONMENTS: [(&str, &str, MapExitCode); 8] = [
     ("script", r#""$@""#, |code| code),
     ("strict", r#"set -e; "$@"; exit 0"#, |code| code),
     ("bare", r#"exec env -i DSCTL_ENDPOINTS="$DSCTL_ENDPOINTS" "$@""#, |code| code),
@@ -47,17 +49,17 @@ const PLACES: [(&str, &str, MapExitCode); 8] = [
 /// What ends the command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
-    /// It ends by itself.
+    /// The command exits by itself with this code.
     Itself(i32),
     /// `dsctl` gets a signal.
     Tool(Signal),
-    /// The command gets it.
+    /// The command gets a signal.
     Job(Signal),
-    /// Both get it at the same time.
+    /// `dsctl` and the command get a signal at the same time.
     Both(Signal),
-    /// All processes get it, as systemd stops a service.
+    /// All processes get a signal, as when systemd stops a service.
     All(Signal),
-    /// Both are suspended until somebody else has the lock.
+    /// `dsctl` and the command are suspended until another client has acquired the lock.
     Pause,
 }
 
@@ -74,7 +76,7 @@ const ENDS: [End; 9] = [
 ];
 
 impl End {
-    /// The exit code of `lock run`.
+    /// Returns the expected exit code of `lock run`.
     fn code(self) -> i32 {
         match self {
             Self::Itself(code) => code,
@@ -84,7 +86,7 @@ impl End {
     }
 }
 
-/// One command under a lock of its own.
+/// One test case: a command that runs under its own lock.
 struct Case<'a> {
     cluster: &'a Cluster,
     lock: String,
@@ -92,7 +94,7 @@ struct Case<'a> {
     end: End,
 }
 
-/// Ends what a failed test leaves.
+/// A child whose process tree is killed on drop, so that a failed test leaves nothing running.
 struct Started(Child);
 
 impl Drop for Started {
@@ -115,12 +117,12 @@ impl Started {
 }
 
 impl Case<'_> {
-    fn file(&self) -> PathBuf {
+    fn marker_file(&self) -> PathBuf {
         self.cluster.folder().join(&self.lock)
     }
 
     fn start(&self) -> Started {
-        let file = self.file();
+        let file = self.marker_file();
         let job = self.cluster.folder().join("job");
         let how = if let End::Itself(code) = self.end { code.to_string() } else { "stay".into() };
         let ttl = if self.end == End::Pause { "2s" } else { "1h" };
@@ -132,19 +134,20 @@ impl Case<'_> {
         command.env_clear().env("PATH", "/usr/bin:/bin").env("SHELL", "/bin/sh");
         command.env("DSCTL_ENDPOINTS", self.cluster.endpoints());
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        // Nobody else gets what a terminal or xargs sends to its group.
+        // Use a new process group, so that signals from a terminal or xargs reach no other test.
         Started(command.process_group(0).spawn().unwrap())
     }
 
-    /// `dsctl` and its command; nothing if that ends by itself.
-    async fn running(&self, started: &Started) -> Vec<Process> {
+    /// Waits until the command runs, and returns the processes of `dsctl` and the command. Returns
+    /// an empty list if the command exits by itself.
+    async fn wait_for_processes(&self, started: &Started) -> Vec<Process> {
         if let End::Itself(_) = self.end {
             return Vec::new();
         }
         let variable = format!("DSYNC_LOCK_NAME={}", self.lock);
         let found = async || {
             let job =
-                self.file().exists().then(|| process_tree::with(&variable))?.into_iter().next()?;
+                self.marker_file().exists().then(|| process_tree::with(&variable))?.into_iter().next()?;
             let all = process_tree::of(started.0.id());
             let parent_of = |child: &Process| all.iter().find(|one| one.pid == child.parent);
             let guardian = parent_of(&job).filter(|one| one.name == "dsync-guardian");
@@ -154,10 +157,10 @@ impl Case<'_> {
         self.cluster.wait_until("the command to run", found).await
     }
 
-    async fn try_it(&self) {
+    async fn run_and_check(&self) {
         let mut started = self.start();
         let next = ["lock", "acquire", &self.lock, "--wait", "60s", "-o", "token"];
-        let both = self.running(&started).await;
+        let both = self.wait_for_processes(&started).await;
         let (tool, job) = both.split_at(both.len() / 2);
         match self.end {
             End::Itself(_) => {}
@@ -173,7 +176,7 @@ impl Case<'_> {
             process_tree::signal(&both, Signal::CONT);
         }
         let code = started.code(self.cluster).await;
-        // With the one around it gone as well, only the code of that one is left.
+        // `End::All` also signals the wrapper, whose exit code then hides that of `dsctl`.
         if !matches!(self.end, End::All(_)) {
             assert_eq!(code, self.place.2(self.end.code()), "{what}: exit code");
         }
@@ -187,38 +190,39 @@ impl Case<'_> {
 }
 
 #[tokio::test]
-async fn a_command_under_a_lock_ends_as_it_should_everywhere() {
+async fn lock_run_exits_correctly_and_frees_the_lock_in_every_environment() {
     let cluster = Cluster::start(1).await;
     let job = cluster.folder().join("job");
     let script = "#!/bin/sh\n: > \"$1\"\n[ \"$2\" = stay ] && exec sleep 300\nexit \"$2\"\n";
     fs::write(&job, script).unwrap();
     fs::set_permissions(&job, fs::Permissions::from_mode(0o755)).unwrap();
-    let cases = PLACES.iter().flat_map(|place| ENDS.iter().map(move |end| (*place, *end)));
+    let cases = ENVIRONMENTS.iter().flat_map(|place| ENDS.iter().map(move |end| (*place, *end)));
     let cases = cases.enumerate().map(|(number, (place, end))| {
         let lock = format!("{}-{number}", place.0);
         let case = Case { cluster: &cluster, lock, place, end };
-        async move { case.try_it().await }
+        async move { case.run_and_check().await }
     });
     futures::stream::iter(cases).buffer_unordered(6).collect::<Vec<()>>().await;
 }
 
-/// What happens to one that waits while somebody else holds the lock.
+/// Signals a `dsctl` that is waiting for a lock which another client holds.
 #[tokio::test]
-async fn one_that_waits_never_runs_without_the_lock_and_stands_in_nobodys_way() {
-    waits(&Cluster::start(1).await).await;
+async fn a_signalled_waiter_never_runs_its_command_and_does_not_block_others() {
+    check_signalled_waiters(&Cluster::start(1).await).await;
 }
 
-/// Before an upgrade is finished, `dsctl` asks in several steps.
+/// Signals a waiter before a cluster upgrade is finished, when `dsctl` still needs several requests
+/// to acquire a lock.
 #[tokio::test]
 async fn the_same_before_an_upgrade_is_finished() {
     let mut cluster = Cluster::prepare(Plan { size: 1, ..Plan::default() });
     name_as_the_first_version(cluster.node(0));
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
-    waits(&cluster).await;
+    check_signalled_waiters(&cluster).await;
 }
 
-async fn waits(cluster: &Cluster) {
+async fn check_signalled_waiters(cluster: &Cluster) {
     let ran = cluster.folder().join("ran");
     let run = ["lock", "run", "x", "--ttl", "1h", "--", "touch", ran.to_str().unwrap()];
     let acquire = ["lock", "acquire", "x", "--ttl", "1h", "--wait", "1h"];
@@ -244,7 +248,8 @@ async fn waits(cluster: &Cluster) {
                 dsync_tests::process::node::send(pid, Signal::CONT);
             }
             assert_eq!(waiter.code().await, code, "{arguments:?}");
-            // It had asked for an hour: a killed one has only the lease of those who wait.
+            // The waiter asked for a one-hour lease, but a killed waiter only has the short lease
+            // that applies while waiting.
             let next = ["lock", "acquire", "x", "--wait", "60s", "-o", "token"];
             let next = cluster.dsctl(&next).await;
             let token = next.expect(0).stdout.trim().to_owned();

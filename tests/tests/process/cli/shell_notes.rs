@@ -1,4 +1,4 @@
-//! `dsctl` and the doctor say what has happened, and name the object.
+//! `dsctl` and the doctor explain what happened, and name the affected lock, queue or node.
 
 use dsync_tests::process::machines;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -8,40 +8,40 @@ use super::shell_doubts::Shell;
 use crate::security::cluster_tokens::closed;
 
 /// Runs a script, and checks that its stdout and stderr contain `text`.
-async fn says(shell: &Shell, script: &str, text: &str) {
+async fn assert_prints(shell: &Shell, script: &str, text: &str) {
     let run = shell.run(script).await;
     assert!(format!("{}{}", run.stdout, run.stderr).contains(text), "{text}: {run}");
 }
 
 #[tokio::test]
-async fn whoever_takes_a_lock_away_is_told_from_whom() {
+async fn wound_wait_and_force_release_name_the_previous_holder() {
     let shell = Shell::start();
     let wound =
         "dsctl lock acquire first --id old --ttl 10m; dsctl lock acquire l --owner alice --ttl 10m
         dsctl lock acquire l --id old --policy wound-wait --wait 20";
-    says(&shell, wound, "wound-wait takes l from alice").await;
+    assert_prints(&shell, wound, "wound-wait takes l from alice").await;
     let force = "dsctl lock force-release k --reason x --token $(dsctl lock acquire k --owner bob --ttl 10m -o token)";
-    says(&shell, force, "bob may believe that it holds k for up to").await;
+    assert_prints(&shell, force, "bob may believe that it holds k for up to").await;
 }
 
 #[tokio::test]
-async fn a_lock_that_is_skipped_or_lost_is_named() {
+async fn repeated_failures_to_acquire_or_release_a_lock_are_reported() {
     let shell = Shell::start();
     let skips = "dsctl lock acquire nightly --ttl 24h --owner ann
         for pause in 0 0 11; do sleep $pause; dsctl lock run nightly -n -E 0 -- true; done; dsctl lock show nightly";
-    says(&shell, skips, "3 requests failed to acquire it").await;
+    assert_prints(&shell, skips, "3 requests failed to acquire it").await;
     let late = "for _ in $(seq 60); do dsctl lock release nightly --token 999999 2>/dev/null; done; dsctl doctor cluster -o json";
-    says(&shell, late, "lock release for nightly from").await;
+    assert_prints(&shell, late, "lock release for nightly from").await;
 }
 
 #[tokio::test]
-async fn a_dead_letter_that_blocks_its_id_is_a_warning_that_monitoring_can_leave_out() {
+async fn doctor_warns_of_a_dead_letter_that_blocks_its_id_unless_the_check_is_skipped() {
     let shell = Shell::start();
     let push = "dsctl queue push q x --id daily --max-attempts 1";
     let drain = format!("{push}; dsctl queue work q --drain -- false && {push}");
-    says(&shell, &drain, "1 moved to dead letters").await;
+    assert_prints(&shell, &drain, "1 moved to dead letters").await;
     let doctor = "dsctl doctor cluster health -o json";
-    says(&shell, doctor, "queue q: dead letter daily has blocked 1 new job").await;
+    assert_prints(&shell, doctor, "queue q: dead letter daily has blocked 1 new job").await;
     assert!(
         !shell.run(&format!("{doctor} --skip DS-WORK")).await.expect(0).stdout.contains("DS-WORK")
     );
@@ -51,7 +51,7 @@ async fn a_dead_letter_that_blocks_its_id_is_a_warning_that_monitoring_can_leave
 }
 
 #[tokio::test]
-async fn a_suggested_command_runs_as_printed_whatever_the_names() {
+async fn suggested_commands_run_as_printed_even_with_special_characters_in_names() {
     let shell = Shell::start();
     let script = "q='-a`false`'; { dsctl queue limit --max-in-flight 1 -- $q; dsctl queue push --id 'j`' -- $q x
         dsctl queue push -- $q y; DSCTL_OWNER='`dsctl oops`' dsctl queue pop --lease 10m -- $q; } >/dev/null
@@ -67,7 +67,7 @@ async fn a_suggested_command_runs_as_printed_whatever_the_names() {
 }
 
 #[tokio::test]
-async fn an_export_fails_if_its_reader_leaves() {
+async fn queue_export_fails_if_its_stdout_is_closed_early() {
     let script =
         "seq 3000 | dsctl queue push q --lines; set -o pipefail; dsctl queue export q | head -c 10";
     Shell::start().run(script).await.expect(70);
@@ -76,16 +76,16 @@ async fn an_export_fails_if_its_reader_leaves() {
 #[tokio::test]
 async fn likely_mistakes_are_explained() {
     let shell = Shell::start();
-    says(&shell, "dsctl queue cron add q n '0 3 * * *' --every 1h", "is the payload").await;
-    says(&shell, "dsctl lock acquire b echo hi", "dsctl lock run").await;
-    says(&shell, "dsctl queue delete q -y", "dsctl queue delete QUEUE --confirm QUEUE").await;
-    says(
+    assert_prints(&shell, "dsctl queue cron add q n '0 3 * * *' --every 1h", "is the payload").await;
+    assert_prints(&shell, "dsctl lock acquire b echo hi", "dsctl lock run").await;
+    assert_prints(&shell, "dsctl queue delete q -y", "dsctl queue delete QUEUE --confirm QUEUE").await;
+    assert_prints(
         &shell,
         "export HOME=$PWD; dsctl context add c -e example.test; dsctl context list",
         "example.test:8001",
     )
     .await;
-    says(
+    assert_prints(
         &shell,
         "dsctl backup saved >/dev/null; dsctl restore saved </dev/null",
         "Restore saved from 20",
@@ -94,7 +94,7 @@ async fn likely_mistakes_are_explained() {
 }
 
 #[tokio::test]
-async fn a_node_that_keeps_crashing_is_a_warning_while_it_is_up() {
+async fn doctor_warns_of_a_running_node_that_has_crashed_repeatedly() {
     let mut cluster = machines::start(1, "").await;
     for _ in 0..3 {
         cluster.node(0).signal(rustix::process::Signal::KILL);
@@ -114,7 +114,7 @@ async fn a_node_that_keeps_crashing_is_a_warning_while_it_is_up() {
 }
 
 #[tokio::test]
-async fn a_client_that_hangs_up_during_the_tls_handshake_is_no_finding() {
+async fn doctor_ignores_clients_that_disconnect_during_the_tls_handshake() {
     let cluster = machines::start(1, &closed()).await;
     for _ in 0..25 {
         let mut client = TcpStream::connect(&cluster.nodes[0].listen).await.unwrap();

@@ -1,4 +1,4 @@
-//! Who owns a lock that shell commands hold: users, commands inside others, ids that several share.
+//! Ownership of locks that shell commands hold: user names, nested commands and shared ids.
 #![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::ffi::OsStr;
@@ -11,7 +11,7 @@ use dsync_tests::process::node::send;
 use dsync_tests::process::{Background, Cluster, Run, binaries, dsctl, process_tree};
 use rustix::process::Signal;
 
-/// Runs a script as a user types it, with `dsctl` on the PATH.
+/// Runs a bash script with `dsctl` on the PATH.
 pub(crate) async fn script(cluster: &Cluster, text: &str) -> Run {
     let mut shell = Command::new("timeout");
     shell.args(["100", "bash", "-ec", text]).current_dir(cluster.folder()).env_clear();
@@ -19,14 +19,14 @@ pub(crate) async fn script(cluster: &Cluster, text: &str) -> Run {
     dsctl::run_command(shell).await
 }
 
-async fn holder(cluster: &Cluster, lock: &str) -> Option<String> {
+async fn holder_name(cluster: &Cluster, lock: &str) -> Option<String> {
     let shown = cluster.dsctl(&["lock", "show", lock, "-o", "json"]).await;
     (shown.code == 0).then(|| shown.json()["holders"][0]["owner"].as_str().unwrap_or("").to_owned())
 }
 
-/// The lease of the first one is over, and its late release would end the command of the next one.
+/// A late release by a previous holder whose lease has expired must not stop the current command.
 #[tokio::test]
-async fn a_late_release_does_not_touch_a_running_command() {
+async fn a_release_without_a_token_does_not_affect_a_running_command() {
     let cluster = Cluster::start(1).await;
     let mut run =
         Background::start(&cluster.endpoints(), &["lock", "run", "late", "--", "sleep", "300"]);
@@ -34,22 +34,22 @@ async fn a_late_release_does_not_touch_a_running_command() {
     cluster.wait_until("the command to run", runs).await;
     let late = cluster.dsctl(&["lock", "release", "late"]).await;
     assert!(late.expect(77).stderr.contains("held by `dsctl lock run`"), "{late}");
-    assert_eq!(holder(&cluster, "late").await.as_deref(), Some("tester@bench"));
-    // Whoever means it names the token.
+    assert_eq!(holder_name(&cluster, "late").await.as_deref(), Some("tester@bench"));
+    // A deliberate release passes the token, and succeeds.
     let shown = cluster.dsctl(&["lock", "show", "late", "-o", "json"]).await.ok();
     let token = shown["holders"][0]["token"].as_str().unwrap();
     cluster.dsctl(&["lock", "release", "late", "--token", token]).await.expect(0);
     assert_eq!(run.code().await, 80);
     let keep = ["lock", "acquire", "late", "--keepalive"];
     let mut keep = Background::start(&cluster.endpoints(), &keep);
-    cluster.wait_until("it to hold", async || holder(&cluster, "late").await).await;
+    cluster.wait_until("it to hold", async || holder_name(&cluster, "late").await).await;
     cluster.dsctl(&["lock", "release", "late"]).await.expect(77);
     send(keep.id(), Signal::TERM);
     assert_eq!(keep.code().await, 0);
 }
 
 #[tokio::test]
-async fn a_command_enters_the_locks_of_those_around_it() {
+async fn a_nested_lock_run_reenters_the_lock_of_the_outer_command() {
     let cluster = Cluster::start(1).await;
     let inner = "dsctl lock run x y -w 9 -- sh -c 'echo inner $DSYNC_LOCK_TOKEN'";
     let text = format!(
@@ -60,7 +60,7 @@ async fn a_command_enters_the_locks_of_those_around_it() {
     let run = script(&cluster, &text).await;
     let words: Vec<&str> = run.expect(0).stdout.split_whitespace().collect();
     assert!(words.len() == 5 && words[1] == words[3], "the same token: {run}");
-    // The inner one gave back only its own level.
+    // The inner command released only its own level of the lock.
     let after = fs::read_to_string(cluster.folder().join("after")).unwrap();
     assert!(after.contains(&format!("\"token\": \"{}\"", words[1])), "{after}");
     for lock in ["x", "y"] {
@@ -69,7 +69,7 @@ async fn a_command_enters_the_locks_of_those_around_it() {
 }
 
 #[tokio::test]
-async fn a_lock_that_only_commands_hold_is_released_when_they_end() {
+async fn a_release_is_refused_while_only_running_commands_hold_the_lock() {
     let cluster = Cluster::start(1).await;
     let text = "dsctl lock run k -- dsctl lock run k -- \
                 sh -c 'dsctl lock release k --token $DSYNC_LOCK_TOKEN'";
@@ -77,9 +77,9 @@ async fn a_lock_that_only_commands_hold_is_released_when_they_end() {
     assert!(run.expect(73).stderr.contains("k is held by 2 dsctl commands"), "{run}");
 }
 
-/// As `make -j` starts them: the same command is around them, and yet they exclude each other.
+/// Siblings share the same outer command, as under `make -j`, but must still exclude each other.
 #[tokio::test]
-async fn commands_beside_each_other_exclude_each_other() {
+async fn sibling_commands_exclude_each_other() {
     let cluster = Cluster::start(1).await;
     fs::write(cluster.folder().join("count"), "0").unwrap();
     let add = "n=$(cat count); sleep 0.05; echo $((n + 1)) > count";
@@ -89,9 +89,9 @@ async fn commands_beside_each_other_exclude_each_other() {
     assert_eq!(fs::read_to_string(cluster.folder().join("count")).unwrap().trim(), "12");
 }
 
-/// Each of them waits for the other one, in the lock of the command around both.
+/// Each sibling waits for the other while it holds the outer lock, so both must hold it at once.
 #[tokio::test]
-async fn commands_beside_each_other_enter_the_lock_around_them_together() {
+async fn sibling_commands_reenter_the_outer_lock_concurrently() {
     let cluster = Cluster::start(1).await;
     fs::write(cluster.folder().join("meet"), "touch $1; until [ -e $2 ]; do sleep 0.05; done")
         .unwrap();
@@ -101,9 +101,9 @@ async fn commands_beside_each_other_enter_the_lock_around_them_together() {
 }
 
 #[tokio::test]
-async fn a_cycle_over_several_commands_has_one_victim() {
+async fn a_deadlock_across_several_commands_has_one_victim() {
     let cluster = Cluster::start(1).await;
-    // Each takes the second lock when the other one has the first.
+    // Each script requests its second lock only after the other script holds that lock.
     let one = |own: &str, other: &str| {
         format!(
             "dsctl lock run {own} -- bash -c '\
@@ -119,7 +119,7 @@ async fn a_cycle_over_several_commands_has_one_victim() {
     let told = if a.code == 81 { &a.stderr } else { &b.stderr };
     assert_eq!(told.matches("(session ").count(), 2, "both are of one user: {told}");
 
-    // The same with separate commands.
+    // Create the same deadlock with separate `lock acquire` commands.
     let text = "dsctl lock acquire c --id one; dsctl lock acquire d --id two
         dsctl lock acquire d --id one --wait 60 & sleep 0
         until dsctl lock list --waiting -o name | grep -q d; do :; done
@@ -130,7 +130,7 @@ async fn a_cycle_over_several_commands_has_one_victim() {
 }
 
 #[tokio::test]
-async fn one_id_enters_again_and_a_label_does_not() {
+async fn the_same_id_reenters_a_lock_but_the_same_owner_name_does_not() {
     let cluster = Cluster::start(1).await;
     let text = "dsctl lock acquire x --owner me; dsctl lock acquire x --owner me || echo $?
         first=$(dsctl lock acquire y --id me -o token); again=$(dsctl lock acquire y --id me -o token)
@@ -142,15 +142,15 @@ async fn one_id_enters_again_and_a_label_does_not() {
     assert!(run.stderr.contains("the same --id"), "{run}");
 }
 
-/// Services and containers have no USER, and names come in any encoding.
+/// Services and containers have no `USER` variable, and names may be in any encoding.
 #[tokio::test]
-async fn owners_are_named_without_variables_too() {
+async fn the_owner_name_needs_no_user_variable_and_tolerates_invalid_utf8() {
     let cluster = Cluster::start(1).await;
     let take = async |lock: &str, variable: (&str, &[u8])| {
         let mut command = dsctl::command(&cluster.endpoints(), &["lock", "acquire", lock]);
         command.env_remove("DSCTL_OWNER").env(variable.0, OsStr::from_bytes(variable.1));
         dsctl::run_command(command).await.expect(0);
-        holder(&cluster, lock).await.unwrap()
+        holder_name(&cluster, lock).await.unwrap()
     };
     let user = fs::read_to_string("/etc/passwd").unwrap();
     let uid = format!(":{}:", rustix::process::getuid().as_raw());
@@ -159,9 +159,9 @@ async fn owners_are_named_without_variables_too() {
     assert_eq!(take("b", ("DSCTL_OWNER", b"caf\xe9")).await, "caf\u{fffd}");
 }
 
-/// A program that becomes root, as sudo does, for a user who may not signal it.
+/// The command becomes root, as with sudo, so the user who runs `dsctl` may not signal it.
 #[tokio::test]
-async fn a_command_of_another_user_is_said_to_be_out_of_reach() {
+async fn a_command_of_another_user_that_cannot_be_signalled_is_reported() {
     assert!(rustix::process::getuid().is_root(), "this test makes a program that runs as root");
     let cluster = Cluster::start(1).await;
     fs::set_permissions(cluster.folder(), fs::Permissions::from_mode(0o755)).unwrap();
@@ -195,9 +195,9 @@ async fn a_command_of_another_user_is_said_to_be_out_of_reach() {
 
 /// The first process of a container inherits all orphans.
 #[tokio::test]
-async fn as_the_first_process_it_leaves_no_zombies() {
+async fn as_the_first_process_of_a_container_dsctl_reaps_zombies() {
     let cluster = Cluster::start(1).await;
-    // Each orphan ends at once; the command looks until none is left.
+    // Each orphan exits at once, and the command polls until no zombie is left.
     let job = "for n in 1 2 3 4 5; do (sh -c 'exit 0' &); done; sleep 0.3
         while grep -l '^State:.Z' /proc/[0-9]*/status 2> /dev/null; do sleep 0.1; done; echo clean";
     fs::write(cluster.folder().join("job"), job).unwrap();

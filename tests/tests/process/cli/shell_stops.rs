@@ -10,7 +10,8 @@ use dsync_tests::process::{Background, Cluster};
 
 use super::shell_doubts::Shell;
 
-/// Logs each TERM, and needs `$1` tenths of a second to clean up after the first.
+/// A worker script that logs each SIGTERM, and takes `$1` tenths of a second to clean up after the
+/// first one.
 const WORKER: &str = "trap 'echo term >> log; asked=1' TERM; touch began
 until [ -n \"$asked\" ]; do sleep 0.05; done
 for _ in $(seq $1); do sleep 0.1; done; echo clean >> log";
@@ -44,7 +45,7 @@ async fn the_command_of_a_suspended_dsctl_is_dead_before_the_next_grant() {
 }
 
 #[tokio::test]
-async fn a_worker_behind_a_script_gets_its_grace_at_the_hold_limit() {
+async fn a_worker_started_by_a_script_gets_its_grace_period_at_max_hold() {
     let shell = shell_with_worker();
     for job in [
         "sh worker 10",
@@ -61,7 +62,7 @@ async fn a_worker_behind_a_script_gets_its_grace_at_the_hold_limit() {
 }
 
 #[tokio::test]
-async fn every_process_gets_one_term_whichever_group_it_is_in() {
+async fn every_process_gets_exactly_one_sigterm_regardless_of_its_process_group() {
     let shell = shell_with_worker();
     for job in [
         "sh worker 5 & wait",
@@ -82,7 +83,7 @@ async fn every_process_gets_one_term_whichever_group_it_is_in() {
 }
 
 #[tokio::test]
-async fn the_grace_may_exceed_the_lease_while_that_is_renewed() {
+async fn the_grace_period_may_exceed_the_lease_while_renewals_succeed() {
     let script = format!(
         "dsctl lock run l --ttl 6s --grace 1m -- sh -c 'sh worker 70; true' & {UNTIL_BEGUN}
         kill $!; dsctl lock run l -- cat log"
@@ -91,7 +92,7 @@ async fn the_grace_may_exceed_the_lease_while_that_is_renewed() {
 }
 
 #[tokio::test]
-async fn an_earlier_reload_does_not_delay_the_stop_of_leftovers() {
+async fn an_earlier_sighup_does_not_delay_stopping_leftover_processes() {
     let job = "(trap : HUP; . ./worker) & trap \"touch reloaded\" HUP
         until [ -e reloaded ]; do sleep 0.05; done; exit 1";
     let script = format!(
@@ -102,7 +103,7 @@ async fn an_earlier_reload_does_not_delay_the_stop_of_leftovers() {
 }
 
 #[tokio::test]
-async fn a_standby_without_a_terminal_keeps_waiting_after_a_reload() {
+async fn a_standby_without_a_terminal_keeps_waiting_after_sighup() {
     let script = "token=$(dsctl lock acquire l --ttl 5m -o token)
         setsid dsctl lock run l --again -- echo leads 2> said & standby=$!
         until grep -q waiting said; do sleep 0.05; done; kill -HUP $standby; sleep 0.5
@@ -111,7 +112,7 @@ async fn a_standby_without_a_terminal_keeps_waiting_after_a_reload() {
 }
 
 #[tokio::test]
-async fn an_outage_leaves_a_worker_its_grace_and_leaves_no_session_behind() {
+async fn during_an_outage_a_worker_gets_its_grace_period_and_no_session_leaks() {
     let mut cluster = Cluster::start(1).await;
     let folder = cluster.folder().to_owned();
     fs::write(folder.join("worker"), WORKER).unwrap();

@@ -1,4 +1,4 @@
-//! Commands of `dsctl lock run` and `dsctl queue work` that want the terminal, and Ctrl-C.
+//! Terminal access, Ctrl-C and Ctrl-Z for commands under `dsctl lock run` and `dsctl queue work`.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};
@@ -15,7 +15,7 @@ use rustix::process::Signal;
 const CTRL_C: &str = "\x03";
 const CTRL_Z: &str = "\x1a";
 
-/// A shell in a terminal of util-linux `script`.
+/// A shell on a pseudo terminal, which util-linux `script` provides.
 struct Terminal<'a> {
     cluster: &'a Cluster,
     script: Child,
@@ -48,12 +48,12 @@ impl<'a> Terminal<'a> {
         self.keys.flush().unwrap();
     }
 
-    async fn shows(&self, text: &str) {
+    async fn wait_for_text(&self, text: &str) {
         let shows = async || fs::read_to_string(&self.screen).ok()?.contains(text).then_some(());
         self.cluster.wait_until(text, shows).await;
     }
 
-    async fn code(&mut self) -> i32 {
+    async fn exit_code(&mut self) -> i32 {
         let pid = self.script.id();
         let ended = async || {
             let state = process_tree::all().into_iter().find(|one| one.pid == pid)?.state;
@@ -64,52 +64,52 @@ impl<'a> Terminal<'a> {
     }
 }
 
-async fn is_free(cluster: &Cluster, lock: &str) {
+async fn assert_lock_is_free(cluster: &Cluster, lock: &str) {
     cluster.dsctl(&["lock", "acquire", lock, "--no-wait"]).await.expect(0);
     cluster.dsctl(&["lock", "release", lock]).await.expect(0);
 }
 
 #[tokio::test]
-async fn a_command_asks_at_the_terminal_and_gets_the_answer() {
+async fn a_command_can_read_input_from_the_terminal() {
     let cluster = Cluster::start(1).await;
     let ask = "dsctl lock run x -- sh -c 'echo sure?; read answer; echo it was $answer; exit 7'";
     let mut terminal =
         Terminal::start(&cluster, &format!("{ask}; echo code $?; read more; exit $more"));
-    terminal.shows("sure?").await;
+    terminal.wait_for_text("sure?").await;
     terminal.press("yes\n");
-    terminal.shows("it was yes").await;
-    // The shell has it back.
-    terminal.shows("code 7").await;
+    terminal.wait_for_text("it was yes").await;
+    // The shell gets the terminal back after the command exits.
+    terminal.wait_for_text("code 7").await;
     terminal.press("9\n");
-    assert_eq!(terminal.code().await, 9);
-    is_free(&cluster, "x").await;
+    assert_eq!(terminal.exit_code().await, 9);
+    assert_lock_is_free(&cluster, "x").await;
 }
 
-/// A job in the background does not get the terminal, and says so; `fg` brings it there.
+/// A background `dsctl` reports that its command cannot have the terminal until `fg` is run.
 #[tokio::test]
-async fn one_in_the_background_asks_when_it_comes_to_the_front() {
+async fn a_background_command_reads_the_terminal_once_moved_to_the_foreground() {
     let cluster = Cluster::start(1).await;
     let text = "bash -mc 'dsctl lock run x -- sh -c \"read a; echo got \\$a\" 2> said & \
                 until grep -q foreground said; do sleep 0.1; done; echo now; fg'";
     let mut terminal = Terminal::start(&cluster, text);
-    terminal.shows("now").await;
+    terminal.wait_for_text("now").await;
     terminal.press("yes\n");
-    terminal.shows("got yes").await;
-    assert_eq!(terminal.code().await, 0);
-    is_free(&cluster, "x").await;
+    terminal.wait_for_text("got yes").await;
+    assert_eq!(terminal.exit_code().await, 0);
+    assert_lock_is_free(&cluster, "x").await;
 }
 
 #[tokio::test]
-async fn one_that_asks_goes_on_after_ctrl_z_and_ends_by_ctrl_c() {
+async fn a_command_that_reads_the_terminal_resumes_after_ctrl_z_and_exits_on_ctrl_c() {
     let cluster = Cluster::start(1).await;
     let ask = "exec dsctl lock run x -- sh -c 'read one; echo got $one; read two'";
     let mut terminal = Terminal::start(&cluster, ask);
     terminal.press("1\n");
-    terminal.shows("got 1").await;
+    terminal.wait_for_text("got 1").await;
     terminal.press(CTRL_Z);
     terminal.press(CTRL_C);
-    assert_eq!(terminal.code().await, 130);
-    is_free(&cluster, "x").await;
+    assert_eq!(terminal.exit_code().await, 130);
+    assert_lock_is_free(&cluster, "x").await;
 }
 
 /// A shell stops its loop only if the program died of the signal.
@@ -124,7 +124,7 @@ async fn ctrl_c_ends_the_loop_of_a_script() {
             cluster.dsctl(&["lock", "acquire", "looped", "--ttl", "1h"]).await.expect(0);
         }
         let mut terminal = Terminal::start(&cluster, &format!("bash -c '{rounds}'"));
-        terminal.shows(shown).await;
+        terminal.wait_for_text(shown).await;
         let running = async || {
             let shown = cluster.dsctl(&["lock", "list", "-o", "json"]).await.ok();
             let waits = shown["items"][0]["waiters"] == 1;
@@ -133,22 +133,22 @@ async fn ctrl_c_ends_the_loop_of_a_script() {
         };
         cluster.wait_until("it to run or to wait", running).await;
         terminal.press(CTRL_C);
-        assert_eq!(terminal.code().await, 130);
+        assert_eq!(terminal.exit_code().await, 130);
         let screen = fs::read_to_string(&terminal.screen).unwrap();
         assert!(!screen.contains("host 2") && !screen.contains("on\r"), "{screen}");
     }
 }
 
 #[tokio::test]
-async fn a_job_asks_at_the_terminal_too() {
+async fn a_queue_work_command_can_read_input_from_the_terminal() {
     let cluster = Cluster::start_plan(Plan { role: Some(Role::Queue), ..Plan::default() }).await;
     cluster.dsctl(&["queue", "push", "q", "hello"]).await.expect(0);
     let ask = "exec dsctl queue work q --max-jobs 1 -- \
                sh -c 'read answer < /dev/tty; echo it was $answer'";
     let mut terminal = Terminal::start(&cluster, ask);
     terminal.press("yes\n");
-    terminal.shows("it was yes").await;
-    assert_eq!(terminal.code().await, 0);
+    terminal.wait_for_text("it was yes").await;
+    assert_eq!(terminal.exit_code().await, 0);
 }
 
 #[tokio::test]
@@ -162,12 +162,13 @@ async fn a_nested_command_reads_the_terminal_also_in_a_pipeline() {
     ] {
         let mut terminal = Terminal::start(&cluster, &format!("{command}; read more; exit $more"));
         terminal.press("yes\n9\n");
-        terminal.shows("got yes").await;
-        assert_eq!(terminal.code().await, 9, "{command}");
+        terminal.wait_for_text("got yes").await;
+        assert_eq!(terminal.exit_code().await, 9, "{command}");
     }
 }
 
-/// A program that ignores TTIN gets an error instead of being stopped, so nothing would tell `dsctl`.
+/// A background program that ignores SIGTTIN gets a read error instead of being stopped, so `dsctl`
+/// could not tell that it needs the terminal.
 #[tokio::test]
 async fn a_command_is_in_the_foreground_from_its_start() {
     let cluster = Cluster::start(1).await;
@@ -176,7 +177,7 @@ async fn a_command_is_in_the_foreground_from_its_start() {
         "exec dsctl lock run x -- sh -c 'trap \"\" TTIN; read a; exit ${a:-1}'",
     );
     terminal.press("7\n");
-    assert_eq!(terminal.code().await, 7);
+    assert_eq!(terminal.exit_code().await, 7);
 }
 
 #[tokio::test]
@@ -188,18 +189,18 @@ async fn a_command_reads_the_terminal_behind_a_wrapper_or_with_ttin_ignored() {
     ] {
         let mut terminal = Terminal::start(&cluster, script);
         terminal.press("7\n");
-        assert_eq!(terminal.code().await, 7, "{script}");
+        assert_eq!(terminal.exit_code().await, 7, "{script}");
     }
 }
 
 #[tokio::test]
-async fn a_caller_keeps_the_terminal_beside_its_command() {
+async fn a_script_keeps_the_terminal_while_lock_run_is_in_the_background() {
     let cluster = Cluster::start(1).await;
     let script = "dsctl lock run x -- sh -c 'touch began; sleep 60' </dev/tty &
         until [ -e began ]; do sleep 0.05; done; read a; kill $!; wait; exit $a";
     let mut terminal = Terminal::start(&cluster, script);
     terminal.press("7\n");
-    assert_eq!(terminal.code().await, 7);
+    assert_eq!(terminal.exit_code().await, 7);
 }
 
 #[tokio::test]
@@ -208,10 +209,10 @@ async fn ctrl_z_is_undone_even_if_it_stops_only_a_descendant() {
     let job = "trap : TSTP; sh -c \"echo ready; read a\"; exit 7";
     let mut terminal =
         Terminal::start(&cluster, &format!("exec dsctl lock run x -- sh -c '{job}'"));
-    terminal.shows("ready").await;
+    terminal.wait_for_text("ready").await;
     terminal.press(CTRL_Z);
     terminal.press("yes\n");
-    assert_eq!(terminal.code().await, 7);
+    assert_eq!(terminal.exit_code().await, 7);
 }
 
 #[tokio::test]
@@ -222,7 +223,7 @@ async fn a_pager_keeps_the_terminal() {
     let mut terminal =
         Terminal::start(&cluster, &format!("dsctl lock run x -- {command} | {pager}"));
     terminal.press("7\n");
-    assert_eq!(terminal.code().await, 7);
+    assert_eq!(terminal.exit_code().await, 7);
 }
 
 #[tokio::test]
@@ -237,9 +238,9 @@ async fn ctrl_c_reaches_the_caller_and_a_command_that_handles_it_once_each() {
         );
         let mut terminal = Terminal::start(&cluster, &script);
         terminal.press("yes\n");
-        terminal.shows("ready").await;
+        terminal.wait_for_text("ready").await;
         terminal.press(CTRL_C);
-        assert_eq!(terminal.code().await, 3);
+        assert_eq!(terminal.exit_code().await, 3);
         assert_eq!(fs::read_to_string(cluster.folder().join("log")).unwrap(), "job\ncaller\n");
     }
 }

@@ -1,4 +1,4 @@
-//! What `dsctl completion` and `dsctl man` print is taken by the real shells and by man.
+//! Checks the output of `dsctl completion` with real shells, and that of `dsctl man` with man.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
@@ -9,9 +9,9 @@ use std::process::{Command, Output};
 use dsync_tests::process::{binaries, dsctl};
 use tempfile::TempDir;
 
-/// A line as it is typed, and the word that the last one becomes. Options of commands of three words are
-/// missing: clap has none of them for fish.
-const TYPED: [(&str, &str); 5] = [
+/// Partly typed command lines, each with the expected completion of its last word. Options of
+/// three-word commands are left out, because clap does not generate them for fish.
+const COMPLETION_CASES: [(&str, &str); 5] = [
     ("dsctl doctor expl", "explain"),
     ("dsctl raft sna", "snapshot"),
     ("dsctl lock acquire --pol", "--policy"),
@@ -19,8 +19,8 @@ const TYPED: [(&str, &str); 5] = [
     ("dsctl doctor cluster hea", "health"),
 ];
 
-/// Runs a program of the system, with `dsctl` on its PATH.
-fn run(program: &str, package: &str, arguments: &[&str], folder: &Path) -> Output {
+/// Runs an installed program with `dsctl` on its PATH.
+fn run_program(program: &str, package: &str, arguments: &[&str], folder: &Path) -> Output {
     let mut command = Command::new("timeout");
     let found = Command::new(program).arg("--version").output();
     let is_missing = found.is_err_and(|error| error.kind() == ErrorKind::NotFound);
@@ -39,56 +39,57 @@ fn run(program: &str, package: &str, arguments: &[&str], folder: &Path) -> Outpu
     command.output().unwrap()
 }
 
-/// The script of a shell, in a folder of its own.
-async fn script(shell: &str) -> TempDir {
+/// Writes the completion script for `shell` to a new temporary folder.
+async fn write_completion_script(shell: &str) -> TempDir {
     let folder = TempDir::with_prefix("dsync-shell-").unwrap();
     let printed = dsctl::run("", &["completion", shell]).await;
     fs::write(folder.path().join("completion"), &printed.expect(0).stdout).unwrap();
     folder
 }
 
-/// Each line that was typed became the right one.
-fn judge(shell: &str, output: &Output, completed: &str) {
+/// Checks that the shell completed each test line as expected.
+fn assert_completions(shell: &str, output: &Output, completed: &str) {
     let said = String::from_utf8_lossy(&output.stderr);
-    // zsh goes on to the value of an option.
+    // zsh appends `=` to an option that takes a value.
     let word = |line: &str| line.trim().trim_end_matches('=').to_owned();
     let completed: Vec<String> = completed.lines().map(word).collect();
-    let wanted = TYPED.map(|(_, wanted)| wanted);
+    let wanted = COMPLETION_CASES.map(|(_, wanted)| wanted);
     assert_eq!(completed, wanted, "{shell}: {said}");
 }
 
 #[tokio::test]
-async fn bash_completes() {
-    let folder = script("bash").await;
-    let asks = TYPED.map(|(typed, _)| format!("ask {typed}\n")).concat();
-    // As bash itself does it: the words, the place of the one to complete, and the function's answer.
+async fn bash_completes_subcommands_options_and_values() {
+    let folder = write_completion_script("bash").await;
+    let asks = COMPLETION_CASES.map(|(typed, _)| format!("ask {typed}\n")).concat();
+    // Call the completion function as bash does: set the words and the index of the word to
+    // complete, and then read `COMPREPLY`.
     let text = format!(
         "set -e\nsource ./completion\nfor word in $(complete -p dsctl); do\n  \
          [[ $last == -F ]] && by=$word\n  last=$word\ndone\nask() {{\n  \
          COMP_WORDS=(\"$@\") COMP_CWORD=$(($# - 1)) COMPREPLY=()\n  \
          $by dsctl \"${{@: -1}}\" \"${{@: -2:1}}\"\n  echo \"${{COMPREPLY[*]}}\"\n}}\n{asks}"
     );
-    let output = run("bash", "bash", &["--norc", "-c", &text], folder.path());
-    judge("bash", &output, &String::from_utf8_lossy(&output.stdout));
+    let output = run_program("bash", "bash", &["--norc", "-c", &text], folder.path());
+    assert_completions("bash", &output, &String::from_utf8_lossy(&output.stdout));
 }
 
 #[tokio::test]
-async fn fish_completes() {
-    let folder = script("fish").await;
-    let asks = TYPED.map(|(typed, _)| format!("complete -C '{typed}'\n")).concat();
+async fn fish_completes_subcommands_options_and_values() {
+    let folder = write_completion_script("fish").await;
+    let asks = COMPLETION_CASES.map(|(typed, _)| format!("complete -C '{typed}'\n")).concat();
     let text = format!("source ./completion\n{asks}");
-    let output = run("fish", "fish", &["--no-config", "-c", &text], folder.path());
-    // A word, a tab, what it is.
+    let output = run_program("fish", "fish", &["--no-config", "-c", &text], folder.path());
+    // fish prints each completion followed by a tab and its description.
     let all = String::from_utf8_lossy(&output.stdout).into_owned();
     let words = all.lines().filter_map(|line| line.split('\t').next());
-    judge("fish", &output, &words.collect::<Vec<_>>().join("\n"));
+    assert_completions("fish", &output, &words.collect::<Vec<_>>().join("\n"));
 }
 
-/// zsh completes at a prompt alone: it is given a terminal, and types each line itself.
+/// zsh completes only at an interactive prompt, so it gets a terminal and types each line itself.
 #[tokio::test]
-async fn zsh_completes() {
-    let folder = script("zsh").await;
-    let lines = TYPED.map(|(typed, _)| format!("'{typed}' ")).concat();
+async fn zsh_completes_subcommands_options_and_values() {
+    let folder = write_completion_script("zsh").await;
+    let lines = COMPLETION_CASES.map(|(typed, _)| format!("'{typed}' ")).concat();
     let rc = format!(
         "autoload -Uz compinit\ncompinit -u -D\nsource $ZDOTDIR/completion\ntype-all() {{\n  \
          for BUFFER in {lines}; do\n    CURSOR=$#BUFFER\n    zle complete-word\n    \
@@ -97,9 +98,9 @@ async fn zsh_completes() {
     );
     fs::write(folder.path().join(".zshrc"), rc).unwrap();
     let terminal = "zmodload zsh/zpty; zpty shell zsh -d -i; while zpty -r shell; do :; done";
-    let output = run("zsh", "zsh", &["-f", "-c", terminal], folder.path());
+    let output = run_program("zsh", "zsh", &["-f", "-c", terminal], folder.path());
     let completed = fs::read_to_string(folder.path().join("completed")).unwrap_or_default();
-    judge("zsh", &output, &completed);
+    assert_completions("zsh", &output, &completed);
 }
 
 #[tokio::test]
@@ -112,7 +113,7 @@ async fn man_renders_every_page_without_a_warning() {
     assert!(files.len() > 80, "{files:?}");
     let mut arguments = vec!["--warnings", "-P", "cat", "-l"];
     arguments.extend(files.iter().map(String::as_str));
-    let output = run("man", "man-db", &arguments, folder.path());
+    let output = run_program("man", "man-db", &arguments, folder.path());
     let text = String::from_utf8_lossy(&output.stdout);
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && said.is_empty(), "{said}");

@@ -1,12 +1,12 @@
-//! What `dsctl` prints where programs read it: streams that have other things as well, and documents.
+//! Output of `dsctl` that programs read: shared or closed streams, and JSON documents.
 
 use std::fs::{self, File};
 
 use dsync_tests::process::{Cluster, Dev, dsctl, shape};
 
-/// A script has its output in a file: what stood there before stays.
+/// If stdout is redirected to a file, the file's earlier content must be kept.
 #[tokio::test]
-async fn a_backup_on_stdout_replaces_nothing() {
+async fn a_backup_to_stdout_appends_to_a_redirected_file() {
     let cluster = Cluster::start(1).await;
     cluster.dsctl(&["lock", "acquire", "kept", "--ttl", "1h"]).await.expect(0);
     let out = cluster.folder().join("out");
@@ -29,9 +29,9 @@ async fn a_backup_on_stdout_replaces_nothing() {
     cluster.dsctl(&["raft", "snapshot", "save", file.to_str().unwrap()]).await.expect(0);
 }
 
-/// What nobody could read, nobody has.
+/// If the output cannot be delivered, the caller does not know that it holds the lock or job.
 #[tokio::test]
-async fn without_a_reader_nothing_is_taken() {
+async fn a_lock_or_job_is_given_back_if_stdout_is_closed() {
     let dev = Dev::start();
     let unread = async |arguments: &[&str]| {
         let mut command = dsctl::command(&dev.lock, arguments);
@@ -47,14 +47,14 @@ async fn without_a_reader_nothing_is_taken() {
     let refused = unread(&["queue", "pop", "q", "--lease", "10m", "--wait", "10s"]).await;
     assert!(refused.code != 0 && refused.stderr.contains("returned to the queue"), "{refused}");
     dsctl::run(&dev.lock, &["queue", "pop", "q"]).await.expect(0);
-    // What cannot be given back is shown all the same.
+    // An acknowledged job cannot be returned to the queue, so it is printed on stderr.
     dsctl::run(&dev.lock, &["queue", "push", "q", "the only copy"]).await.expect(0);
     let gone = unread(&["queue", "pop", "q", "--ack", "--wait", "10s"]).await;
     assert!(gone.code != 0 && gone.stderr.contains("the only copy"), "{gone}");
 }
 
 #[tokio::test]
-async fn each_command_gives_a_program_a_document() {
+async fn context_commands_and_usage_errors_print_json_on_request() {
     let home = tempfile::tempdir().unwrap();
     let run = async |arguments: &[&str]| {
         let mut command = dsctl::command("", arguments);
@@ -71,9 +71,9 @@ async fn each_command_gives_a_program_a_document() {
     }
 }
 
-/// What was measured is there when the node goes away.
+/// The pings so far must already be printed when the node goes down.
 #[tokio::test]
-async fn each_ping_is_printed_when_it_ends() {
+async fn each_ping_is_printed_as_soon_as_it_completes() {
     let mut cluster = Cluster::start(1).await;
     let listen = cluster.nodes[0].listen.clone();
     let ping = ["node", "ping", &listen, "--count", "1000", "-o", "plain"];

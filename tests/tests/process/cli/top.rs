@@ -1,5 +1,5 @@
-//! `dsctl top`: one sample for scripts, and the live view on a pseudo terminal, which is given back as it
-//! was.
+//! `dsctl top`: a single sample for scripts, and the live view, which must restore the terminal
+//! when it exits.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
@@ -17,7 +17,7 @@ use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
 #[tokio::test]
-async fn one_sample_has_every_part_and_a_row_for_a_node_that_hangs() {
+async fn top_once_reports_every_section_and_lists_a_hung_node() {
     let locks = Cluster::start(3).await;
     let lines = format!("CLUSTER_ADDRESSES={}", locks.endpoints());
     let queue = Plan { size: 1, role: Some(Role::Queue), lines, ..Plan::default() };
@@ -57,21 +57,22 @@ async fn one_sample_has_every_part_and_a_row_for_a_node_that_hangs() {
 }
 
 #[tokio::test]
-async fn without_a_terminal_it_names_the_way_out() {
+async fn top_without_a_terminal_suggests_the_once_flag() {
     let run = dsctl::run("127.0.0.1:1", &["top"]).await;
     assert!(run.expect(64).stderr.contains("--once"), "{run}");
     dsctl::run("127.0.0.1:1", &["top", "--once"]).await.expect(69);
 }
 
 /// `dsctl top` in a shell on a pseudo terminal of util-linux `script`.
-struct OnTerminal {
+struct TopInTerminal {
     script: Child,
     keys: ChildStdin,
     seen: Arc<Mutex<String>>,
 }
 
-impl OnTerminal {
-    /// Starts it. The shell notes the modes of the terminal before and after, and the exit code.
+impl TopInTerminal {
+    /// Starts `dsctl top`. The shell records the exit code, and the terminal modes before and
+    /// after.
     fn start(cluster: &Cluster, folder: &Path) -> Self {
         let program = binaries::dsctl();
         let inner = format!(
@@ -112,8 +113,8 @@ impl OnTerminal {
         self.keys.flush().unwrap();
     }
 
-    /// Waits until that was drawn since the last time.
-    async fn sees(&self, text: &str) {
+    /// Waits until `text` appears in the output after the previous match.
+    async fn wait_for_text(&self, text: &str) {
         let deadline = Instant::now() + Duration::from_secs(30);
         loop {
             let mut seen = self.seen.lock().unwrap().clone();
@@ -126,10 +127,11 @@ impl OnTerminal {
         }
     }
 
-    /// Waits for the end; the exit code, after the terminal was found to be as before.
-    async fn end(mut self, folder: &Path) -> String {
-        // The screen of before comes back.
-        self.sees("\u{1b}[?1049l").await;
+    /// Waits for the shell to exit, checks that the terminal modes were restored, and returns the
+    /// exit code of `dsctl`.
+    async fn wait_for_exit(mut self, folder: &Path) -> String {
+        // This escape sequence leaves the alternate screen.
+        self.wait_for_text("\u{1b}[?1049l").await;
         let deadline = Instant::now() + Duration::from_secs(20);
         while self.script.try_wait().unwrap().is_none() {
             assert!(Instant::now() < deadline, "the shell still runs");
@@ -141,7 +143,7 @@ impl OnTerminal {
     }
 }
 
-impl Drop for OnTerminal {
+impl Drop for TopInTerminal {
     fn drop(&mut self) {
         drop(self.script.kill());
         drop(self.script.wait());
@@ -149,22 +151,22 @@ impl Drop for OnTerminal {
 }
 
 #[tokio::test]
-async fn keys_and_signals_end_the_live_view_and_the_terminal_is_as_before() {
+async fn top_restores_the_terminal_when_a_key_or_signal_ends_it() {
     let cluster = Cluster::start(1).await;
     cluster.dsctl(&["lock", "acquire", "held", "--ttl", "10m"]).await.expect(0);
     for (end, code) in [("q", "0"), ("\u{3}", "0"), ("TERM", "143")] {
         let folder = tempfile::tempdir().unwrap();
-        let mut top = OnTerminal::start(&cluster, folder.path());
-        top.sees("node-lock-1").await;
-        // No shell could let it go on after Ctrl-Z, so that it stays.
+        let mut top = TopInTerminal::start(&cluster, folder.path());
+        top.wait_for_text("node-lock-1").await;
+        // `top` must keep running after Ctrl-Z, because no shell here could resume it.
         top.press("\u{1a}2");
-        top.sees("held").await;
+        top.wait_for_text("held").await;
         if end == "TERM" {
             let pid = fs::read_to_string(folder.path().join("pid")).unwrap();
             send(pid.trim().parse().unwrap(), Signal::TERM);
         } else {
             top.press(end);
         }
-        assert_eq!(top.end(folder.path()).await, code, "after {end:?}");
+        assert_eq!(top.wait_for_exit(folder.path()).await, code, "after {end:?}");
     }
 }

@@ -1,4 +1,5 @@
-//! What users have written makes no line of its own in the output of `dsctl`, and controls no terminal.
+//! User-supplied text must not inject lines or terminal escape sequences into the output of
+//! `dsctl`.
 
 use std::process::Command;
 

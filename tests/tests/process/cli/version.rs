@@ -1,4 +1,5 @@
-//! Versions: the programs show theirs; a node stops at a log entry of a later one, and the others go on.
+//! The programs report their version. A node stops at a log entry from a later version, while the
+//! other nodes keep running.
 
 use std::path::Path;
 use std::process::Command;
@@ -18,7 +19,7 @@ async fn version_of(program: &Path) -> String {
 }
 
 #[tokio::test]
-async fn the_programs_show_their_commit() {
+async fn dsd_and_dsctl_report_their_git_commit() {
     let version = version_of(&binaries::dsd()).await;
     assert_eq!(version_of(&binaries::dsctl()).await, version);
     let (number, commit) = version.split_once('+').unwrap_or((&version, ""));
@@ -43,7 +44,7 @@ async fn the_programs_show_their_commit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_entry_of_a_later_version_stops_a_node_with_70_and_the_others_go_on() {
+async fn a_log_entry_from_a_later_version_makes_only_that_node_exit_70() {
     let mut cluster = Cluster::start(3).await;
     cluster.dsctl(&["lock", "acquire", "kept", "--ttl", "1h", "-o", "json"]).await.ok();
     cluster.wait_for_convergence().await;
@@ -56,7 +57,8 @@ async fn an_entry_of_a_later_version_stops_a_node_with_70_and_the_others_go_on()
     let view = view.unwrap_or_else(|| panic!("the leader does not answer"));
     let cluster_id = view.cluster.unwrap_or_else(|| panic!("no cluster id: {view:?}"));
 
-    // What a leader of a later version would send: a kind of entry that this one does not know.
+    // Act as a leader of a later version, which sends a kind of entry that this version does not
+    // know.
     let prev = LogId { term: view.term, index: view.last_log_index };
     let next = LogId { index: prev.index + 1, ..prev };
     let payload = Payload::Normal { t_ms: 0, nonce: 0, data: Bytes::from_static(&[99, 1, 2]) };
@@ -74,7 +76,7 @@ async fn an_entry_of_a_later_version_stops_a_node_with_70_and_the_others_go_on()
     let open = PeerConnection::open(&net(), &address, &hello, within).await;
     let open = open.unwrap_or_else(|error| panic!("{address}: {error}"));
     let to = Destination { cluster: cluster_id, to: id, from: view.id };
-    // It may stop before it has answered.
+    // The node may stop before it replies.
     if let Ok(Ok(reply)) = open.raft(to, call, within).await {
         assert_eq!(reply, RaftReply::Appended);
     }
@@ -86,7 +88,8 @@ async fn an_entry_of_a_later_version_stops_a_node_with_70_and_the_others_go_on()
     assert!(said.contains("Run that version") && !said.contains("panicked at"), "{said}");
     cluster.dsctl(&["lock", "acquire", "on", "--timeout", "20s", "-o", "json"]).await.ok();
 
-    // It does not come back with that entry in its log; without it, it does.
+    // The node cannot restart while the entry is in its log, but it rejoins after its data is
+    // wiped.
     let before = said.len();
     let node = cluster.node(old);
     node.spawn();
