@@ -1,4 +1,4 @@
-//! The commands that `docs/` show work: each block is run as it is, against real nodes.
+//! Runs the command blocks of `docs/` unchanged against real nodes.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
@@ -11,11 +11,11 @@ use dsync_core::node::Role;
 use dsync_tests::process::{Cluster, Plan, binaries, dsctl};
 use dsync_tests::source::{pages, procedures, root};
 
-use super::readme::{command_name, quoted};
+use super::readme::{command_name, inline_code_spans};
 
-/// Before a block for which something must be broken first: `manual` follows those.
-pub(super) const BROKEN: &str = "<!-- test: ";
-/// Nouns of `dsctl`, which stand alone in tables.
+/// Marks a block that needs special setup, such as a broken node. The `manual` module runs these.
+pub(super) const PROCEDURE_MARKER: &str = "<!-- test: ";
+/// Top-level subcommands of `dsctl`, which tables mention without the program name.
 const NOUNS: [&str; 8] = ["lock", "queue", "cache", "raft", "cluster", "node", "doctor", "bench"];
 
 /// A block of commands, and the line before it.
@@ -24,7 +24,7 @@ pub(super) struct Block {
     pub(super) commands: String,
 }
 
-/// The blocks of shell commands of a document, and its text without any block.
+/// Splits a document into its blocks of shell commands and the prose outside all code blocks.
 pub(super) fn blocks(text: &str) -> (Vec<Block>, String) {
     let (mut blocks, mut prose): (Vec<Block>, Vec<&str>) = (Vec::new(), Vec::new());
     let mut lines = text.lines();
@@ -34,7 +34,7 @@ pub(super) fn blocks(text: &str) -> (Vec<Block>, String) {
             continue;
         };
         let inside: Vec<&str> = lines.by_ref().take_while(|line| *line != "```").collect();
-        // What a command prints, and what `guides` runs.
+        // `text` blocks hold output, and the `guides` module runs the `console` blocks.
         if kind == "text" || kind == "console" {
             continue;
         }
@@ -45,7 +45,7 @@ pub(super) fn blocks(text: &str) -> (Vec<Block>, String) {
     (blocks, prose.join("\n"))
 }
 
-/// Three nodes of each role that know each other, and a folder like the reader's.
+/// Three connected nodes of each role, and a working folder like that of a reader of the manual.
 struct Terminal {
     clusters: BTreeMap<Role, Cluster>,
 }
@@ -69,8 +69,8 @@ impl Terminal {
         }
         let terminal = Self { clusters };
         symlink(root().join("envs"), terminal.folder().join("envs")).unwrap();
-        terminal.works("dsctl cluster wait --for nodes=9 --timeout 60s");
-        terminal.works("dsctl doctor cluster health --wait 30s");
+        terminal.run_ok("dsctl cluster wait --for nodes=9 --timeout 60s");
+        terminal.run_ok("dsctl doctor cluster health --wait 30s");
         terminal
     }
 
@@ -88,13 +88,13 @@ impl Terminal {
             .env("PATH", binaries::path())
             .env("HOME", self.folder())
             .env("DSCTL_ENDPOINTS", endpoints.join(","))
-            // What a reader has chosen before.
+            // The examples expect the reader to have set this variable.
             .env("text", "@ann");
         shell.output().unwrap()
     }
 
     #[track_caller]
-    fn works(&self, commands: &str) -> String {
+    fn run_ok(&self, commands: &str) -> String {
         let output = self.run(commands);
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let said = text(&output.stdout);
@@ -105,33 +105,33 @@ impl Terminal {
 }
 
 #[tokio::test]
-async fn every_block_works_as_it_is() {
+async fn every_documented_command_block_runs_successfully() {
     let terminal = Terminal::new().await;
     let (first, _) = blocks(&fs::read_to_string(root().join("README.md")).unwrap());
     let first = first.iter().find(|block| block.commands.starts_with("dsctl")).unwrap();
-    terminal.works(&first.commands);
-    // What breaks a node for a while comes last.
+    terminal.run_ok(&first.commands);
+    // The procedures run last, because they disrupt nodes for a while.
     for document in
         [fs::read_to_string(root().join("docs/clients/dsctl.md")).unwrap(), procedures()]
     {
         let (blocks, _) = blocks(&document);
         assert!(!blocks.is_empty(), "{document} shows commands");
-        for block in blocks.iter().filter(|block| !block.before.starts_with(BROKEN)) {
-            terminal.works(&block.commands);
+        for block in blocks.iter().filter(|block| !block.before.starts_with(PROCEDURE_MARKER)) {
+            terminal.run_ok(&block.commands);
         }
     }
-    assert_eq!(terminal.works("dsctl cache get comments/last -o plain"), "@ann", "and no file");
+    assert_eq!(terminal.run_ok("dsctl cache get comments/last -o plain"), "@ann", "and no file");
 }
 
-/// Commands in sentences and tables: there are such, with such flags.
+/// Checks that the commands and flags that are mentioned in sentences and tables exist.
 #[tokio::test]
-async fn every_command_that_is_named_is_there() {
+async fn every_command_and_flag_mentioned_in_the_docs_exists() {
     let mut seen = 0;
     for document in pages("docs").into_iter().chain(["README.md".to_owned()]) {
         let text = fs::read_to_string(root().join(&document)).unwrap();
-        // Every other part is a block.
+        // Every second part is a code block, which is skipped.
         let prose = text.split("\n```").step_by(2).collect::<String>();
-        for quote in quoted(&prose) {
+        for quote in inline_code_spans(&prose) {
             let words: Vec<&str> = quote.split_whitespace().collect();
             let words = match &words[..] {
                 ["dsctl", rest @ ..] if !rest.is_empty() => rest,

@@ -1,25 +1,25 @@
-//! The tutorial and the guides to locks, queues and the cache: their commands print what they show.
+//! Checks that the commands in the tutorial and the guides print the output shown there.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 
 use super::readme::subcommands;
-use super::transcript::{Terminal, read, shown};
+use super::transcript::{Terminal, read, parse_console_blocks};
 
-/// The pages on each role.
+/// The guide pages for each role, separated by spaces.
 const REFERENCES: [&str; 3] =
     ["use/locks", "use/queues use/jobs use/workers use/schedules", "use/cache"];
 
-/// The pages as one text, in which the title of each ends the section before it.
-fn reference(pages: &str) -> String {
+/// Concatenates the pages, so that the title of each page ends the preceding section.
+fn concatenate_pages(pages: &str) -> String {
     pages.split(' ').flat_map(|page| ["\n#".to_owned(), read(&format!("docs/{page}.md"))]).collect()
 }
 
 #[test]
-fn the_tutorial_goes_as_printed() {
+fn the_tutorial_commands_print_the_documented_output() {
     let mut terminal = Terminal::new();
     let mut started = BTreeSet::new();
-    for shown in shown(&(read("docs/start/tutorial.md") + &read("docs/operate/monitoring.md"))) {
+    for shown in parse_console_blocks(&(read("docs/start/tutorial.md") + &read("docs/operate/monitoring.md"))) {
         let command = shown.command.as_str();
         // The test itself starts what runs in the background, in order to give it free ports.
         let nodes = if let Some(each) = command.strip_prefix("for n in 1 2 3; do ") {
@@ -43,41 +43,41 @@ fn the_tutorial_goes_as_printed() {
 }
 
 #[test]
-fn the_readme_goes_as_printed() {
+fn the_readme_commands_print_the_documented_output() {
     let mut terminal = Terminal::new();
     terminal.start_dev();
-    let all = shown(&read("README.md"));
+    let all = parse_console_blocks(&read("README.md"));
     assert_eq!(all.len(), 3, "a lock, a job and the doctor");
     for shown in &all {
         terminal.check(shown);
     }
 }
 
-/// No reference touches the data of another, so they share a cluster and run side by side.
+/// The guides use separate data, so they share one cluster and run concurrently.
 #[test]
-fn the_references_go_as_printed_with_dsd_dev() {
+fn the_guide_commands_print_the_documented_output_with_dsd_dev() {
     let mut terminal = Terminal::new();
     terminal.start_dev();
     std::thread::scope(|scope| {
         for page in REFERENCES {
             let terminal = &terminal;
-            let all = shown(&reference(page));
+            let all = parse_console_blocks(&concatenate_pages(page));
             assert!(all.len() > 5, "{page} has examples");
             scope.spawn(move || all.iter().for_each(|shown| terminal.check(shown)));
         }
     });
 }
 
-/// All commands that begin with these words.
-pub(super) fn commands(terminal: &Terminal, words: &str) -> Vec<String> {
+/// Returns all complete `dsctl` commands that begin with `words`.
+pub(super) fn leaf_commands(terminal: &Terminal, words: &str) -> Vec<String> {
     let below = subcommands(terminal, words);
     if below.is_empty() {
         return vec![words.to_owned()];
     }
-    below.iter().flat_map(|word| commands(terminal, &format!("{words} {word}"))).collect()
+    below.iter().flat_map(|word| leaf_commands(terminal, &format!("{words} {word}"))).collect()
 }
 
-/// The short and long flags of a command, without the global ones.
+/// Returns the short and long flags in a command's help text, without the global ones.
 pub(super) fn flags_in_help(help: &str) -> BTreeSet<String> {
     let own = help.split("\nGlobal options:").next().unwrap();
     let declares = |line: &&str| line.starts_with("  -") || line.starts_with("      --");

@@ -1,5 +1,7 @@
-//! The manifest with nine pods, and the steps of its page. A network namespace with a name server stands for the cluster:
-//! each pod runs the command of its container with its variables and volumes, and has a new address at each start.
+//! Tests the nine-pod Kubernetes manifest and the steps in its documentation.
+//!
+//! A network namespace with a name server simulates the cluster. Each pod runs the command of its
+//! container with its variables and volumes, and gets a new address at each start.
 #![expect(
     clippy::indexing_slicing,
     clippy::unwrap_used,
@@ -45,7 +47,7 @@ struct Kubernetes {
     folder: TempDir,
 }
 
-fn text(value: &Value) -> &str {
+fn expect_str(value: &Value) -> &str {
     value.as_str().unwrap()
 }
 
@@ -70,16 +72,17 @@ impl Kubernetes {
             .unwrap()
     }
 
-    fn set_of(&self, pod: &str) -> &Value {
+    fn stateful_set_spec(&self, pod: &str) -> &Value {
         &self.object("StatefulSet", pod.rsplit_once('-').unwrap().0)["spec"]
     }
 
-    /// A value as the pod sees it: its volumes are folders of the test, and it listens at its own address.
-    fn within(&self, pod: &str, address: Ipv4Addr, value: &str) -> String {
-        let mounts = &self.set_of(pod)["template"]["spec"]["containers"][0]["volumeMounts"];
+    /// Adapts a manifest value to the simulated pod: volume paths become test folders, and
+    /// `0.0.0.0` becomes the pod's address.
+    fn adapt_to_pod(&self, pod: &str, address: Ipv4Addr, value: &str) -> String {
+        let mounts = &self.stateful_set_spec(pod)["template"]["spec"]["containers"][0]["volumeMounts"];
         for mount in mounts.as_array().unwrap() {
-            if let Some(rest) = value.strip_prefix(&format!("{}/", text(&mount["mountPath"]))) {
-                let volume = Some(text(&mount["name"])).filter(|name| *name != "data");
+            if let Some(rest) = value.strip_prefix(&format!("{}/", expect_str(&mount["mountPath"]))) {
+                let volume = Some(expect_str(&mount["name"])).filter(|name| *name != "data");
                 let volume = self
                     .folder
                     .path()
@@ -91,24 +94,24 @@ impl Kubernetes {
         value.replace("0.0.0.0", &address.to_string())
     }
 
-    /// A command in a pod.
+    /// Builds a command that runs with the pod's environment.
     fn command(&self, pod: &str, address: Ipv4Addr, words: &[&str]) -> Command {
         let mut command = Command::new(words[0]);
-        command.args(words[1..].iter().map(|word| self.within(pod, address, word)));
+        command.args(words[1..].iter().map(|word| self.adapt_to_pod(pod, address, word)));
         command
             .env_clear()
             .env("PATH", binaries::path())
             .env("TMPDIR", self.folder.path())
             .stdin(Stdio::null());
         for variable in
-            self.set_of(pod)["template"]["spec"]["containers"][0]["env"].as_array().unwrap()
+            self.stateful_set_spec(pod)["template"]["spec"]["containers"][0]["env"].as_array().unwrap()
         {
             let value = match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str() {
                 Some("metadata.name") => pod.to_owned(),
                 Some("metadata.namespace") => NAMESPACE.to_owned(),
-                _ => self.within(pod, address, text(&variable["value"])),
+                _ => self.adapt_to_pod(pod, address, expect_str(&variable["value"])),
             };
-            command.env(text(&variable["name"]), value);
+            command.env(expect_str(&variable["name"]), value);
         }
         command
     }
@@ -117,15 +120,15 @@ impl Kubernetes {
         self.pods.remove(pod);
         self.starts += 1;
         let address = Ipv4Addr::new(10, 97, 0, self.starts);
-        let set = self.set_of(pod);
-        let service = text(&set["serviceName"]);
+        let set = self.stateful_set_spec(pod);
+        let service = expect_str(&set["serviceName"]);
         assert_eq!(self.object("Service", service)["spec"]["publishNotReadyAddresses"], true);
         self.names.set(&format!("{pod}.{service}.{NAMESPACE}.svc"), address);
         let words: Vec<_> = set["template"]["spec"]["containers"][0]["command"]
             .as_array()
             .unwrap()
             .iter()
-            .map(text)
+            .map(expect_str)
             .collect();
         let process = self.command(pod, address, &words).spawn().unwrap();
         self.pods.insert(pod.to_owned(), Pod { process, address });
@@ -143,7 +146,7 @@ impl Kubernetes {
         fs::set_permissions(&secret, fs::Permissions::from_mode(0o440)).unwrap();
         fs::write(
             start.join("start"),
-            text(&self.object("ConfigMap", "dsync-start")["data"]["start"]),
+            expect_str(&self.object("ConfigMap", "dsync-start")["data"]["start"]),
         )
         .unwrap();
         for role in ROLES {
@@ -164,15 +167,15 @@ impl Kubernetes {
     async fn exec(&self, pod: &str, words: &[&str]) -> dsctl::Run {
         let address = self.pods[pod].address;
         let mut command = self.command(pod, address, words);
-        // That is the pod's own localhost, where dsctl looks by itself.
+        // This address stands in for the pod's localhost, which `dsctl` uses by default.
         command.env("DSCTL_ENDPOINTS", format!("{address}:8001"));
         dsctl::run_command(command).await
     }
 
-    /// Follows the lines of the page that begin with `kubectl`, below that heading.
-    async fn follow(&mut self, heading: &str) {
+    /// Simulates the `kubectl` commands that the documentation lists under `heading`.
+    async fn run_documented_steps(&mut self, heading: &str) {
         let page = fs::read_to_string(root().join("docs/operate/kubernetes.md")).unwrap();
-        // As the page tells those who run nine pods.
+        // The page tells readers who run nine pods to make this substitution.
         let page = page.replace("dsync", "dsync-lock");
         let section = page.split("\n## ").find(|section| section.starts_with(heading)).unwrap();
         for line in section.lines().filter(|line| line.starts_with("kubectl ")) {
@@ -192,10 +195,11 @@ impl Kubernetes {
         }
     }
 
-    /// Waits until each pod passes its probes, and the doctor is content.
-    async fn is_healthy(&self) {
+    /// Waits until each pod passes its probes, and checks that the doctor finds the cluster
+    /// healthy.
+    async fn wait_until_healthy(&self) {
         for (name, pod) in &self.pods {
-            let container = &self.set_of(name)["template"]["spec"]["containers"][0];
+            let container = &self.stateful_set_spec(name)["template"]["spec"]["containers"][0];
             for probe in ["startupProbe", "livenessProbe", "readinessProbe"]
                 .map(|probe| &container[probe]["httpGet"])
             {
@@ -209,7 +213,7 @@ impl Kubernetes {
                     "http://{}:{}{}",
                     pod.address,
                     port["containerPort"],
-                    text(&probe["path"])
+                    expect_str(&probe["path"])
                 );
                 let passes = || {
                     Command::new("curl")
@@ -234,20 +238,20 @@ async fn pods_find_each_other_get_new_addresses_and_are_scaled() {
     network.own("10.97.0.0/24");
     let mut cluster = Kubernetes::new(network.name_server(1));
     cluster.apply().await;
-    cluster.is_healthy().await;
+    cluster.wait_until_healthy().await;
     for write in ["lock acquire kept --ttl 1h", "queue push q kept", "cache set k kept"] {
         let words: Vec<_> = ["dsctl"].into_iter().chain(write.split(' ')).collect();
         cluster.exec("dsync-queue-1", &words).await.expect(0);
     }
-    cluster.follow("Add").await;
+    cluster.run_documented_steps("Add").await;
     for pod in cluster.pods.keys().cloned().collect::<Vec<_>>() {
         cluster.start(&pod);
     }
-    cluster.is_healthy().await;
-    // The same names come back, on new volumes.
-    cluster.follow("Remove").await;
-    cluster.follow("Add").await;
-    cluster.is_healthy().await;
+    cluster.wait_until_healthy().await;
+    // Scale down and up again, so that the same pod names return with empty volumes.
+    cluster.run_documented_steps("Remove").await;
+    cluster.run_documented_steps("Add").await;
+    cluster.wait_until_healthy().await;
     for read in ["lock show kept", "queue peek q", "cache get k"] {
         let words: Vec<_> = ["dsctl"].into_iter().chain(read.split(' ')).collect();
         assert!(cluster.exec("dsync-lock-4", &words).await.expect(0).stdout.contains("kept"));

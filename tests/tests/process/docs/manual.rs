@@ -1,8 +1,8 @@
-//! The procedures of `docs/operate`, followed as they stand after the damage was done.
+//! Runs the procedures of `docs/operate` as written, after causing the failure that they fix.
 //!
-//! What cannot be run here has an equivalent: `systemctl` stops and starts the test's own processes; the folders
-//! of the units and of Redis are the test's; `docker/redis-data` is told the port of the
-//! test's server; `copytruncate` of logrotate is `cp` and `truncate`.
+//! Some commands are simulated: `systemctl` stops and starts the test's own processes, data folders
+//! are temporary, `docker/redis-data` gets the port of the test's Redis, and logrotate's
+//! `copytruncate` is `cp` followed by `truncate`.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
@@ -24,7 +24,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::documents::{BROKEN, Block, blocks};
+use super::documents::{PROCEDURE_MARKER, Block, blocks};
 
 pub(super) const WRITTEN: &str = "a file is written";
 pub(super) const FOUNDED: &str = "a cluster is founded";
@@ -37,31 +37,32 @@ pub(crate) const MAJORITY_OF_ALL: &str = "a majority with all roles is gone";
 const FORMED: &str = "a new cluster is formed";
 const RAISED: &str = "versions are raised";
 const REDIS_SAVED: &str = "Redis is backed up";
-/// Followed in `tests/tests/docker_recipes.rs` and `tests/suites/upgrade/upgraded-in-compose`.
+/// Procedures run by `tests/tests/docker_recipes.rs` and
+/// `tests/suites/upgrade/upgraded-in-compose`.
 const IN_COMPOSE: [&str; 3] =
     ["Redis is backed up in Compose", "Redis is restored in Compose", "Compose is upgraded"];
 const REDIS_RESTORED: &str = "Redis is restored";
 const REDIS_MOVED: &str = "Redis is moved";
 
-pub(super) fn page() -> String {
+pub(super) fn procedure_pages() -> String {
     procedures() + &fs::read_to_string(root().join("docs/operate/secrets.md")).unwrap()
 }
 
-fn name_of(block: &Block) -> Option<String> {
-    block.before.strip_prefix(BROKEN)?.strip_suffix(" -->").map(str::to_owned)
+fn procedure_name(block: &Block) -> Option<String> {
+    block.before.strip_prefix(PROCEDURE_MARKER)?.strip_suffix(" -->").map(str::to_owned)
 }
 
-/// The commands of a procedure.
+/// Returns the commands of the procedure called `name`.
 pub(crate) fn steps(name: &str) -> String {
-    let (blocks, _) = blocks(&page());
-    let found = blocks.into_iter().find(|block| name_of(block).as_deref() == Some(name));
+    let (blocks, _) = blocks(&procedure_pages());
+    let found = blocks.into_iter().find(|block| procedure_name(block).as_deref() == Some(name));
     found.unwrap_or_else(|| panic!("{name:?} is not on the page")).commands
 }
 
 #[test]
-fn every_procedure_is_followed() {
-    let (blocks, _) = blocks(&page());
-    let names: Vec<String> = blocks.iter().filter_map(name_of).collect();
+fn every_documented_procedure_has_a_test() {
+    let (blocks, _) = blocks(&procedure_pages());
+    let names: Vec<String> = blocks.iter().filter_map(procedure_name).collect();
     let [saved, restored, upgraded] = IN_COMPOSE;
     assert_eq!(
         names,
@@ -74,7 +75,7 @@ fn every_procedure_is_followed() {
     );
 }
 
-/// Runs commands in that folder as a shell does that stops at the first failure.
+/// Runs `commands` in `folder` with `sh -eu`, and panics if one of them fails.
 pub(crate) fn shell(folder: &Path, endpoints: &str, commands: &str) {
     let mut shell = Command::new("timeout");
     shell.args(["120", "sh", "-euc", commands]).current_dir(folder).env_clear();
@@ -87,11 +88,11 @@ pub(crate) fn shell(folder: &Path, endpoints: &str, commands: &str) {
     assert!(run.status.success(), "{}\n{commands}\n{said}", run.status);
 }
 
-/// What stands on the page for the nodes of a cluster.
+/// The node addresses that the manual uses in its examples.
 const NODES: &str = "10.0.0.1:8001,10.0.0.2:8001,10.0.0.3:8001";
 
-/// Follows a procedure at the machine of that node, with a context if there is one.
-async fn follow(cluster: &mut Cluster, at: usize, name: &str, changed: &[(&str, &str)]) {
+/// Runs a procedure as if on the machine of node `at`, using a `dsctl` context if one exists.
+async fn run_procedure(cluster: &mut Cluster, at: usize, name: &str, changed: &[(&str, &str)]) {
     let mut steps = steps(name);
     for (from, to) in changed {
         assert!(steps.contains(from), "{steps}");
@@ -109,7 +110,7 @@ async fn follow(cluster: &mut Cluster, at: usize, name: &str, changed: &[(&str, 
                 }
             }
             ["systemctl", "enable", ..] => {
-                // Another machine, with nothing on it.
+                // Simulate a new, empty machine.
                 let port = cluster.spare_port();
                 let node = cluster.node(at);
                 node.wipe();
@@ -128,23 +129,23 @@ async fn follow(cluster: &mut Cluster, at: usize, name: &str, changed: &[(&str, 
     }
 }
 
-/// The fencing token of its holder.
-async fn held(cluster: &Cluster) -> Value {
+/// Returns the fencing token of the holder of the lock `kept`.
+async fn holder_token(cluster: &Cluster) -> Value {
     let mut show = cluster.dsctl(&["lock", "show", "kept", "-o", "json"]).await.ok();
     show["holders"][0]["token"].take()
 }
 
 #[tokio::test]
-async fn a_node_is_replaced_and_then_all_are_moved() {
+async fn a_lock_survives_replacing_a_dead_node_and_then_moving_every_node() {
     let mut cluster = Cluster::start(3).await;
     cluster.dsctl(&["lock", "acquire", "kept", "--ttl", "1h"]).await.expect(0);
-    let before = held(&cluster).await;
+    let before = holder_token(&cluster).await;
     cluster.node(2).kill();
     for at in [2, 0, 1, 2] {
         let old = cluster.node(at).listen.clone();
-        follow(&mut cluster, at, REPLACED, &[]).await;
+        run_procedure(&mut cluster, at, REPLACED, &[]).await;
         let new = cluster.node(at).listen.clone();
-        // The new node learns the names behind its PEER_ADDRESSES from their greetings. If the next
+        // The new node learns the names behind its PEER_ADDRESSES through discovery. If the next
         // node moved before that, its old address would count as a fourth node until a restart.
         let knows_its_peers = async || {
             let info = dsctl::run(&new, &["node", "info", &new, "-o", "json"]).await.json();
@@ -154,16 +155,16 @@ async fn a_node_is_replaced_and_then_all_are_moved() {
         for other in cluster.nodes.iter().filter(|node| node.listen != new) {
             other.edit(&old, &new);
         }
-        assert_eq!(held(&cluster).await, before, "after node {at}");
+        assert_eq!(holder_token(&cluster).await, before, "after node {at}");
     }
-    // By the corrected files they find each other again.
+    // After a restart, the nodes find each other through their updated env files.
     cluster.kill_all();
     cluster.spawn_all().await;
     cluster.wait_for_convergence().await;
     cluster.dsctl(&["lock", "acquire", "next", "--timeout", "20s"]).await.expect(0);
-    assert_eq!(held(&cluster).await, before);
+    assert_eq!(holder_token(&cluster).await, before);
 
-    // Under a name that nobody knows a node learns what to do.
+    // A node that starts with an unknown name logs how to replace a lost member.
     cluster.node(2).kill();
     cluster.node(2).wipe();
     let name = cluster.node(2).name.clone();
@@ -174,8 +175,8 @@ async fn a_node_is_replaced_and_then_all_are_moved() {
     cluster.wait_until("it to be told its name", says).await;
 }
 
-/// Something that is acknowledged, and a look whether it is there.
-async fn put(cluster: &Cluster, role: Role) {
+/// Writes a lock, job or value, retrying until the write is acknowledged.
+async fn write_sample(cluster: &Cluster, role: Role) {
     let put: &[&str] = match role {
         Role::Lock => &["lock", "acquire", "kept", "--ttl", "1h"],
         Role::Queue => &["queue", "push", "q", "kept", "--id", "kept"],
@@ -185,7 +186,7 @@ async fn put(cluster: &Cluster, role: Role) {
     cluster.wait_until("the first change", done).await;
 }
 
-async fn is_there(cluster: &Cluster, role: Role) -> Option<()> {
+async fn find_sample(cluster: &Cluster, role: Role) -> Option<()> {
     let look: &[&str] = match role {
         Role::Lock => &["lock", "show", "kept", "-o", "json"],
         Role::Queue => &["queue", "peek", "q", "-o", "json"],
@@ -196,7 +197,7 @@ async fn is_there(cluster: &Cluster, role: Role) -> Option<()> {
 }
 
 #[tokio::test]
-async fn one_node_of_each_role_becomes_three_others() {
+async fn a_single_node_of_any_role_can_be_replaced_by_three_new_members() {
     for role in [Role::Lock, Role::Queue, Role::Cache] {
         let lines = if role == Role::Lock { "" } else { "STORE=raft\n" }.to_owned();
         let mut cluster =
@@ -205,25 +206,25 @@ async fn one_node_of_each_role_becomes_three_others() {
         cluster.nodes.iter().for_each(|node| node.replace_peers(&join));
         cluster.node(0).spawn();
         cluster.nodes[0].until_logged("dsctl cluster init").await;
-        follow(&mut cluster, 0, FOUNDED, &[]).await;
-        put(&cluster, role).await;
+        run_procedure(&mut cluster, 0, FOUNDED, &[]).await;
+        write_sample(&cluster, role).await;
         cluster.spawn_all().await;
         let newcomers: Vec<_> = cluster.nodes[1..].iter().map(|node| node.listen.clone()).collect();
         let newcomers = newcomers.join(" ");
         let first = cluster.node(0).name.clone();
         let lock = "--role lock";
         let ours = &*format!("--role {role}");
-        follow(
+        run_procedure(
             &mut cluster,
             0,
             ADDED,
             &[("10.0.0.2:8001 10.0.0.3:8001", &newcomers), (lock, ours)],
         )
         .await;
-        follow(&mut cluster, 0, REMOVED, &[("lock-1", &first)]).await;
+        run_procedure(&mut cluster, 0, REMOVED, &[("lock-1", &first)]).await;
         assert_eq!(cluster.node(0).exit_code(Duration::from_secs(30)).await, 77);
         cluster
-            .wait_until("the data at the new nodes", async || is_there(&cluster, role).await)
+            .wait_until("the data at the new nodes", async || find_sample(&cluster, role).await)
             .await;
         let rest = newcomers.replace(' ', ",");
         Diagnosis::with(&rest, &["doctor", "cluster", "health", "--wait", "30s"])
@@ -232,15 +233,15 @@ async fn one_node_of_each_role_becomes_three_others() {
     }
 }
 
-async fn a_majority_is_gone(role: Role) {
+async fn check_majority_loss_recovery(role: Role) {
     let lines = if role == Role::Lock { "" } else { "STORE=raft\n" }.to_owned();
     let mut cluster =
         Cluster::start_plan(Plan { role: Some(role), lines, ..Plan::default() }).await;
-    put(&cluster, role).await;
+    write_sample(&cluster, role).await;
     let context = format!("dsctl context add local -e {} --use", cluster.endpoints());
     shell(cluster.folder(), "", &context);
     if role == Role::Lock {
-        // From now on the context knows its cluster.
+        // The first acquire binds the context to this cluster.
         shell(cluster.folder(), "", "dsctl lock acquire other --ttl 1h");
     }
     cluster.wait_for_convergence().await;
@@ -249,12 +250,12 @@ async fn a_majority_is_gone(role: Role) {
         cluster.node(at).wipe();
         cluster.node(at).spawn();
     }
-    follow(&mut cluster, 0, MAJORITY, &[]).await;
+    run_procedure(&mut cluster, 0, MAJORITY, &[]).await;
     let line = "dsctl lock raise-token ";
     let others = [(line, "true "), ("--role lock", "--role queue")];
     let skip: &[(&str, &str)] = if role == Role::Lock { &[] } else { &others };
-    follow(&mut cluster, 0, FORMED, skip).await;
-    assert!(is_there(&cluster, role).await.is_some(), "it is back");
+    run_procedure(&mut cluster, 0, FORMED, skip).await;
+    assert!(find_sample(&cluster, role).await.is_some(), "it is back");
     if role == Role::Lock {
         let next = cluster.dsctl(&["lock", "acquire", "next", "-o", "json"]).await.ok();
         let token: u64 = next["token"].as_str().unwrap().parse().unwrap();
@@ -263,28 +264,28 @@ async fn a_majority_is_gone(role: Role) {
 }
 
 #[tokio::test]
-async fn a_majority_of_the_lock_nodes_is_gone() {
-    a_majority_is_gone(Role::Lock).await;
+async fn locks_are_recovered_after_losing_a_majority_of_the_nodes() {
+    check_majority_loss_recovery(Role::Lock).await;
 }
 
 #[tokio::test]
-async fn a_majority_of_the_queue_nodes_is_gone() {
-    a_majority_is_gone(Role::Queue).await;
+async fn queues_are_recovered_after_losing_a_majority_of_the_nodes() {
+    check_majority_loss_recovery(Role::Queue).await;
 }
 
-/// With the line of the backup that the page has for them.
+/// Uses the backup command that the manual gives for cache nodes.
 #[tokio::test]
-async fn all_disks_of_the_cache_nodes_are_gone() {
+async fn the_cache_is_restored_from_a_backup_after_losing_all_disks() {
     let role = Some(Role::Cache);
     let lines = "STORE=raft\n".to_owned();
     let mut cluster = Cluster::start_plan(Plan { role, lines, ..Plan::default() }).await;
-    put(&cluster, Role::Cache).await;
+    write_sample(&cluster, Role::Cache).await;
     shell(
         cluster.folder(),
         "",
         &format!("dsctl context add local -e {} --use", cluster.endpoints()),
     );
-    let page = page();
+    let page = procedure_pages();
     let save = page.lines().find(|line| line.contains("save") && line.contains("--role cache"));
     shell(cluster.folder(), &cluster.endpoints(), save.unwrap());
     cluster.kill_all();
@@ -295,10 +296,10 @@ async fn all_disks_of_the_cache_nodes_are_gone() {
         ("locks.snap", "values.snap"),
         ("--role lock", "--role cache"),
     ];
-    follow(&mut cluster, 0, FORMED, &changed).await;
-    assert!(is_there(&cluster, Role::Cache).await.is_some(), "it is back");
+    run_procedure(&mut cluster, 0, FORMED, &changed).await;
+    assert!(find_sample(&cluster, Role::Cache).await.is_some(), "it is back");
 
-    // Had there been no backup, this would do.
+    // Also test the procedure that raises versions, which is meant for when there is no backup.
     let version = async || {
         let set = cluster.dsctl(&["cache", "set", "k", "new", "-o", "json"]).await.ok();
         set["version"].as_str().unwrap().parse::<u64>().unwrap()
@@ -309,8 +310,8 @@ async fn all_disks_of_the_cache_nodes_are_gone() {
     assert!(version().await > before + 1);
 }
 
-/// Follows a procedure in the folder of the backup.
-async fn follow_redis(redis: &mut Redis, backup: &Path, name: &str) {
+/// Runs a Redis procedure in the folder that holds the backup.
+async fn run_redis_procedure(redis: &mut Redis, backup: &Path, name: &str) {
     let script = root().join("docker/redis-data").display().to_string();
     let steps = steps(name)
         .replace("docker/redis-data", &script)
@@ -326,8 +327,8 @@ async fn follow_redis(redis: &mut Redis, backup: &Path, name: &str) {
 }
 
 #[tokio::test]
-async fn the_disk_of_redis_is_gone() {
-    // With users, as in Compose.
+async fn redis_is_restored_from_a_backup_after_losing_its_disk() {
+    // Redis has ACL users, as in the Compose setup.
     let secrets = tempfile::TempDir::new().unwrap();
     let file = |name: &str| secrets.path().join(name).display().to_string();
     let secret = file("cluster.secret");
@@ -347,20 +348,20 @@ async fn the_disk_of_redis_is_gone() {
     let mut cache = Cluster::prepare(of(Role::Cache, 1));
     queue.spawn_all().await;
     cache.spawn_all().await;
-    put(&queue, Role::Queue).await;
-    put(&cache, Role::Cache).await;
+    write_sample(&queue, Role::Queue).await;
+    write_sample(&cache, Role::Cache).await;
     let backup = queue.folder().to_owned();
     fs::copy(password, backup.join("redis.password")).unwrap();
-    follow_redis(&mut redis, &backup, REDIS_SAVED).await;
+    run_redis_procedure(&mut redis, &backup, REDIS_SAVED).await;
 
-    // All is gone, and the snapshot alone does not bring it back.
+    // Delete all Redis data. Copying the RDB file back is not enough to restore it.
     redis.kill9();
     for entry in fs::read_dir(redis.folder()).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }.unwrap();
     }
     fs::copy(backup.join("redis.rdb"), redis.folder().join("dump.rdb")).unwrap();
-    // One is started anew meanwhile: it knows from its own disk.
+    // Restart one node too, which must then detect the data loss from its own disk.
     queue.node(1).kill();
     redis.restart().await;
     queue.spawn_all().await;
@@ -374,16 +375,16 @@ async fn the_disk_of_redis_is_gone() {
     };
     assert!(problems().await, "it is told to who asks");
 
-    follow_redis(&mut redis, &backup, REDIS_RESTORED).await;
-    queue.wait_until("the job", async || is_there(&queue, Role::Queue).await).await;
-    cache.wait_until("the value", async || is_there(&cache, Role::Cache).await).await;
+    run_redis_procedure(&mut redis, &backup, REDIS_RESTORED).await;
+    queue.wait_until("the job", async || find_sample(&queue, Role::Queue).await).await;
+    cache.wait_until("the value", async || find_sample(&cache, Role::Cache).await).await;
     queue.wait_until("nobody to miss it", async || (!problems().await).then_some(())).await;
 }
 
-/// A name that resolves to another server is out of reach of a test: the node is told the new port, as it is where
-/// `REDIS_HOST` has an address.
+/// A test cannot repoint a host name, so the node is given the new port instead. An operator makes
+/// a similar edit if `REDIS_HOST` is an IP address.
 #[tokio::test]
-async fn redis_is_moved() {
+async fn redis_can_be_moved_to_a_new_server_without_losing_jobs() {
     let plan = RedisPlan { append_only: true, ..RedisPlan::default() };
     let old = Redis::start(plan.clone()).await;
     let new = Redis::start(plan).await;
@@ -392,7 +393,7 @@ async fn redis_is_moved() {
     let role = Some(Role::Queue);
     let mut queue = Cluster::prepare(Plan { role, size: 1, lines, ..Plan::default() });
     queue.spawn_all().await;
-    put(&queue, Role::Queue).await;
+    write_sample(&queue, Role::Queue).await;
     let commands = steps(REDIS_MOVED)
         .replace("docker/redis-data", &root().join("docker/redis-data").display().to_string())
         .replace("old-redis:6379", &format!("localhost:{}", old.port()))
@@ -401,13 +402,13 @@ async fn redis_is_moved() {
     queue.node(0).kill();
     queue.node(0).edit(&from, &to);
     queue.spawn_all().await;
-    queue.wait_until("the job", async || is_there(&queue, Role::Queue).await).await;
+    queue.wait_until("the job", async || find_sample(&queue, Role::Queue).await).await;
 }
 
-/// A log is rotated, with the signal that other programs want for it, and its node goes on.
+/// Log rotation often sends SIGHUP, which must not stop the node.
 #[tokio::test]
-async fn a_log_is_rotated() {
-    let text = page();
+async fn a_node_keeps_logging_after_log_rotation_and_sighup() {
+    let text = procedure_pages();
     assert!(text.contains("    copytruncate\n") && text.contains(" 2>> /var/log/dsync/lock1.log"));
     let lines = "LOG_LEVEL=off\n".to_owned();
     let mut cluster = Cluster::start_plan(Plan { size: 1, lines, ..Plan::default() }).await;
@@ -432,13 +433,13 @@ async fn a_log_is_rotated() {
     assert_eq!(cluster.stop_all().await, [0]);
 }
 
-/// A node in a terminal of util-linux `script`.
-struct OnTerminal {
+/// A node on a pseudo terminal, which util-linux `script` provides.
+struct NodeInTerminal {
     script: Child,
     node: u32,
 }
 
-impl Drop for OnTerminal {
+impl Drop for NodeInTerminal {
     fn drop(&mut self) {
         drop(self.script.kill());
         drop(self.script.wait());
@@ -452,9 +453,9 @@ fn is_alive(pid: u32) -> bool {
     fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim() == "dsd")
 }
 
-/// Nobody reads what it writes any more, and it serves all the same.
+/// The node must keep serving although nothing reads its output any more.
 #[tokio::test]
-async fn a_terminal_is_closed() {
+async fn a_node_keeps_serving_after_its_terminal_is_closed() {
     let cluster = Cluster::prepare(Plan { size: 1, ..Plan::default() });
     let node = cluster.nodes.first().unwrap();
     let inner = format!(
@@ -468,12 +469,12 @@ async fn a_terminal_is_closed() {
     let script = script.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
     let pid = async || fs::read_to_string(cluster.folder().join("pid")).ok()?.trim().parse().ok();
     let pid: u32 = cluster.wait_until("the process", pid).await;
-    let mut terminal = OnTerminal { script, node: pid };
+    let mut terminal = NodeInTerminal { script, node: pid };
     let take = async |lock: &str| dsctl::run(&node.listen, &["lock", "acquire", lock]).await.code;
     cluster.wait_until("a leader", async || (take("one").await == 0).then_some(())).await;
     terminal.script.kill().unwrap();
     terminal.script.wait().unwrap();
-    // The signal comes by way of the kernel, and each of these writes a line.
+    // The kernel sends SIGHUP asynchronously, and each iteration makes the node write a log line.
     for lock in ["two", "three", "four"] {
         sleep(Duration::from_millis(200)).await;
         assert_eq!(take(lock).await, 0);

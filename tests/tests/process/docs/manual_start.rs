@@ -1,4 +1,5 @@
-//! The nine nodes of `docs/operate/sizing.md`, with its ports, on addresses of a network of the test's own.
+//! Starts the nine nodes of `docs/operate/sizing.md` on their documented ports, in a private
+//! network namespace.
 
 use std::fs;
 
@@ -8,14 +9,14 @@ use dsync_tests::process::node::Node;
 use tempfile::TempDir;
 
 use super::documents::blocks;
-use super::manual::{FOUNDED, TOKEN, WRITTEN, page, shell, steps};
+use super::manual::{FOUNDED, TOKEN, WRITTEN, procedure_pages, shell, steps};
 
 #[tokio::test]
-async fn nine_nodes_serve_from_the_file_on_the_page() {
-    let name = "docs::manual_start::nine_nodes_serve_from_the_file_on_the_page";
+async fn nine_nodes_start_from_the_documented_env_file() {
+    let name = "docs::manual_start::nine_nodes_start_from_the_documented_env_file";
     let Some(_network) = Namespace::enter(name) else { return };
     let folder = TempDir::new().unwrap();
-    let (blocks, _) = blocks(&page());
+    let (blocks, _) = blocks(&procedure_pages());
     let here = folder.path();
     shell(here, "", &steps(WRITTEN));
     let first = fs::read_to_string(here.join("lock1.env")).unwrap();
@@ -33,7 +34,7 @@ async fn nine_nodes_serve_from_the_file_on_the_page() {
                 .replace("10.0.0.", "127.0.0.");
             fs::write(&node.env_file, own.replace("=lock\n", &format!("={role}\n"))).unwrap();
             node.role = role;
-            // In another working folder than that of the secret.
+            // The node's working folder is not the folder that holds the secret.
             node.spawn();
             nodes.push(node);
         }

@@ -1,4 +1,4 @@
-//! README.md and the tables of its pages agree with the programs.
+//! Checks that README.md and the tables in the manual agree with the programs.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
@@ -9,8 +9,8 @@ use dsync_tests::source::{pages, root};
 
 use super::transcript::{Terminal, read};
 
-/// The pages for users as one text, in which the title of each is a heading like the others.
-fn readme() -> String {
+/// Concatenates the pages for users, turning the title of each page into a section heading.
+fn user_pages() -> String {
     let all = ["docs/reference", "docs/start", "docs/use"]
         .into_iter()
         .flat_map(pages)
@@ -19,7 +19,7 @@ fn readme() -> String {
 }
 
 #[test]
-fn the_demo_holds_and_leaves_nothing() {
+fn dsd_demo_succeeds_matches_the_readme_and_leaves_no_files() {
     let terminal = Terminal::new();
     let (code, said) = terminal.run(&format!("TMPDIR={} dsd demo", terminal.folder().display()));
     assert_eq!(code, 0, "{said}");
@@ -29,7 +29,7 @@ fn the_demo_holds_and_leaves_nothing() {
     let readme = read("README.md");
     let excerpt = readme.split("```").find(|block| block.starts_with("text\n5. ")).unwrap();
     for line in excerpt.lines().skip(1) {
-        // Steps and what is done in them; names of nodes and figures differ.
+        // Compare only lines without digits, because node names and measurements vary between runs.
         let what = line.trim().split("   ").next().unwrap();
         if !what.contains(|c: char| c.is_ascii_digit()) {
             assert!(said.contains(what), "the demo does not print {what:?}\n{said}");
@@ -37,8 +37,8 @@ fn the_demo_holds_and_leaves_nothing() {
     }
 }
 
-/// Rows of the tables below that heading.
-fn rows(readme: &str, heading: &str) -> Vec<Vec<String>> {
+/// Returns the table rows in the section that starts with `heading`.
+fn table_rows(readme: &str, heading: &str) -> Vec<Vec<String>> {
     let section = readme.split("\n## ").find(|s| s.starts_with(heading)).unwrap();
     section
         .lines()
@@ -48,14 +48,14 @@ fn rows(readme: &str, heading: &str) -> Vec<Vec<String>> {
         .collect()
 }
 
-/// What stands in backquotes.
-pub(super) fn quoted(text: &str) -> Vec<&str> {
+/// Returns the parts of `text` that are in backticks.
+pub(super) fn inline_code_spans(text: &str) -> Vec<&str> {
     text.split('`').skip(1).step_by(2).collect()
 }
 
 #[test]
-fn the_configuration_table_is_the_codes() {
-    let rows = rows(&readme(), "Configuration");
+fn the_configuration_table_matches_the_keys_and_defaults_of_dsd() {
+    let rows = table_rows(&user_pages(), "Configuration");
     let keys: Vec<&str> = rows.iter().map(|row| row[0].trim_matches('`')).collect();
     assert_eq!(keys, Key::ALL.map(Key::name), "keys, in order");
     let set = "NODE_ID=n NODE_TYPE=lock NODE_PORT=8001 dsd --print-config";
@@ -77,7 +77,7 @@ fn the_configuration_table_is_the_codes() {
     }
 }
 
-/// The words of a command that name it: before the first argument or flag.
+/// Returns the leading words of a command, up to its first placeholder or flag.
 pub(super) fn command_name(words: &[&str]) -> String {
     let is_name = |w: &&&str| w.starts_with(|c: char| c.is_ascii_lowercase());
     words.iter().take_while(is_name).copied().collect::<Vec<_>>().join(" ")
@@ -89,7 +89,7 @@ pub(super) fn subcommands(terminal: &Terminal, of: &str) -> Vec<String> {
     let Some(list) = help.split("\nCommands:\n").nth(1) else { return Vec::new() };
     list.lines()
         .take_while(|line| line.starts_with("  "))
-        // What does not fit in a line goes on below.
+        // Skip the continuation lines of long descriptions.
         .filter(|line| !line.starts_with("   "))
         .filter_map(|line| line.split_whitespace().next())
         .filter(|name| *name != "help")
@@ -98,13 +98,13 @@ pub(super) fn subcommands(terminal: &Terminal, of: &str) -> Vec<String> {
 }
 
 #[test]
-fn named_files_and_scripts_are_there() {
-    let readme = readme();
-    for path in quoted(&readme).into_iter().filter(|q| is_path(q)) {
+fn files_and_scripts_mentioned_in_the_docs_exist() {
+    let readme = user_pages();
+    for path in inline_code_spans(&readme).into_iter().filter(|q| is_path(q)) {
         assert!(root().join(path).exists(), "README names {path}");
     }
     for script in ["tests/run", "tests/bench"] {
-        assert!(readme.contains(script) && is_program(&root().join(script)), "{script}");
+        assert!(readme.contains(script) && is_executable(&root().join(script)), "{script}");
     }
 }
 
@@ -113,12 +113,12 @@ fn is_path(quoted: &str) -> bool {
     matches!(ending, Some("rs" | "env"))
 }
 
-fn is_program(path: &Path) -> bool {
+fn is_executable(path: &Path) -> bool {
     use std::os::unix::fs::PermissionsExt;
     fs::metadata(path).is_ok_and(|m| m.permissions().mode() & 0o100 != 0)
 }
 
-/// It is for somebody who has a minute: what takes longer has a page of its own.
+/// The README should take a minute to read. Longer explanations belong in the manual.
 #[test]
 fn the_readme_is_short() {
     let bytes = read("README.md").len();

@@ -1,4 +1,5 @@
-//! The pages on commands, routes and findings are made from the programs.
+//! Generates the reference pages for commands, routes and findings, and checks that they are
+//! current.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
@@ -9,12 +10,12 @@ use dsync_tests::process::web::ask;
 use dsync_tests::source::root;
 use serde_json::Value;
 
-use super::guides::{commands, flags_in_help};
+use super::guides::{leaf_commands, flags_in_help};
 use super::readme::subcommands;
 use super::transcript::Terminal;
 
 #[tokio::test]
-async fn the_reference_is_that_of_the_programs() {
+async fn the_generated_reference_pages_are_up_to_date() {
     let (_, codes) = Terminal::new().run("dsctl help exit-codes");
     let codes = codes.lines().skip(1).filter_map(|line| line.split_once(' '));
     let codes: Vec<_> =
@@ -26,7 +27,7 @@ async fn the_reference_is_that_of_the_programs() {
          | command | flags | description |\n|---|---|---|\n{commands}\n\n\
          ## Exit codes\n\n| code | meaning |\n|---|---|\n{codes}\n"
     );
-    check("Commands", "dsctl --help", &text);
+    assert_page_is_current("Commands", "dsctl --help", &text);
 
     let contract = ask(&Dev::start().lock, "GET /v1/openapi.json", b"").await;
     let routes = route_rows(&contract.expect(200)).join("\n");
@@ -34,14 +35,14 @@ async fn the_reference_is_that_of_the_programs() {
         "That document has each parameter and answer, and [the guide](../clients/http.md) has examples.\n\n\
          | route | parameters | description |\n|---|---|---|\n{routes}\n"
     );
-    check("Routes", "/v1/openapi.json", &text);
+    assert_page_is_current("Routes", "/v1/openapi.json", &text);
 
     let sections =
         catalog().map(|it| format!("## {}\n\nChecks that {}. {}\n", it.id, it.title, it.page));
-    check("Findings", "dsctl doctor explain", &sections.collect::<Vec<_>>().join("\n"));
+    assert_page_is_current("Findings", "dsctl doctor explain", &sections.collect::<Vec<_>>().join("\n"));
 }
 
-fn check(title: &str, source: &str, text: &str) {
+fn assert_page_is_current(title: &str, source: &str, text: &str) {
     let file = root().join(format!("docs/reference/{}.md", title.to_lowercase()));
     let made = format!("# {title}\n\nGenerated from `{source}`: do not edit it.\n\n{text}");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
@@ -52,17 +53,17 @@ fn check(title: &str, source: &str, text: &str) {
     assert!(made == page, "{title} is out of date; UPDATE_GOLDEN=1 rewrites it: {differing:#?}");
 }
 
-fn row(name: &str, options: impl Iterator<Item = String>, description: &str) -> String {
+fn format_row(name: &str, options: impl Iterator<Item = String>, description: &str) -> String {
     let options: Vec<_> = options.map(|option| format!("`{option}`")).collect();
     format!("| `{name}` | {} | {description} |", options.join(" "))
 }
 
 fn command_rows() -> Vec<String> {
     let terminal = Terminal::new();
-    let all = subcommands(&terminal, "").into_iter().flat_map(|noun| commands(&terminal, &noun));
+    let all = subcommands(&terminal, "").into_iter().flat_map(|noun| leaf_commands(&terminal, &noun));
     let of = |command: String| {
         let (_, help) = terminal.run(&format!("dsctl {command} --help"));
-        // An example, the description, and later the usage.
+        // The help text has an example first, then the description, and later the usage line.
         let mut paragraphs =
             help.split("\n\n").map(|text| text.split_whitespace().collect::<Vec<_>>().join(" "));
         let description = paragraphs.nth(1).unwrap();
@@ -72,7 +73,7 @@ fn command_rows() -> Vec<String> {
         let flags = flags_in_help(&help)
             .into_iter()
             .filter(|flag| flag.starts_with("--") && !usage.contains(flag));
-        row(&usage.replace(['<', '>'], "").replace('|', "\\|"), flags, &description)
+        format_row(&usage.replace(['<', '>'], "").replace('|', "\\|"), flags, &description)
     };
     all.map(of).collect()
 }
@@ -85,7 +86,7 @@ fn route_rows(contract: &Value) -> Vec<String> {
             let own = parameters.filter(|one| one["in"] == "query");
             let names = own.map(|one| one["name"].as_str().unwrap().to_owned());
             let route = format!("{} {}", method.to_uppercase(), path);
-            rows.push((path, row(&route, names, operation["summary"].as_str().unwrap())));
+            rows.push((path, format_row(&route, names, operation["summary"].as_str().unwrap())));
         }
     }
     rows.sort();

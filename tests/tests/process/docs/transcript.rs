@@ -21,16 +21,16 @@ pub(super) fn read(page: &str) -> String {
 
 /// A command of a console block, and what the page says that it prints.
 #[derive(Debug)]
-pub(super) struct Shown {
+pub(super) struct DocumentedCommand {
     pub(super) command: String,
     output: Vec<String>,
-    /// From a `$ echo $?` after the command; else 0.
+    /// The exit code shown by a following `$ echo $?`, or 0 if there is none.
     code: i32,
 }
 
-/// Every command of every console block, in order.
-pub(super) fn shown(page: &str) -> Vec<Shown> {
-    let mut all: Vec<Shown> = Vec::new();
+/// Returns the commands of all `console` blocks of a page, in order.
+pub(super) fn parse_console_blocks(page: &str) -> Vec<DocumentedCommand> {
+    let mut all: Vec<DocumentedCommand> = Vec::new();
     let (mut inside, mut asks_code) = (false, false);
     for line in page.lines() {
         if line.starts_with("```") {
@@ -38,7 +38,7 @@ pub(super) fn shown(page: &str) -> Vec<Shown> {
         } else if inside && line == "$ echo $?" {
             asks_code = true;
         } else if let Some(command) = line.strip_prefix("$ ").filter(|_| inside) {
-            all.push(Shown { command: command.to_owned(), output: Vec::new(), code: 0 });
+            all.push(DocumentedCommand { command: command.to_owned(), output: Vec::new(), code: 0 });
         } else if inside && asks_code {
             all.last_mut().unwrap().code = line.parse().unwrap();
             asks_code = false;
@@ -49,8 +49,8 @@ pub(super) fn shown(page: &str) -> Vec<Shown> {
     all
 }
 
-/// A line without what differs from run to run: numbers, times, widths of columns.
-fn squeezed(line: &str) -> String {
+/// Masks the parts of a line that differ between runs: numbers, durations and column widths.
+fn normalize_line(line: &str) -> String {
     let mut text = String::new();
     let mut in_number = false;
     for c in line.split_whitespace().collect::<Vec<_>>().join(" ").chars() {
@@ -68,23 +68,24 @@ fn squeezed(line: &str) -> String {
     text
 }
 
-/// Lines squeezed, counts of nodes whole, names of people left out. Which node leads, and so which
-/// row is the leader's, differs: rows have no order.
-fn squeezed_lines(lines: &mut dyn Iterator<Item = &str>) -> Vec<String> {
+/// Normalizes and sorts lines, keeping counts such as "2 of 3" and dropping `user@host` names. The
+/// lines are sorted because the leader, and so the order of rows, differs between runs.
+fn normalize_lines(lines: &mut dyn Iterator<Item = &str>) -> Vec<String> {
     let whole = |line: &str| {
         let words: Vec<&str> = line.split_whitespace().collect();
         let is_count = |w: &&[&str]| matches!(w, [_, "of", all] if all.parse::<u8>().is_ok());
         let count = words.windows(3).find(is_count).map(|w| w.join(" ")).unwrap_or_default();
         let nobody = words.iter().filter(|word| !word.contains('@')).copied();
-        format!("{} {count}", squeezed(&nobody.collect::<Vec<_>>().join(" ")))
+        format!("{} {count}", normalize_line(&nobody.collect::<Vec<_>>().join(" ")))
     };
     let mut lines: Vec<String> = lines.map(whole).collect();
     lines.sort();
     lines
 }
 
-/// The column VERSION of a table. For keys of the cache it is what the page says, as they are the first ones.
-fn versions(lines: &mut dyn Iterator<Item = &str>) -> Vec<String> {
+/// Returns the VERSION column of a table. Cache versions must match the page exactly, because they
+/// are the first ones that the cluster assigns.
+fn version_column(lines: &mut dyn Iterator<Item = &str>) -> Vec<String> {
     let lines: Vec<Vec<&str>> = lines.map(|line| line.split_whitespace().collect()).collect();
     let found = lines.iter().enumerate().find_map(|(row, words)| {
         let column = words.iter().position(|word| *word == "VERSION")?;
@@ -94,7 +95,8 @@ fn versions(lines: &mut dyn Iterator<Item = &str>) -> Vec<String> {
     lines.iter().skip(first).filter_map(|words| Some((*words.get(column)?).to_owned())).collect()
 }
 
-/// The reader's machine: a folder like the top of the repository, and programs on the PATH.
+/// Simulates the reader's machine: a folder like the repository root, with the programs on the
+/// PATH.
 pub(super) struct Terminal {
     folder: TempDir,
     listen: [u16; 3],
@@ -180,7 +182,7 @@ impl Terminal {
         self.nodes.push(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
     }
 
-    /// The Redis that the page has the reader start.
+    /// Starts the Redis server that the page tells the reader to start.
     pub(super) fn start_redis(&mut self) {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let plan = RedisPlan {
@@ -190,18 +192,18 @@ impl Terminal {
         self.redis = Some(runtime.block_on(Redis::start(plan)));
     }
 
-    /// Runs the command, which must end and print as shown.
-    pub(super) fn check(&self, shown: &Shown) {
+    /// Runs a documented command, and checks its exit code and output against the page.
+    pub(super) fn check(&self, shown: &DocumentedCommand) {
         let command = &shown.command;
         let (code, said) = self.run(&shown.command);
         assert_eq!(code, shown.code, "`{command}` exits with another code\n{said}");
         let expected = || shown.output.iter().map(String::as_str);
         assert_eq!(
-            squeezed_lines(&mut said.lines()),
-            squeezed_lines(&mut expected()),
+            normalize_lines(&mut said.lines()),
+            normalize_lines(&mut expected()),
             "`{command}` prints something else\n{said}"
         );
-        assert_eq!(versions(&mut said.lines()), versions(&mut expected()), "`{command}`");
+        assert_eq!(version_column(&mut said.lines()), version_column(&mut expected()), "`{command}`");
     }
 
     /// Runs a command in a shell; returns its exit code and its output.
@@ -221,7 +223,7 @@ impl Drop for Terminal {
     #[expect(clippy::print_stderr, reason = "the logs belong to a failed test's output")]
     fn drop(&mut self) {
         for node in &mut self.nodes {
-            // One that has ended already is as good.
+            // Errors are ignored, because the node may have exited already.
             drop(node.kill());
             drop(node.wait());
         }
@@ -234,10 +236,10 @@ impl Drop for Terminal {
 #[test]
 fn commands_output_and_exit_codes_are_parsed() {
     let text = "```console\n$ a\nout 1\n$ b\n$ echo $?\n75\n```\n$ no\n";
-    let all = shown(text);
+    let all = parse_console_blocks(text);
     assert_eq!(all.len(), 2);
     assert_eq!((all[0].command.as_str(), all[0].output.len(), all[0].code), ("a", 1, 0));
     assert_eq!((all[1].command.as_str(), all[1].code), ("b", 75));
-    assert_eq!(squeezed("expires in 9m59s   (token 12, 7.5ms)"), "expires in # (token #, #)");
-    assert_eq!(squeezed("lock-node-3 leads"), "lock-node-# leads");
+    assert_eq!(normalize_line("expires in 9m59s   (token 12, 7.5ms)"), "expires in # (token #, #)");
+    assert_eq!(normalize_line("lock-node-3 leads"), "lock-node-# leads");
 }
