@@ -1,4 +1,5 @@
-//! A batch of which nothing was done fails; one that was done in part says so at its top.
+//! A batch fails if none of its items succeeds. After a partial success, the top-level field
+//! `failed` counts the failures.
 
 use dsync_core::node::Role;
 use dsync_tests::process::web::{Answer, ask};
@@ -10,14 +11,14 @@ async fn post(node: &str, route: &str, body: &Value) -> Answer {
     ask(node, &format!("POST /v1/{route}"), body.to_string().as_bytes()).await
 }
 
-/// The number of failures, and that field of each item.
-fn results(document: &Value, field: &str) -> Value {
+/// Returns the number of failures, and the value of `field` for each item.
+fn summarize_batch(document: &Value, field: &str) -> Value {
     let items = document["items"].as_array().into_iter().flatten();
     json!([document["failed"], items.map(|item| &item[field]).collect::<Vec<_>>()])
 }
 
 #[tokio::test]
-async fn a_batch_of_jobs_fails_if_nothing_was_done() {
+async fn a_queue_batch_fails_only_if_every_item_fails() {
     for store in [Store::Raft, Store::Redis] {
         let nodes = Nodes::start(Role::Queue, store, 1).await;
         let node = &nodes.addresses()[0];
@@ -26,14 +27,14 @@ async fn a_batch_of_jobs_fails_if_nothing_was_done() {
         post("limit", json!({"max_jobs": 1})).await.expect(200);
         let jobs = json!({"jobs": [{"payload": "a"}, {"payload": "b"}]});
         let partly = post("push-batch", jobs.clone()).await.expect(200);
-        assert_eq!(results(&partly, "status"), json!([1, ["created", "refused"]]));
+        assert_eq!(summarize_batch(&partly, "status"), json!([1, ["created", "refused"]]));
         let full = post("push-batch", jobs).await.expect(429);
-        assert_eq!(results(&full, "status"), json!([2, ["refused", "refused"]]));
+        assert_eq!(summarize_batch(&full, "status"), json!([2, ["refused", "refused"]]));
         assert_eq!((&full["code"], &full["outcome"]), (&json!("queue_full"), &json!("none")));
 
         for verb in ["ack", "nack", "reject", "release", "extend"] {
             let stale = post(verb, json!({"receipt": ["x:1", "y:1"]})).await.expect(409);
-            assert_eq!(results(&stale, "result"), json!([2, ["stale", "stale"]]), "{verb}");
+            assert_eq!(summarize_batch(&stale, "result"), json!([2, ["stale", "stale"]]), "{verb}");
             assert_eq!(stale["code"], "stale_receipt");
         }
         let job = &post("pop", json!({"wait": "20s"})).await.expect(200)["items"][0];
@@ -49,12 +50,12 @@ async fn a_batch_of_jobs_fails_if_nothing_was_done() {
 }
 
 #[tokio::test]
-async fn a_batch_of_keys_fails_if_nothing_was_done() {
+async fn a_cache_batch_fails_if_every_item_fails() {
     let mut nodes = Nodes::start(Role::Cache, Store::Redis, 1).await;
     let node = &nodes.addresses()[0];
     let items = json!({"items": [{"key": "a", "value": "1"}, {"key": "b", "value": "2"}]});
     let done = post(node, "cache/mset", &items).await.expect(200);
-    assert_eq!(results(&done, "result"), json!([0, ["set", "set"]]));
+    assert_eq!(summarize_batch(&done, "result"), json!([0, ["set", "set"]]));
     nodes.redis.as_mut().unwrap().kill9();
     let keys = json!({"keys": ["a", "b"]});
     let answers = tokio::join!(post(node, "cache/mset", &items), post(node, "cache/del", &keys));

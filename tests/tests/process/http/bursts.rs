@@ -1,4 +1,4 @@
-//! Many connections at once from one address that is not loopback, as a proxy or a busy program opens them.
+//! Bursts of connections from a single non-loopback address, as a proxy or busy client opens them.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::process::Command;
@@ -12,15 +12,15 @@ use dsync_tests::wire::many_descriptors;
 use futures::future::join_all;
 
 use super::closed::{closed_plan, secret};
-use super::proxies::in_front_of_closed;
+use super::proxies::start_proxy_for_closed_cluster;
 
 const CLIENT: &str = "10.99.0.1";
 const BURST: usize = 1_000;
-/// The test's own handshakes must not run into the limit on a busy machine.
-const PATIENT: &str = "GREET_TIMEOUT_MS=30000";
+/// A long handshake timeout, so that the test's connections do not time out on a busy machine.
+const LONG_HANDSHAKE_TIMEOUT: &str = "GREET_TIMEOUT_MS=30000";
 
 /// Makes every connection within the namespace come from [`CLIENT`].
-fn come_from_afar(_: &Namespace) {
+fn use_non_loopback_source(_: &Namespace) {
     many_descriptors();
     let route = format!("route replace table local local 127.0.0.1 dev lo src {CLIENT}");
     for arguments in [format!("address add {CLIENT}/32 dev lo"), route] {
@@ -30,8 +30,8 @@ fn come_from_afar(_: &Namespace) {
     }
 }
 
-/// All connect before the first one asks for a lock of its own.
-async fn burst(names: &str, size: usize, connect: impl AsyncFn() -> Web) {
+/// Opens `size` connections, and only then acquires a different lock on each of them.
+async fn acquire_in_burst(names: &str, size: usize, connect: impl AsyncFn() -> Web) {
     let token = format!("Bearer {}", secret().token(Right::Writer).expose());
     let mut all = join_all((0..size).map(|_| connect())).await;
     for (number, web) in all.iter_mut().enumerate() {
@@ -48,42 +48,42 @@ async fn burst(names: &str, size: usize, connect: impl AsyncFn() -> Web) {
 async fn an_open_cluster_serves_a_burst() {
     let test = "http::bursts::an_open_cluster_serves_a_burst";
     let Some(network) = Namespace::enter(test) else { return };
-    come_from_afar(&network);
-    let cluster = Cluster::start_plan(Plan { lines: PATIENT.to_owned(), ..Plan::default() }).await;
+    use_non_loopback_source(&network);
+    let cluster = Cluster::start_plan(Plan { lines: LONG_HANDSHAKE_TIMEOUT.to_owned(), ..Plan::default() }).await;
     let follower = &cluster.nodes[(cluster.wait_for_leader().await.at + 1) % 3].listen;
-    burst("direct", BURST, async || Web::open(follower).await).await;
+    acquire_in_burst("direct", BURST, async || Web::open(follower).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_closed_cluster_serves_a_burst_also_through_nginx() {
     let test = "http::bursts::a_closed_cluster_serves_a_burst_also_through_nginx";
     let Some(network) = Namespace::enter(test) else { return };
-    come_from_afar(&network);
-    let cluster = Cluster::start_plan(closed_plan(PATIENT)).await;
-    burst("direct", BURST, async || Web::open_tls(&cluster.nodes[0].listen).await).await;
-    let nginx = in_front_of_closed(Balancer::Nginx, &cluster).await;
-    burst("nginx", 200, async || Web::open(&nginx.address).await).await;
+    use_non_loopback_source(&network);
+    let cluster = Cluster::start_plan(closed_plan(LONG_HANDSHAKE_TIMEOUT)).await;
+    acquire_in_burst("direct", BURST, async || Web::open_tls(&cluster.nodes[0].listen).await).await;
+    let nginx = start_proxy_for_closed_cluster(Balancer::Nginx, &cluster).await;
+    acquire_in_burst("nginx", 200, async || Web::open(&nginx.address).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn silent_connections_are_closed_and_keep_nobody_out() {
-    let test = "http::bursts::silent_connections_are_closed_and_keep_nobody_out";
+async fn silent_connections_are_closed_and_do_not_block_other_clients() {
+    let test = "http::bursts::silent_connections_are_closed_and_do_not_block_other_clients";
     let Some(network) = Namespace::enter(test) else { return };
-    come_from_afar(&network);
+    use_non_loopback_source(&network);
     let cluster = Cluster::start(1).await;
     let address = &cluster.nodes[0].listen;
     let silent = join_all((0..BURST).map(|_| Web::open(address))).await;
-    burst("beside", 50, async || Web::open(address).await).await;
+    acquire_in_burst("beside", 50, async || Web::open(address).await).await;
     for web in silent {
         assert_eq!(web.end().await, "");
     }
 }
 
-/// Such a node has 448 slots for clients, and 224 for handshakes.
+/// With 1024 file descriptors, a node has 448 slots for clients and 224 for handshakes.
 #[tokio::test]
-async fn few_descriptors_suffice_for_a_burst_below_the_limit_of_clients() {
+async fn low_descriptor_limit_still_admits_a_burst_below_the_client_limit() {
     many_descriptors();
-    let plan = Plan { size: 1, lines: PATIENT.to_owned(), ..Plan::default() };
+    let plan = Plan { size: 1, lines: LONG_HANDSHAKE_TIMEOUT.to_owned(), ..Plan::default() };
     let mut cluster = Cluster::start_plan(plan).await;
     cluster.node(0).kill();
     cluster.node(0).ulimit = Some("-n 1024".to_owned());

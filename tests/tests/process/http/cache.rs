@@ -6,46 +6,46 @@ use serde_json::json;
 
 const KEY: &str = "/v1/cache/key/user/42";
 
-async fn key(dev: &Dev, method: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
+async fn request_key(dev: &Dev, method: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
     ask_with(&dev.cache, &format!("{method} {KEY}"), headers, body).await
 }
 
 #[tokio::test]
-async fn a_value_has_a_version_and_conditions() {
+async fn cache_keys_have_etags_and_honor_conditional_requests() {
     let dev = Dev::start();
-    assert_eq!(key(&dev, "GET", &[], b"").await.status, 404);
+    assert_eq!(request_key(&dev, "GET", &[], b"").await.status, 404);
     let value: &[u8] = b"\0ada\xff";
-    let set = key(&dev, "PUT", &[("If-None-Match", "*")], value).await;
+    let set = request_key(&dev, "PUT", &[("If-None-Match", "*")], value).await;
     let tag = set.header("etag").to_owned();
     assert_eq!(format!("\"{}\"", set.expect(200)["version"].as_str().unwrap()), tag);
-    let read = key(&dev, "GET", &[], b"").await;
+    let read = request_key(&dev, "GET", &[], b"").await;
     assert_eq!((read.status, read.body.as_slice(), read.header("etag")), (200, value, &*tag));
-    let known = key(&dev, "GET", &[("If-None-Match", &tag)], b"").await;
+    let known = request_key(&dev, "GET", &[("If-None-Match", &tag)], b"").await;
     assert_eq!((known.status, known.body.len()), (304, 0));
     let accept = "application/json, application/problem+json";
-    let json = key(&dev, "GET", &[("Accept", accept)], b"").await.expect(200);
+    let json = request_key(&dev, "GET", &[("Accept", accept)], b"").await.expect(200);
     assert_eq!((&json["key"], &json["value_base64"]), (&json!("user/42"), &json!("AGFkYf8=")));
 
-    let unmet = key(&dev, "PUT", &[("If-None-Match", "*")], b"bob").await.expect(412);
+    let unmet = request_key(&dev, "PUT", &[("If-None-Match", "*")], b"bob").await.expect(412);
     assert_eq!(format!("\"{}\"", unmet["version"].as_str().unwrap()), tag);
-    let newer = key(&dev, "PUT", &[("If-Match", &tag)], b"bob").await;
+    let newer = request_key(&dev, "PUT", &[("If-Match", &tag)], b"bob").await;
     newer.expect(200);
-    key(&dev, "PUT", &[("If-Match", &tag)], b"cid").await.expect(412);
-    key(&dev, "DELETE", &[("If-Match", &tag)], b"").await.expect(412);
+    request_key(&dev, "PUT", &[("If-Match", &tag)], b"cid").await.expect(412);
+    request_key(&dev, "DELETE", &[("If-Match", &tag)], b"").await.expect(412);
     // Another node has the current value at once.
     assert_eq!(ask(&dev.lock, &format!("GET {KEY}"), b"").await.text(), "bob");
     let tag = newer.header("etag").to_owned();
     assert_eq!(
-        key(&dev, "DELETE", &[("If-Match", &tag)], b"").await.expect(200)["result"],
+        request_key(&dev, "DELETE", &[("If-Match", &tag)], b"").await.expect(200)["result"],
         "deleted"
     );
-    assert_eq!(key(&dev, "DELETE", &[], b"").await.expect(200)["result"], "missing");
+    assert_eq!(request_key(&dev, "DELETE", &[], b"").await.expect(200)["result"], "missing");
 }
 
 #[tokio::test]
-async fn no_condition_is_ignored() {
+async fn unsupported_or_malformed_conditions_are_rejected() {
     let dev = Dev::start();
-    let tag = key(&dev, "PUT", &[], b"1").await.header("etag").to_owned();
+    let tag = request_key(&dev, "PUT", &[], b"1").await.header("etag").to_owned();
     let put = format!("PUT {KEY}");
     let incr = "POST /v1/cache/incr/user/42";
     for (line, headers) in [
@@ -62,11 +62,11 @@ async fn no_condition_is_ignored() {
         let refused = ask_with(&dev.cache, line, headers, body).await;
         assert_eq!(refused.status, 400, "{line} {headers:?}: {}", refused.text());
     }
-    assert_eq!(key(&dev, "GET", &[], b"").await.header("etag"), tag);
+    assert_eq!(request_key(&dev, "GET", &[], b"").await.header("etag"), tag);
 }
 
 #[tokio::test]
-async fn numbers_lists_and_tags() {
+async fn incr_batch_routes_and_tag_invalidation_work_over_http() {
     let dev = Dev::start();
     let post = async |line: &str, body: &str| {
         ask(&dev.lock, &format!("POST /v1/cache/{line}"), body.as_bytes()).await

@@ -1,4 +1,4 @@
-//! The `cause` of an error, from the node that has it to the caller.
+//! The `cause` field of an error must reach the caller from the node where the error occurred.
 #![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_core::node::Role;
@@ -18,12 +18,12 @@ async fn wait_for_cause(address: &str, request: &str, cause: Value) {
 }
 
 #[tokio::test]
-async fn a_wrong_path_or_parameter_is_named_as_data() {
+async fn the_error_cause_names_an_unknown_path_or_parameter() {
     let cluster = Cluster::start(1).await;
     for (request, body, cause) in [
         ("GET /api/v1/lock/list", "", json!({"kind": "no_route", "path": "/api/v1/lock/list"})),
         ("POST /v1/lock/acquire/a?tll=1s", "", json!({"kind": "unknown_parameter", "name": "tll"})),
-        // A client that left out its parameter `idd` would gain nothing.
+        // `idd` is a field of a job, so dropping a request parameter of that name would not help.
         ("POST /v1/queue/push-batch/q", r#"{"jobs": [{"idd": "a"}]}"#, Value::Null),
         ("POST /v1/lock/release/a", "", Value::Null),
     ] {
@@ -33,7 +33,7 @@ async fn a_wrong_path_or_parameter_is_named_as_data() {
 }
 
 #[tokio::test]
-async fn a_node_without_a_majority_says_that_it_is_cut_off() {
+async fn a_lock_node_without_a_majority_reports_the_cause_cut_off() {
     let mut cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
     let follower = (cluster.wait_for_leader().await.at + 1) % 3;
@@ -46,7 +46,7 @@ async fn a_node_without_a_majority_says_that_it_is_cut_off() {
 }
 
 #[tokio::test]
-async fn an_error_of_redis_keeps_its_cause_through_a_node_that_forwards() {
+async fn a_redis_error_keeps_its_cause_when_forwarded() {
     let mut queues = Nodes::start(Role::Queue, Store::Redis, 1).await;
     let lines = format!("CLUSTER_ADDRESSES={}", queues.cluster.endpoints());
     let locks = Cluster::start_plan(Plan { size: 1, lines, ..Plan::default() }).await;
@@ -57,7 +57,7 @@ async fn an_error_of_redis_keeps_its_cause_through_a_node_that_forwards() {
     wait_for_cause(&locks.nodes[0].listen, "GET /v1/queue/list", cause).await;
 }
 
-/// The doctor and the guard of tokens with a prefix tell errors of Redis by this cause alone.
+/// The doctor and the filter for prefix tokens recognize Redis errors only by this cause.
 #[tokio::test]
 async fn a_write_that_redis_does_not_confirm_has_redis_as_its_cause() {
     let queues = Nodes::start(Role::Queue, Store::Redis, 1).await;
@@ -71,7 +71,7 @@ async fn a_write_that_redis_does_not_confirm_has_redis_as_its_cause() {
 }
 
 #[tokio::test]
-async fn a_cache_node_without_a_majority_says_that_it_is_cut_off() {
+async fn a_cache_node_without_a_majority_reports_the_cause_cut_off() {
     let mut cluster = Nodes::start(Role::Cache, Store::Raft, 3).await.cluster;
     cluster.node(1).kill();
     cluster.node(2).kill();
@@ -80,9 +80,9 @@ async fn a_cache_node_without_a_majority_says_that_it_is_cut_off() {
     wait_for_cause(&node.listen, "GET /v1/cache/get/k", cause).await;
 }
 
-/// It is still queued when the cluster is back, and its withdrawal may not have got through.
+/// The conversion may still be queued after the outage, because its withdrawal may have been lost.
 #[tokio::test]
-async fn a_conversion_that_an_outage_ends_has_an_unknown_outcome() {
+async fn a_lock_conversion_interrupted_by_an_outage_has_an_unknown_outcome() {
     let mut cluster = Cluster::start(3).await;
     let address = cluster.nodes[0].listen.clone();
     let shared =

@@ -1,4 +1,5 @@
-//! HTTP at closed clusters: certificates that usual clients accept, and tokens.
+//! HTTP on closed clusters (those with a secret): tokens, and certificates that common clients
+//! accept.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
@@ -16,19 +17,19 @@ pub(super) fn secret() -> ClusterSecret {
     ClusterSecret::new([1; 32])
 }
 
-async fn closed(lines: &str) -> Cluster {
+async fn start_closed_node(lines: &str) -> Cluster {
     Cluster::start_plan(Plan { size: 1, ..closed_plan(lines) }).await
 }
 
-/// The plan of a closed cluster. From now on the test's clients have its admin's token.
+/// Returns the plan of a closed cluster, and makes the test's clients use its admin token.
 pub(super) fn closed_plan(lines: &str) -> Plan {
     Access::of(&[secret()], Right::Admin).enter();
     let lines = format!("CLUSTER_SECRET={}\n{lines}\n", secret().print());
     Plan { lines, ..Plan::default() }
 }
 
-/// What a program says; its exit code must be 0.
-fn said(program: &str, arguments: &[&str], variables: &[(&str, &str)]) -> String {
+/// Runs a program, checks that it succeeds, and returns its stdout and stderr.
+fn run_ok(program: &str, arguments: &[&str], variables: &[(&str, &str)]) -> String {
     let mut command = Command::new(program);
     let run = command.args(arguments).envs(variables.iter().copied()).output().unwrap();
     let said = String::from_utf8_lossy(&[run.stdout, run.stderr].concat()).into_owned();
@@ -36,17 +37,17 @@ fn said(program: &str, arguments: &[&str], variables: &[(&str, &str)]) -> String
     said
 }
 
-/// The status and the body that curl gets with a token.
+/// Runs curl with a token, and returns the response body followed by the status code.
 fn curl(authority: &Path, token: &str, arguments: &[&str]) -> String {
     let bearer = format!("Authorization: Bearer {token}");
     let authority = authority.to_str().unwrap();
     let own = ["-sS", "--cacert", authority, "-H", &bearer, "-w", "%{http_code}"];
-    said("curl", &[&own[..], arguments].concat(), &[])
+    run_ok("curl", &[&own[..], arguments].concat(), &[])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn usual_clients_verify_the_nodes() {
-    let cluster = closed("TLS_NAMES=locks.example.org").await;
+async fn usual_clients_verify_the_node_certificate() {
+    let cluster = start_closed_node("TLS_NAMES=locks.example.org").await;
     let folder = TempDir::new().unwrap();
     let authority = folder.path().join("dsync.pem");
     let printed = cluster.dsctl(&["ca"]).await;
@@ -62,25 +63,25 @@ async fn usual_clients_verify_the_nodes() {
     }
     let file = authority.to_str().unwrap();
     let url = format!("https://localhost:{port}/v1/lock/list");
-    // As programs on Windows Server 2019 do.
+    // Programs on Windows Server 2019 use TLS 1.2 at most.
     assert!(curl(&authority, token, &["--tls-max", "1.2", &url]).ends_with("200"));
     let python = "import ssl, sys, urllib.request as r\n\
         c = ssl.create_default_context(cafile=sys.argv[1])\n\
         c.verify_flags |= ssl.VERIFY_X509_STRICT\n\
         q = r.Request(sys.argv[2], headers={'Authorization': 'Bearer ' + sys.argv[3]})\n\
         print(r.urlopen(q, context=c).status)";
-    assert_eq!(said("python3", &["-c", python, file, &url, token], &[]), "200\n");
+    assert_eq!(run_ok("python3", &["-c", python, file, &url, token], &[]), "200\n");
     let node = "fetch(process.argv[1], {headers: {Authorization: `Bearer ${process.argv[2]}`}})\
         .then(answer => console.log(answer.status))";
     let extra = [("NODE_EXTRA_CA_CERTS", file)];
-    assert_eq!(said("node", &["-e", node, &url, token], &extra), "200\n");
-    // It sends a password only after it was asked for one.
+    assert_eq!(run_ok("node", &["-e", node, &url, token], &extra), "200\n");
+    // wget sends a password only after the server has asked for one.
     let options = ["-qO-", "--ca-certificate", file, "--user", "x", "--password", token, &url];
-    assert!(said("wget", &options, &[]).contains("LockList"));
+    assert!(run_ok("wget", &options, &[]).contains("LockList"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn go_and_node_verify_the_nodes() {
+async fn go_and_node_clients_verify_the_node_certificate() {
     let cluster = machines::start(1, &closed_plan("").lines).await;
     let authority = cluster.dsctl(&["ca"]).await.expect(0).stdout.clone();
     let token = secret().token(Right::Writer);
@@ -99,10 +100,10 @@ async fn go_and_node_verify_the_nodes() {
     }
 }
 
-/// Java has trust stores of its own.
+/// Java is tested separately because it has its own trust stores.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn java_verifies_the_nodes() {
-    let cluster = closed("").await;
+async fn java_verifies_the_node_certificate() {
+    let cluster = start_closed_node("").await;
     let folder = TempDir::new().unwrap();
     let authority = folder.path().join("dsync.pem");
     std::fs::write(&authority, &cluster.dsctl(&["ca"]).await.expect(0).stdout).unwrap();
@@ -112,7 +113,7 @@ async fn java_verifies_the_nodes() {
     let token = token.expose();
     let store = folder.path().join("store").display().to_string();
     let import = ["-importcert", "-noprompt", "-storepass", "changeit", "-keystore", &store];
-    said("keytool", &[&import[..], &["-file", authority.to_str().unwrap()]].concat(), &[]);
+    run_ok("keytool", &[&import[..], &["-file", authority.to_str().unwrap()]].concat(), &[]);
     let code = "import java.net.URI; import java.net.http.*;\n\
         class Status { public static void main(String[] a) throws Exception {\n\
         var ask = HttpRequest.newBuilder(URI.create(a[0])).header(\"Authorization\", \"Bearer \" + a[1]);\n\
@@ -122,21 +123,21 @@ async fn java_verifies_the_nodes() {
     std::fs::write(&file, code).unwrap();
     let trust = format!("-Djavax.net.ssl.trustStore={store}");
     let open = "-Djavax.net.ssl.trustStorePassword=changeit";
-    assert_eq!(said("java", &[&trust, open, file.to_str().unwrap(), url, token], &[]), "200\n");
+    assert_eq!(run_ok("java", &[&trust, open, file.to_str().unwrap(), url, token], &[]), "200\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tokens_open_what_is_theirs() {
+async fn tokens_grant_access_only_within_their_role_and_prefix() {
     let folder = TempDir::new().unwrap();
     let tokens = folder.path().join("tokens").display().to_string();
     let make =
         ["token", "create", "web", "--role", "writer", "--prefix", "web/", "--file", &tokens];
     let made = dsctl::run("", &[&make[..], &["-o", "json"]].concat()).await.ok();
     let limited = made["token"].as_str().unwrap();
-    // Nodes of the first release read this file, and cannot read such a line.
+    // Prefix tokens go in a separate file, because nodes of the first release cannot parse them.
     let listed = |file: &str| std::fs::read_to_string(file).unwrap().contains(" web ");
     assert!(!listed(&tokens) && listed(&format!("{tokens}.limited")));
-    let cluster = closed(&format!("TOKENS_FILE={tokens}")).await;
+    let cluster = start_closed_node(&format!("TOKENS_FILE={tokens}")).await;
     let authority = folder.path().join("dsync.pem");
     std::fs::write(&authority, &cluster.dsctl(&["ca"]).await.expect(0).stdout).unwrap();
     let address = &cluster.nodes[0].listen;
@@ -161,7 +162,7 @@ async fn tokens_open_what_is_theirs() {
     ] {
         assert_eq!(ask_as(limited, method, route), status, "{method} {route}");
     }
-    // A ticket of somebody else, whose session is easily guessed.
+    // A prefix token must not cancel another caller's ticket, whose session id is easy to guess.
     let writer = secret().token(Right::Writer);
     let url = format!("https://{address}/v1/lock/acquire/web/a?wait=10m&poll=0");
     let ticket = curl(&authority, writer.expose(), &["-X", "POST", &url]);
@@ -169,7 +170,7 @@ async fn tokens_open_what_is_theirs() {
     let session = ticket["session"].as_str().unwrap();
     assert_eq!(ask_as(limited, "POST", &format!("lock/cancel/{session}")), "410");
     assert_eq!(ask_as(writer.expose(), "POST", &format!("lock/cancel/{session}")), "200");
-    // The native protocol knows one name at a time, and no sessions.
+    // Prefix tokens are refused on the native protocol, which `dsctl` uses.
     let mut command = dsctl::command(address, &["lock", "list"]);
     command.env("DSCTL_TOKEN", limited);
     dsctl::run_command(command).await.expect(77);
@@ -177,10 +178,10 @@ async fn tokens_open_what_is_theirs() {
     assert!(plain.status == 400 && plain.text().contains("HTTPS"), "{}", plain.text());
 }
 
-/// Those who may only read have a part of the memory for long messages, and no other.
+/// Clients with a reader token may use only their share of the memory for large requests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_readers_leave_room_for_writers() {
-    let cluster = closed("MAX_ARRIVING_BYTES=4194304").await;
+async fn slow_uploads_with_reader_tokens_do_not_block_writers() {
+    let cluster = start_closed_node("MAX_ARRIVING_BYTES=4194304").await;
     let folder = TempDir::new().unwrap();
     let authority = folder.path().join("dsync.pem");
     let long = folder.path().join("long");
@@ -211,14 +212,14 @@ async fn slow_readers_leave_room_for_writers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_limited_token_learns_no_other_names_and_changes_no_part_of_a_denied_batch() {
+async fn a_prefix_token_sees_no_other_names_and_its_mixed_batch_is_denied() {
     let folder = TempDir::new().unwrap();
     let [tokens, authority, batch] =
         ["tokens", "dsync.pem", "batch"].map(|name| folder.path().join(name));
     let make =
         format!("token create web --role admin --prefix web/ -o json --file {}", tokens.display());
     let made = dsctl::run("", &make.split(' ').collect::<Vec<_>>()).await.ok();
-    let cluster = closed(&format!("TOKENS_FILE={}", tokens.display())).await;
+    let cluster = start_closed_node(&format!("TOKENS_FILE={}", tokens.display())).await;
     std::fs::write(&authority, &cluster.dsctl(&["ca"]).await.expect(0).stdout).unwrap();
     let ask_as = |token: &str, route: &str, more: &[&str]| {
         let url = format!("https://{}/v1/{route}", cluster.nodes[0].listen);
@@ -238,7 +239,7 @@ async fn a_limited_token_learns_no_other_names_and_changes_no_part_of_a_denied_b
     for (method, route) in [("GET", "logs"), ("GET", "events"), ("POST", "raft/probe")] {
         assert!(ask_as(limited, route, &["-X", method]).ends_with("403"), "{route}");
     }
-    // It is too large for one request to a node, and the first of those would be allowed.
+    // The batch is split into several requests, and the first one alone would be allowed.
     let keys = (0..255).map(|at| format!("web/{at}")).chain(["other".to_owned()]);
     let items: Vec<_> = keys.map(|key| json!({"key": key, "value": "x".repeat(4_000)})).collect();
     std::fs::write(&batch, json!({"items": items}).to_string()).unwrap();

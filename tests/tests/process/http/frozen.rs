@@ -1,4 +1,4 @@
-//! A node or a store that is frozen for a while.
+//! HTTP requests while a node or its store is suspended with SIGSTOP.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::Command;
@@ -15,7 +15,7 @@ use serde_json::json;
 use super::stores::{Nodes, Store};
 
 #[tokio::test]
-async fn changes_that_were_abandoned_meanwhile_are_not_executed() {
+async fn writes_abandoned_while_the_node_was_suspended_are_not_executed() {
     let plan = Plan { size: 1, role: Some(Role::Queue), ..Plan::default() };
     let cluster = Cluster::start_plan(plan).await;
     let node = &cluster.nodes[0];
@@ -35,13 +35,13 @@ async fn changes_that_were_abandoned_meanwhile_are_not_executed() {
             assert_eq!(web.answer().await.unwrap().expect(400)["code"], "connection_closed");
         }
     }
-    // It comes after all of them.
+    // This push is ordered after all the abandoned ones.
     ask(&node.listen, push, b"last").await.expect(201);
     let stats = ask(&node.listen, "GET /v1/queue/stats/q", b"").await.expect(200);
     assert_eq!(stats.get("ready"), Some(&2.into()));
 }
 
-async fn an_empty_poll_during_an_outage_has_taken_nothing(store: Store) {
+async fn check_empty_poll_consumes_no_jobs(store: Store) {
     let nodes = Nodes::start(Role::Queue, store, 3).await;
     let at = if store == Store::Raft { nodes.cluster.wait_for_leader().await.at } else { 0 };
     let listen = nodes.addresses().remove(at);
@@ -65,10 +65,10 @@ async fn an_empty_poll_during_an_outage_has_taken_nothing(store: Store) {
     let poll = json!({"QueueUrl": "q", "MaxNumberOfMessages": 10, "VisibilityTimeout": 1_800});
     let answer = sqs("ReceiveMessage", poll).await;
     assert!(!answer.text().contains("ReceiptHandle"), "{}", answer.text());
-    // Longer than any one attempt to give them back.
+    // The outage lasts longer than any single attempt to return the jobs to the queue.
     tokio::time::sleep(std::time::Duration::from_secs(15)).await;
     signal(Signal::CONT);
-    // The pop, wherever it has waited, comes before this one.
+    // The delayed pop is executed before this push, wherever it was waiting.
     let push = async || {
         (ask(&listen, "POST /v1/queue/push/q?id=last", b"").await.status < 300).then_some(())
     };
@@ -82,16 +82,16 @@ async fn an_empty_poll_during_an_outage_has_taken_nothing(store: Store) {
 }
 
 #[tokio::test]
-async fn an_empty_poll_during_an_outage_has_taken_nothing_on_raft() {
-    an_empty_poll_during_an_outage_has_taken_nothing(Store::Raft).await;
+async fn an_empty_sqs_poll_during_an_outage_consumes_no_jobs_on_raft() {
+    check_empty_poll_consumes_no_jobs(Store::Raft).await;
 }
 
 #[tokio::test]
-async fn an_empty_poll_during_an_outage_has_taken_nothing_on_redis() {
-    an_empty_poll_during_an_outage_has_taken_nothing(Store::Redis).await;
+async fn an_empty_sqs_poll_during_an_outage_consumes_no_jobs_on_redis() {
+    check_empty_poll_consumes_no_jobs(Store::Redis).await;
 }
 
-/// The command freezes the node, and ends as soon as a renewal is on its way.
+/// A script whose command suspends the node, and exits as soon as a renewal is in flight.
 const KEEP: &str = r#"
 source <(awk '/^```/ { code = /^```bash/; next } code' "$1")
 nodes=("$2") lease=9 stops=0
@@ -102,7 +102,7 @@ keep "lock/renew/x?token=$(field .token)&ttl=5m" job "$3"
 "#;
 
 #[tokio::test]
-async fn the_recipe_has_the_result_of_a_command_that_ends_while_a_renewal_hangs() {
+async fn the_recipe_returns_the_exit_code_of_a_command_that_ends_while_a_renewal_hangs() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
     let mut bash = Command::new("bash");

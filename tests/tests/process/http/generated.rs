@@ -1,4 +1,4 @@
-//! A client that `openapi-python-client` makes from `openapi.json`.
+//! Tests a client that `openapi-python-client` generates from `openapi.json`.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::ffi::OsStr;
@@ -10,7 +10,7 @@ use dsync_tests::process::Dev;
 use dsync_tests::process::web::ask;
 use dsync_tests::source::root;
 
-/// Runs a program of the generator's environment in that folder, and returns what it printed.
+/// Runs a program from the generator's Python environment in `folder`, and returns its output.
 pub(super) fn run(folder: &Path, program: &str, arguments: &[&OsStr]) -> String {
     let printed = |command: &mut Command| {
         let output = command.current_dir(folder).output().unwrap();
@@ -21,7 +21,7 @@ pub(super) fn run(folder: &Path, program: &str, arguments: &[&OsStr]) -> String 
     let installed = printed(Command::new(root().join("tests/scripts/servers")).arg("openapi"));
     let bin = Path::new(installed.lines().next().unwrap());
     let mut command = Command::new(bin.canonicalize().unwrap().join(program));
-    // Without the tester's proxies.
+    // Clear the environment, so that the developer's proxy settings do not apply.
     command.args(arguments).env_clear().env("PATH", bin).env("PYTHONPATH", folder);
     printed(command.env("PYTHONDONTWRITEBYTECODE", "1"))
 }

@@ -1,4 +1,5 @@
-//! Requests that are odd, wrong, slow or without an end: each is answered or ended, and the next good one works.
+//! Unusual, invalid, slow and endless HTTP requests. The node must answer or close each one, and
+//! then serve the next valid request.
 
 use dsync_core::node::Role;
 use dsync_tests::process::web::{Web, ask, ask_with};
@@ -7,21 +8,21 @@ use dsync_tests::source::root;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-async fn node(lines: &str) -> Cluster {
+async fn start_node(lines: &str) -> Cluster {
     let lines = lines.to_owned();
     Cluster::start_plan(Plan { size: 1, lines, ..Plan::default() }).await
 }
 
-/// Sends bytes on a connection of their own, and gives all that comes back before it ends.
-async fn send(address: &str, bytes: &[u8]) -> String {
+/// Sends `bytes` on a new connection, and returns everything received until it is closed.
+async fn send_raw(address: &str, bytes: &[u8]) -> String {
     let mut web = Web::open(address).await;
     web.send(bytes).await;
     web.end().await
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_named() {
-    let cluster = node("").await;
+async fn invalid_requests_get_an_error_that_names_the_problem() {
+    let cluster = start_node("").await;
     let address = &cluster.nodes[0].listen;
     for (line, body, status, words) in [
         ("POST /v1/lock/acquire/a?tll=30s", "", 400, "unknown parameter \\\"tll\\\""),
@@ -53,13 +54,13 @@ async fn what_is_wrong_is_named() {
         assert!(answer.text().contains(words), "{line}: {}", answer.text());
     }
     assert_eq!(ask(address, "GET /v1/lock/acquire/a", b"").await.header("allow"), "POST");
-    // The lock whose answer could not be given is free.
+    // The request with the misspelled `field` must not have left the lock held.
     ask(address, "POST /v1/lock/acquire/a?wait=20s", b"").await.expect(200);
 }
 
 #[tokio::test]
 async fn names_keep_their_slashes() {
-    let cluster = node("").await;
+    let cluster = start_node("").await;
     let address = &cluster.nodes[0].listen;
     let held = ask(address, "POST /v1/lock/acquire/a//b/", b"").await.expect(200);
     assert_eq!(held["name"], "a//b/");
@@ -70,11 +71,11 @@ async fn names_keep_their_slashes() {
 }
 
 #[tokio::test]
-async fn old_and_careful_clients_are_understood() {
+async fn http_1_0_expect_continue_chunking_and_pipelining_are_supported() {
     let plan = Plan { size: 1, role: Some(Role::Cache), ..Plan::default() };
     let cluster = Cluster::start_plan(plan).await;
     let address = &cluster.nodes[0].listen;
-    let old = send(address, b"GET /livez HTTP/1.0\r\n\r\n").await;
+    let old = send_raw(address, b"GET /livez HTTP/1.0\r\n\r\n").await;
     assert!(old.starts_with("HTTP/1.0 200 OK\r\n") && old.ends_with("\r\n\r\nok\n"), "{old}");
     let mut careful = Web::open(address).await;
     let head = "PUT /v1/cache/key/a HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\nExpect: 100-continue\r\n\r\n";
@@ -82,42 +83,42 @@ async fn old_and_careful_clients_are_understood() {
     careful.until("HTTP/1.1 100 Continue\r\n\r\n").await;
     careful.send(b"ada").await;
     careful.answer().await.unwrap().expect(200);
-    // On the same connection, in pieces whose sum nobody knows before.
+    // Send a chunked body on the same connection.
     let head = "PUT /v1/cache/key/b HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n";
     careful.send(head.as_bytes()).await;
     careful.send(b"3\r\nbob\r\n4\r\nand \r\n0\r\n\r\n").await;
     careful.answer().await.unwrap().expect(200);
-    // Two requests at once have two answers, in order.
+    // Two pipelined requests are answered in order.
     careful.send(b"GET /v1/cache/key/a HTTP/1.1\r\nHost: a\r\n\r\nGET /v1/cache/key/b HTTP/1.1\r\nHost: a\r\n\r\n").await;
     assert_eq!(careful.answer().await.unwrap().text(), "ada");
     assert_eq!(careful.answer().await.unwrap().text(), "boband ");
 }
 
 #[tokio::test]
-async fn too_much_is_refused() {
-    let cluster = node("MAX_CLIENTS=3").await;
+async fn too_much_header_or_body_data_and_too_many_clients_are_refused() {
+    let cluster = start_node("MAX_CLIENTS=3").await;
     let address = &cluster.nodes[0].listen;
     let head = |more: String| format!("POST /v1/lock/acquire/a HTTP/1.1\r\nHost: a\r\n{more}\r\n");
     let many = "x: 1\r\n".repeat(101);
     let long = format!("x: {}\r\n", "x".repeat(20_000));
     for more in [many, long] {
-        let said = send(address, head(more).as_bytes()).await;
+        let said = send_raw(address, head(more).as_bytes()).await;
         assert!(said.starts_with("HTTP/1.1 431 "), "{said}");
     }
-    let said = send(address, head("Content-Length: 2000000\r\n".to_owned()).as_bytes()).await;
+    let said = send_raw(address, head("Content-Length: 2000000\r\n".to_owned()).as_bytes()).await;
     assert!(said.starts_with("HTTP/1.1 413 "), "{said}");
     let endless = head("Transfer-Encoding: chunked\r\n".to_owned())
         + &format!("10000\r\n{}\r\n", "x".repeat(0x10000)).repeat(40);
-    let said = send(address, endless.as_bytes()).await;
+    let said = send_raw(address, endless.as_bytes()).await;
     assert!(said.starts_with("HTTP/1.1 413 "), "{said}");
-    // Most clients send all before they read.
+    // Most clients send the whole body before they read the response.
     let mut patient = TcpStream::connect(address).await.unwrap();
     let long = head("Content-Length: 20000000\r\n".to_owned()) + &"x".repeat(20_000_000);
     patient.write_all(long.as_bytes()).await.unwrap();
     let mut said = String::new();
     patient.read_to_string(&mut said).await.unwrap();
     assert!(said.starts_with("HTTP/1.1 413 "), "{said}");
-    // Each connection has a seat; who finds none is told so.
+    // Each connection takes a client slot. When none is left, the node answers with an error.
     let mut all = Vec::new();
     let refused = loop {
         let mut one = Web::open(address).await;
@@ -131,7 +132,7 @@ async fn too_much_is_refused() {
     assert_eq!(refused.header("content-type"), "application/problem+json");
     assert_eq!(refused.expect(503)["outcome"], "none");
     assert!(all.len() <= 3 && refused.text().contains("MAX_CLIENTS"), "{}", refused.text());
-    // The client for Python goes on to another node, whatever it wants.
+    // The Python client fails over to another node for lock, cache and queue requests.
     let dev = Dev::start();
     let program = "import sys; from dsync_client import Client; c = Client(*sys.argv[1:])
 with c.lock('x'): c.cache.set('x', '1')
@@ -146,10 +147,10 @@ c.queue('x').pop(wait=3); print('done')";
 }
 
 #[tokio::test]
-async fn the_habits_of_clients_are_understood() {
-    let cluster = node("").await;
+async fn a_leading_blank_line_and_common_boolean_spellings_are_accepted() {
+    let cluster = start_node("").await;
     let address = &cluster.nodes[0].listen;
-    let said = send(address, b"\r\nGET /v1/lock/list HTTP/1.0\r\n\r\n").await;
+    let said = send_raw(address, b"\r\nGET /v1/lock/list HTTP/1.0\r\n\r\n").await;
     assert!(said.starts_with("HTTP/1.0 200 "), "{said}");
     for (flag, mode) in [("True", "shared"), ("1", "shared"), ("False", "exclusive")] {
         let line = format!("POST /v1/lock/acquire/{flag}?shared={flag}");
@@ -159,7 +160,7 @@ async fn the_habits_of_clients_are_understood() {
 
 #[tokio::test]
 async fn a_client_that_half_closes_is_told_that_its_request_was_abandoned() {
-    let cluster = node("").await;
+    let cluster = start_node("").await;
     let address = &cluster.nodes[0].listen;
     ask(address, "POST /v1/lock/acquire/a?ttl=10m", b"").await.expect(200);
     for body in ["", r#"{"ttl": "1m"}"#] {
@@ -173,7 +174,7 @@ async fn a_client_that_half_closes_is_told_that_its_request_was_abandoned() {
 
 #[tokio::test]
 async fn http_can_be_turned_off() {
-    let cluster = node("HTTP=false").await;
+    let cluster = start_node("HTTP=false").await;
     let address = &cluster.nodes[0].listen;
     let refused = ask(address, "GET /v1/lock/list", b"").await;
     assert!(refused.status == 403 && refused.text().contains("HTTP=false"), "{}", refused.text());
@@ -182,8 +183,8 @@ async fn http_can_be_turned_off() {
 }
 
 #[tokio::test]
-async fn a_node_answers_to_its_names_alone() {
-    let cluster = node("TLS_NAMES=locks.example.org").await;
+async fn a_node_rejects_requests_for_unknown_host_names() {
+    let cluster = start_node("TLS_NAMES=locks.example.org").await;
     let address = &cluster.nodes[0].listen;
     for (host, status) in [
         ("locks.example.org", "200"),
@@ -197,24 +198,24 @@ async fn a_node_answers_to_its_names_alone() {
     ] {
         let request =
             format!("GET /v1/lock/list HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-        let said = send(address, request.as_bytes()).await;
+        let said = send_raw(address, request.as_bytes()).await;
         assert!(said.starts_with(&format!("HTTP/1.1 {status} ")), "{said}");
     }
 }
 
 #[tokio::test]
-async fn slow_clients_come_to_an_end() {
+async fn slow_and_idle_connections_are_closed() {
     let limits = "GREET_TIMEOUT_MS=500\nIDLE_TIMEOUT_MS=2000\nWRITE_STALL_MS=500";
-    let cluster = node(limits).await;
+    let cluster = start_node(limits).await;
     let address = &cluster.nodes[0].listen;
-    let half_a_head = send(address, b"GET /livez HTTP/1.1\r\nHost");
+    let half_a_head = send_raw(address, b"GET /livez HTTP/1.1\r\nHost");
     let silent = async {
         let mut web = Web::open(address).await;
         web.ask("GET /livez", &[], b"").await;
         web.answer().await.unwrap();
         web.end().await
     };
-    // What it asks for takes longer than all other limits.
+    // This request waits for longer than the handshake and write timeouts.
     let patient = async {
         ask(address, "POST /v1/lock/acquire/held?ttl=1m", b"").await.expect(200);
         let mut web = Web::open(address).await;
@@ -231,7 +232,7 @@ async fn slow_clients_come_to_an_end() {
     };
     let half_a_body = async {
         let head = "POST /v1/lock/acquire/a HTTP/1.1\r\nHost: a\r\nContent-Length: 10\r\n\r\n{";
-        send(address, head.as_bytes()).await
+        send_raw(address, head.as_bytes()).await
     };
     let (first, silent, patient, second, body) =
         tokio::join!(half_a_head, silent, patient, second_half, half_a_body);
@@ -240,20 +241,20 @@ async fn slow_clients_come_to_an_end() {
     ask(address, "POST /v1/lock/acquire/a", b"").await.expect(200);
 }
 
-/// A page that a developer looks at must not command the node on the same machine.
+/// A web page open in a developer's browser must not be able to control a node on the same machine.
 #[tokio::test]
-async fn web_pages_get_nothing() {
-    let cluster = node("").await;
+async fn cross_origin_and_dns_rebinding_requests_are_rejected() {
+    let cluster = start_node("").await;
     let address = &cluster.nodes[0].listen;
     let line = "POST /v1/lock/acquire/a";
     for origin in ["https://evil.example", "http://localhost:3000", "null"] {
         let refused = ask_with(address, line, &[("Origin", origin)], b"").await.expect(403);
         assert_eq!(refused["code"], "denied");
     }
-    // A name that its owner has given the address of this machine.
+    // DNS rebinding: the attacker's host name resolves to this machine.
     let renamed =
         b"POST /v1/lock/acquire/a HTTP/1.1\r\nHost: evil.example:8001\r\nConnection: close\r\n\r\n";
-    assert!(send(address, renamed).await.starts_with("HTTP/1.1 421 "));
+    assert!(send_raw(address, renamed).await.starts_with("HTTP/1.1 421 "));
     ask(address, "GET /v1/lock/show/a", b"").await.expect(404);
     let own = format!("http://{address}");
     ask_with(address, line, &[("Origin", &own)], b"").await.expect(200);

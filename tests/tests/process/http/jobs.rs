@@ -1,4 +1,4 @@
-//! The options of jobs and the verbs of one job, through `dsctl` and HTTP, on both stores.
+//! Job options and single-job verbs, through `dsctl` and HTTP, on both stores.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -22,7 +22,7 @@ impl Queues {
         self.run(&format!("{words} -o json")).await.ok()
     }
 
-    async fn error(&self, words: &str, exit: i32) -> String {
+    async fn run_expecting_exit(&self, words: &str, exit: i32) -> String {
         let run = self.run(words).await;
         run.expect(exit);
         run.stderr
@@ -68,29 +68,29 @@ macro_rules! on_both_stores {
 }
 
 on_both_stores!(
-    a_producer_waits_for_the_end,
-    a_job_is_taken_from_a_dead_consumer,
-    a_taken_id_is_handled_as_asked,
-    defaults_fill_what_is_left_out,
-    a_reached_limit_is_named,
-    lines_and_batches_are_read_alike,
-    lines_for_one_instant_keep_their_order
+    a_producer_can_wait_for_the_result_of_its_job,
+    force_release_takes_a_job_from_its_consumer,
+    a_duplicate_job_id_is_handled_according_to_if_exists,
+    queue_defaults_apply_to_omitted_options,
+    an_empty_pop_names_the_limit_that_was_reached,
+    jsonl_files_and_http_batches_are_parsed_alike,
+    jobs_scheduled_for_the_same_time_keep_their_order
 );
 
-async fn a_producer_waits_for_the_end(q: &Queues) {
+async fn a_producer_can_wait_for_the_result_of_its_job(q: &Queues) {
     let settle = async |verb: &str, flags: &str| {
         q.ok(&format!("{verb} q {} {flags}", q.pop("q").await)).await
     };
     let (done, _) = tokio::join!(q.run("push q x --wait 1m"), settle("ack", "--result 42"));
     assert_eq!(done.expect(0).stdout, "42\n");
-    let dead = q.error("push q x --wait 1m", 82);
+    let dead = q.run_expecting_exit("push q x --wait 1m", 82);
     assert!(tokio::join!(dead, settle("reject", "--error broken")).0.contains("broken"));
-    q.error("push q x --id slow --wait 50ms", 75).await;
+    q.run_expecting_exit("push q x --id slow --wait 50ms", 75).await;
     assert_eq!(q.ok("job show q slow").await["retention_ms"], 3_600_000);
     assert_eq!(q.http("GET job-wait/q?id=slow&wait=10ms", "", 200).await["state"], "ready");
     q.http("GET job-wait/q?id=slow&wait=21s", "", 400).await;
     q.ok("job cancel q slow").await;
-    q.error("job wait q slow", 83).await;
+    q.run_expecting_exit("job wait q slow", 83).await;
     let ack = async {
         let body = json!({"receipt": q.pop("q").await, "result_base64": "AP8="});
         q.http("POST ack/q", &body.to_string(), 200).await
@@ -99,7 +99,7 @@ async fn a_producer_waits_for_the_end(q: &Queues) {
     assert_eq!(pushed["job"]["result_base64"], "AP8=");
 }
 
-async fn a_job_is_taken_from_a_dead_consumer(q: &Queues) {
+async fn force_release_takes_a_job_from_its_consumer(q: &Queues) {
     for id in ["a", "b"] {
         q.ok(&format!("push q x --id {id}")).await;
     }
@@ -111,20 +111,20 @@ async fn a_job_is_taken_from_a_dead_consumer(q: &Queues) {
     q.ok(&format!("progress q {receipt} half")).await;
     let job = q.ok("job show q a").await;
     assert_eq!((&job["progress"], &job["receipt"]), (&json!("half"), &receipts[0]));
-    q.error("job force-release q a --reason gone --receipt a:0", 73).await;
+    q.run_expecting_exit("job force-release q a --reason gone --receipt a:0", 73).await;
     q.ok(&format!("job force-release q a --reason gone --receipt {receipt}")).await;
     let job = q.ok("job show q a").await;
     assert_eq!((&job["state"], &job["attempts"]), (&json!("ready"), &json!(0)));
     assert!(job["errors"].to_string().contains("gone"), "{job}");
-    q.error(&format!("ack q {receipt}"), 73).await;
+    q.run_expecting_exit(&format!("ack q {receipt}"), 73).await;
 }
 
-async fn a_taken_id_is_handled_as_asked(q: &Queues) {
+async fn a_duplicate_job_id_is_handled_according_to_if_exists(q: &Queues) {
     q.ok("push q one --id a").await;
-    q.error("push q two --id a --if-exists refuse", 73).await;
+    q.run_expecting_exit("push q two --id a --if-exists refuse", 73).await;
     let receipt = q.pop("q").await;
     q.ok(&format!("reject q {receipt}")).await;
-    assert!(q.error("push q two --id a", 0).await.contains("dead letter"));
+    assert!(q.run_expecting_exit("push q two --id a", 0).await.contains("dead letter"));
     assert_eq!(q.ok("push q two --id a --if-exists replace").await["status"], "replaced");
     let receipt = q.pop("q").await;
     assert_eq!(q.ok("push q three --id a --if-exists again").await["status"], "follows");
@@ -135,14 +135,15 @@ async fn a_taken_id_is_handled_as_asked(q: &Queues) {
     assert_eq!(q.ok("push q five --id a").await["status"], "created");
 }
 
-async fn defaults_fill_what_is_left_out(q: &Queues) {
+async fn queue_defaults_apply_to_omitted_options(q: &Queues) {
     assert_eq!(q.ok("create q --lease 7m --max-attempts 9").await["created"], true);
     assert_eq!(column(&q.ok("list").await, "queue"), json!(["q"]));
-    // Neither the default nor the queue's own headers make the repetition another request.
+    // Neither a queue default nor the headers that the queue adds make a retry count as a new
+    // request.
     let push = format!("push q {} --group g --time-limit 1h --request-id 7", "x".repeat(5_000));
     assert_eq!(q.ok(&push).await["status"], "created");
     q.ok(&push.replace("1h", "2h")).await;
-    q.error(&push.replace("xx", "yy"), 73).await;
+    q.run_expecting_exit(&push.replace("xx", "yy"), 73).await;
     let job = &q.http("POST pop/q", "", 200).await["items"][0];
     assert_eq!((&job["lease_ms"], &job["max_attempts"]), (&json!(420_000), &json!(9)));
     q.ok("defaults q --unset lease").await;
@@ -152,7 +153,7 @@ async fn defaults_fill_what_is_left_out(q: &Queues) {
     q.http("POST pop/q?lease=0s", "", 400).await;
 }
 
-async fn a_reached_limit_is_named(q: &Queues) {
+async fn an_empty_pop_names_the_limit_that_was_reached(q: &Queues) {
     for (queue, limit, words) in [
         ("a", "--max-in-flight 1", "jobs in flight, 1"),
         ("b", "--rate 1/h", "rate of 1/h"),
@@ -163,7 +164,7 @@ async fn a_reached_limit_is_named(q: &Queues) {
             q.ok(&format!("push {queue} x --group g")).await;
         }
         q.pop(queue).await;
-        let said = q.error(&format!("pop {queue}"), 66).await;
+        let said = q.run_expecting_exit(&format!("pop {queue}"), 66).await;
         assert!(said.contains(words), "{said}");
     }
     assert_eq!(q.ok("show c").await["waiting_for_group"], 1);
@@ -172,7 +173,7 @@ async fn a_reached_limit_is_named(q: &Queues) {
     assert_eq!(q.ok("show b").await["limits"]["rate"], "1/s");
 }
 
-async fn lines_and_batches_are_read_alike(q: &Queues) {
+async fn jsonl_files_and_http_batches_are_parsed_alike(q: &Queues) {
     let payload = r#"{"z": 123456789012345678901234567890,  "a": 1.10}"#;
     let job = format!(r#"{{"id":17,"priority":5.0,"payload":{payload}}}"#);
     let doomed = r#"{"payload":"x","delay":"5m","ttl_ms":60000}"#;
@@ -187,7 +188,7 @@ async fn lines_and_batches_are_read_alike(q: &Queues) {
         let job = q.ok(&format!("job show {queue} 17")).await;
         assert_eq!((&job["payload"], &job["priority"]), (&json!(payload), &json!(5)));
     }
-    // The jitter comes from the end of an id.
+    // The generated ids must end differently, because the jitter is derived from the end of an id.
     q.push_file("equal --request-id 1", "{\"payload\":1}\n".repeat(2).as_bytes()).await.expect(0);
     let ids = column(&q.ok("peek equal").await, "id");
     assert_ne!(ids[0].as_str().unwrap()[28..], ids[1].as_str().unwrap()[28..]);
@@ -198,7 +199,7 @@ async fn lines_and_batches_are_read_alike(q: &Queues) {
     assert_eq!(q.http("POST push-batch/batch", taken, 409).await["code"], "job_exists");
 }
 
-async fn lines_for_one_instant_keep_their_order(q: &Queues) {
+async fn jobs_scheduled_for_the_same_time_keep_their_order(q: &Queues) {
     let lines: Vec<_> = (0..3_000).map(|n| json!({"payload": n}).to_string()).collect();
     let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap() + Duration::from_secs(4);
     let words = format!("q --at {}", at.as_secs());

@@ -1,5 +1,8 @@
-//! A token with a prefix calls every route, beside neighbours whose names are entangled with its own. No answer
-//! has anything from outside, and nothing there changes. The requests are in `limited.txt`.
+//! Calls every route with a prefix token, while other clients use names both inside and outside the
+//! prefix.
+//!
+//! No response may reveal anything outside the prefix, and nothing outside may change. The requests
+//! are in `limited.txt`.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,9 +18,9 @@ use tempfile::TempDir;
 use super::closed::{closed_plan, secret};
 use super::verbs::route;
 
-/// It is in every name, owner, note, payload and setting outside.
+/// A marker that appears in every name, owner, note, payload and setting outside the prefix.
 const MARK: &str = "PAYROLL";
-/// What shows all that is outside.
+/// The routes that together show all state outside the prefix.
 const OUTSIDE: [&str; 9] = [
     "lock/list?prefix=PAYROLL",
     "lock/show/PAYROLL/a",
@@ -56,7 +59,7 @@ impl Caller {
     }
 }
 
-/// Makes the token. Returns the name of its file, and itself.
+/// Creates the prefix token. Returns the path of the token file, and the token.
 async fn create_token(folder: &TempDir) -> (String, String) {
     let tokens = folder.path().join(format!("{MARK}-tokens")).display().to_string();
     let make = "token create web --role admin --prefix web/ --prefix www/ -o json --file";
@@ -64,8 +67,8 @@ async fn create_token(folder: &TempDir) -> (String, String) {
     (tokens, made["token"].as_str().unwrap().to_owned())
 }
 
-/// A closed node of each role, the lock node last; and the token.
-async fn start(folder: &TempDir) -> (Vec<Cluster>, String) {
+/// Starts a closed node of each role, the lock node last. Also returns the prefix token.
+async fn start_nodes(folder: &TempDir) -> (Vec<Cluster>, String) {
     let (tokens, token) = create_token(folder).await;
     let mut clusters: Vec<Cluster> = Vec::new();
     for role in [Role::Queue, Role::Cache, Role::Lock] {
@@ -78,25 +81,26 @@ async fn start(folder: &TempDir) -> (Vec<Cluster>, String) {
     (clusters, token)
 }
 
-fn text(document: &Value, field: &str) -> String {
+fn text_field(document: &Value, field: &str) -> String {
     document[field].as_str().or(document["items"][0][field].as_str()).unwrap().to_owned()
 }
 
-/// Makes what the neighbours have, and returns the values of the placeholders.
-async fn entangle(admin: &Caller) -> BTreeMap<&'static str, String> {
+/// Creates the locks, jobs and keys of other clients, and returns the values for the placeholders
+/// in `limited.txt`.
+async fn create_neighbor_data(admin: &Caller) -> BTreeMap<&'static str, String> {
     let acquire = async |rest: &str| admin.ok(&format!("POST /v1/lock/acquire{rest}&ttl=1h")).await;
     let other = acquire("?names=web/a&names=PAYROLL/a").await;
     let shared = acquire("?names=web/s&names=PAYROLL/s&shared").await;
     acquire("/web/s?shared").await;
     let secret = acquire("/PAYROLL/b?owner=PAYROLL&note=PAYROLL").await;
-    let ticket = text(&acquire("?names=web/a&names=PAYROLL/w&wait=1h&poll=0s").await, "session");
+    let ticket = text_field(&acquire("?names=web/a&names=PAYROLL/w&wait=1h&poll=0s").await, "session");
     let waiter = admin.clone();
     let poll = format!("POST /v1/lock/ticket/{ticket}?wait=20s");
     tokio::spawn(async move {
         while waiter.send(&poll).await.answer().await.is_some_and(|answer| answer.status == 202) {}
     });
-    // It is a warning in the node's log.
-    let taken = text(&acquire("/PAYROLL/taken?owner=PAYROLL").await, "token");
+    // A forced release puts a warning with the marker in the node's log.
+    let taken = text_field(&acquire("/PAYROLL/taken?owner=PAYROLL").await, "token");
     admin
         .ok(&format!("POST /v1/lock/force-release/PAYROLL/taken?token={taken}&reason=PAYROLL"))
         .await;
@@ -107,7 +111,7 @@ async fn entangle(admin: &Caller) -> BTreeMap<&'static str, String> {
             .ok(&format!("POST /v1/queue/push/PAYROLL/q?id={id}&header.a=PAYROLL < PAYROLL"))
             .await;
         let pop = "POST /v1/queue/pop/PAYROLL/q?wait=20s&lease=1h&owner=PAYROLL";
-        receipts.push(text(&admin.ok(pop).await, "receipt"));
+        receipts.push(text_field(&admin.ok(pop).await, "receipt"));
     }
     admin
         .ok(&format!("POST /v1/queue/reject/PAYROLL/q?receipt={}&error=PAYROLL", receipts[0]))
@@ -115,17 +119,18 @@ async fn entangle(admin: &Caller) -> BTreeMap<&'static str, String> {
     admin.ok("POST /v1/queue/push/PAYROLL/q < PAYROLL").await;
     admin.ok("PUT /v1/cache/key/PAYROLL/k?tag=both&tag=PAYROLL < PAYROLL").await;
     BTreeMap::from([
-        ("other_token", text(&other, "token")),
-        ("other_session", text(&other, "session")),
-        ("shared_token", text(&shared, "token")),
-        ("secret_token", text(&secret, "token")),
+        ("other_token", text_field(&other, "token")),
+        ("other_session", text_field(&other, "session")),
+        ("shared_token", text_field(&shared, "token")),
+        ("secret_token", text_field(&secret, "token")),
         ("secret_receipt", receipts[1].clone()),
         ("ticket", ticket),
     ])
 }
 
-/// Two neighbours run into a deadlock through `web/d` and a lock outside. One of them goes on waiting.
-async fn deadlock(admin: &Caller) -> Background {
+/// Makes two other clients deadlock on `web/d` and a lock outside the prefix. Returns the client
+/// that keeps waiting.
+async fn cause_deadlock(admin: &Caller) -> Background {
     let acquire = |lock, id| ["lock", "acquire", lock, "--id", id, "--ttl", "1h", "--wait", "1h"];
     dsctl::run(&admin.node, &acquire("web/d", "first")).await.expect(0);
     dsctl::run(&admin.node, &acquire("PAYROLL/d", "second")).await.expect(0);
@@ -138,27 +143,27 @@ async fn deadlock(admin: &Caller) -> Background {
     waiter
 }
 
-/// A document without what changes by itself.
-fn lasting(value: &Value) -> Value {
+/// Returns a document without the fields that change over time.
+fn without_volatile_fields(value: &Value) -> Value {
     let stays = |name: &String| !name.contains("_ms") && name != "state" && name != "summary";
     match (value.as_object(), value.as_array()) {
         (Some(fields), _) => fields
             .iter()
             .filter(|(name, _)| stays(name))
-            .map(|(name, one)| (name, lasting(one)))
+            .map(|(name, one)| (name, without_volatile_fields(one)))
             .collect(),
-        (_, Some(items)) => items.iter().map(lasting).collect(),
+        (_, Some(items)) => items.iter().map(without_volatile_fields).collect(),
         _ => value.clone(),
     }
 }
 
-/// What is outside, and the time that the leases of its locks have left.
-async fn outside(admin: &Caller) -> (Vec<Value>, Vec<u64>) {
+/// Returns the state outside the prefix, and the remaining lease times of its locks.
+async fn read_outside_state(admin: &Caller) -> (Vec<Value>, Vec<u64>) {
     let (mut documents, mut leases) = (Vec::new(), Vec::new());
     for route in OUTSIDE {
         let document = admin.ok(&format!("GET /v1/{route}")).await;
         leases.extend(document["holders"][0]["expires_in_ms"].as_u64());
-        documents.push(lasting(&document));
+        documents.push(without_volatile_fields(&document));
     }
     (documents, leases)
 }
@@ -194,14 +199,14 @@ async fn call_every_route(limited: &Caller, mut values: BTreeMap<&str, String>) 
     wrong
 }
 
-/// The pages of a listing, of two names each.
-async fn pages(limited: &Caller, route: &str, field: &str) -> Value {
+/// Fetches a listing two items at a time, and returns the names on each page.
+async fn fetch_pages(limited: &Caller, route: &str, field: &str) -> Value {
     let mut all = Vec::new();
     let mut after = String::new();
     loop {
         let page = limited.ok(&format!("GET /v1/{route}?limit=2{after}")).await;
         let names: Vec<_> =
-            page["items"].as_array().unwrap().iter().map(|one| text(one, field)).collect();
+            page["items"].as_array().unwrap().iter().map(|one| text_field(one, field)).collect();
         after = format!("&after={}", names.last().unwrap());
         all.push(names);
         if page["more"] == false {
@@ -211,16 +216,16 @@ async fn pages(limited: &Caller, route: &str, field: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_route_changes_or_tells_anything_outside_the_prefix() {
+async fn no_route_changes_or_reveals_anything_outside_the_prefix() {
     let folder = TempDir::new().unwrap();
-    let (clusters, token) = start(&folder).await;
+    let (clusters, token) = start_nodes(&folder).await;
     let limited = Caller { node: clusters[2].endpoints(), token };
     let admin =
         Caller { token: secret().token(Right::Admin).expose().to_owned(), ..limited.clone() };
     let mut events = limited.send("GET /v1/lock/events").await;
     events.until("events of locks").await;
-    let values = entangle(&admin).await;
-    let _waiter = deadlock(&admin).await;
+    let values = create_neighbor_data(&admin).await;
+    let _waiter = cause_deadlock(&admin).await;
     for route in ["lock/show/web/a", "node/info", "node/config?node=node-cache-1"] {
         let shown = admin.ok(&format!("GET /v1/{route}")).await;
         assert!(shown.to_string().contains(MARK), "{route} has nothing to hide: {shown}");
@@ -230,10 +235,10 @@ async fn no_route_changes_or_tells_anything_outside_the_prefix() {
     })
     .await;
 
-    let (before, leases) = outside(&admin).await;
+    let (before, leases) = read_outside_state(&admin).await;
     let wrong = call_every_route(&limited, values).await;
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    let (after, leases_after) = outside(&admin).await;
+    let (after, leases_after) = read_outside_state(&admin).await;
     assert_eq!(before, after);
     assert_eq!(leases.len(), 3);
     for (before, after) in leases.into_iter().zip(leases_after) {
@@ -243,13 +248,14 @@ async fn no_route_changes_or_tells_anything_outside_the_prefix() {
     admin.ok("POST /v1/lock/acquire/www/last").await;
     let heard = events.until("www/last").await;
     assert!(heard.contains("event: deadlock") && !heard.contains(MARK), "{heard}");
-    let keys = pages(&limited, "cache/keys", "key").await;
+    let keys = fetch_pages(&limited, "cache/keys", "key").await;
     assert_eq!(keys, json!([["web/k", "web/l"], ["www/k"]]));
-    assert_eq!(pages(&limited, "queue/list", "queue").await, json!([["web/q", "www/q"]]));
+    assert_eq!(fetch_pages(&limited, "queue/list", "queue").await, json!([["web/q", "www/q"]]));
 }
 
-/// Has a node of that role lose its Redis. Then only a token without a prefix is told its address.
-async fn hides_its_redis(role: Role, works: &str, requests: &[&str]) {
+/// Kills the Redis of a node with `role`, and checks that errors reveal its address only to a token
+/// without a prefix.
+async fn check_redis_address_is_hidden(role: Role, works: &str, requests: &[&str]) {
     let folder = TempDir::new().unwrap();
     let (tokens, token) = create_token(&folder).await;
     let mut redis = Redis::start(RedisPlan::default()).await;
@@ -281,13 +287,13 @@ async fn hides_its_redis(role: Role, works: &str, requests: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_address_of_a_redis_that_is_down_is_not_told() {
+async fn errors_hide_the_redis_address_from_prefix_tokens() {
     let push = "POST /v1/queue/push/web/q < job";
     let set = "PUT /v1/cache/key/web/k < value";
     let of_queues = [push, "GET /v1/queue/list", "GET /v1/queue/overview"];
     let of_keys = [set];
     tokio::join!(
-        hides_its_redis(Role::Queue, push, &of_queues),
-        hides_its_redis(Role::Cache, set, &of_keys)
+        check_redis_address_is_hidden(Role::Queue, push, &of_queues),
+        check_redis_address_is_hidden(Role::Cache, set, &of_keys)
     );
 }

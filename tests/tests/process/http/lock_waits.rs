@@ -1,4 +1,4 @@
-//! Waiting for locks over HTTP: short leases, repetitions, and owners of several requests.
+//! Waiting for locks over HTTP: short leases, retries, and owners that span several requests.
 #![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_tests::process::local::wait_until;
@@ -6,43 +6,43 @@ use dsync_tests::process::web::{Answer, Web, ask, ask_with};
 use dsync_tests::process::{Background, Cluster, Dev, Leader};
 use serde_json::{Value, json};
 
-use super::locks::{token_of, waiters};
+use super::locks::{acquire_token, waiters};
 
-/// The lease of a request that waits.
-const SHORT_MS: u64 = 10_000;
+/// The lease of a request while it waits for a lock.
+const WAITING_LEASE_MS: u64 = 10_000;
 
 async fn post(node: &str, line: &str) -> Answer {
     ask(node, &format!("POST /v1/lock/{line}"), b"").await
 }
 
-async fn post_as(node: &str, key: &str, line: &str) -> Answer {
+async fn post_with_key(node: &str, key: &str, line: &str) -> Answer {
     ask_with(node, &format!("POST /v1/lock/{line}"), &[("Idempotency-Key", key)], b"").await
 }
 
-async fn holder(node: &str, lock: &str) -> Value {
+async fn first_holder(node: &str, lock: &str) -> Value {
     ask(node, &format!("GET /v1/lock/show/{lock}"), b"").await.expect(200)["holders"][0].clone()
 }
 
-async fn until_waiting(node: &str, lock: &str, count: usize) {
+async fn wait_for_waiters(node: &str, lock: &str, count: usize) {
     let is_so = async || (waiters(node, lock).await.len() == count).then_some(());
     wait_until("the requests to wait", is_so).await;
 }
 
 #[tokio::test]
-async fn the_lease_of_a_ticket_begins_with_the_answer_that_tells_of_its_grant() {
+async fn a_ticket_gets_its_full_lease_only_when_a_poll_reports_the_grant() {
     let node = &Dev::start();
     let node = &node.lock;
     for confirm in [false, true] {
-        let first = token_of(node, "a", "ttl=5m").await;
+        let first = acquire_token(node, "a", "ttl=5m").await;
         let ticket = post(node, "acquire/a?ttl=1h&wait=1h&poll=0&owner=slow").await.expect(202);
-        assert!(ticket["poll_within_ms"].as_u64().unwrap() <= SHORT_MS, "{ticket}");
+        assert!(ticket["poll_within_ms"].as_u64().unwrap() <= WAITING_LEASE_MS, "{ticket}");
         post(node, &format!("release/a?token={first}")).await.expect(200);
-        let unknowing = holder(node, "a").await;
+        let unknowing = first_holder(node, "a").await;
         assert_eq!(unknowing["owner"], "slow");
-        assert!(unknowing["expires_in_ms"].as_u64().unwrap() <= SHORT_MS, "{unknowing}");
+        assert!(unknowing["expires_in_ms"].as_u64().unwrap() <= WAITING_LEASE_MS, "{unknowing}");
         let session = ticket["session"].as_str().unwrap();
         let held = post(node, &format!("ticket/{session}?confirm={confirm}")).await.expect(200);
-        assert_eq!(held["expires_in_ms"].as_u64().unwrap() <= SHORT_MS, confirm, "{held}");
+        assert_eq!(held["expires_in_ms"].as_u64().unwrap() <= WAITING_LEASE_MS, confirm, "{held}");
         post(node, &format!("cancel/{session}")).await.expect(200);
     }
 }
@@ -52,33 +52,33 @@ async fn the_lease_of_a_ticket_begins_with_the_answer_that_tells_of_its_grant() 
 async fn a_grant_during_a_poll_with_confirm_has_the_short_lease_until_it_is_renewed() {
     let dev = Dev::start();
     let node = &dev.lock;
-    // Its lease ends while the poll is open, and between two renewals of the ticket.
+    // The first holder's lease ends while the poll is open, and between two renewals of the ticket.
     // It must also last until the next request is queued, even if the test or the node stalls.
-    token_of(node, "a", "ttl=4300ms").await;
+    acquire_token(node, "a", "ttl=4300ms").await;
     let ticket = post(node, "acquire/a?ttl=1h&wait=1h&poll=0").await.expect(202);
     let session = ticket["session"].as_str().unwrap();
     let held = post(node, &format!("ticket/{session}?confirm")).await.expect(200);
-    assert!(held["expires_in_ms"].as_u64().unwrap() <= SHORT_MS, "{held}");
-    assert!(holder(node, "a").await["expires_in_ms"].as_u64().unwrap() <= SHORT_MS);
+    assert!(held["expires_in_ms"].as_u64().unwrap() <= WAITING_LEASE_MS, "{held}");
+    assert!(first_holder(node, "a").await["expires_in_ms"].as_u64().unwrap() <= WAITING_LEASE_MS);
     let renewed =
         post(node, &format!("renew/a?ttl=1h&token={}", held["token"].as_str().unwrap())).await;
     assert_eq!(renewed.expect(200)["expires_in_ms"], 3_600_000);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_repetition_at_another_node_has_the_same_place_in_line() {
+async fn a_retry_at_another_node_keeps_its_position_in_the_wait_queue() {
     let mut cluster = Cluster::start(3).await;
     let Leader { at, .. } = cluster.wait_for_leader().await;
     let [dies, lives] = [1, 2].map(|next| cluster.nodes[(at + next) % 3].listen.clone());
-    let first = token_of(&lives, "a", "ttl=5m").await;
+    let first = acquire_token(&lives, "a", "ttl=5m").await;
     let mut cut = Web::open(&dies).await;
     let line = "POST /v1/lock/acquire/a?ttl=10m&wait=1h&owner=me";
     cut.ask(line, &[("Idempotency-Key", "k")], b"").await;
-    until_waiting(&lives, "a", 1).await;
+    wait_for_waiters(&lives, "a", 1).await;
     cluster.nodes[(at + 1) % 3].kill();
     post(&lives, "acquire/a?wait=1h&poll=0&owner=later").await.expect(202);
-    // With what is left of its wait, which would need no ticket.
-    let again = post_as(&lives, "k", "acquire/a?ttl=10m&wait=20s&owner=me");
+    // The retry asks only for the rest of its wait, which is too short to need a ticket.
+    let again = post_with_key(&lives, "k", "acquire/a?ttl=10m&wait=20s&owner=me");
     let (again, ()) = tokio::join!(again, async {
         assert_eq!(waiters(&lives, "a").await.len(), 2);
         post(&lives, &format!("release/a?token={first}")).await.expect(200);
@@ -87,19 +87,19 @@ async fn a_repetition_at_another_node_has_the_same_place_in_line() {
     assert_eq!((&held["owner"], &held["ttl_ms"]), (&json!("me"), &json!(600_000)), "{held}");
 }
 
-/// Else its renewal would answer for another level, and its release would end that one.
+/// Otherwise the renewal would apply to another level of the lock, and so would the release.
 #[tokio::test]
-async fn a_confirmed_level_is_renewed_by_its_token() {
+async fn renewing_a_reentered_lock_extends_the_level_of_the_confirmed_ticket() {
     let dev = Dev::start();
     let node = &dev.lock;
-    let a = token_of(node, "a", "id=me&ttl=1h").await;
-    let b = token_of(node, "b", "ttl=1h").await;
+    let a = acquire_token(node, "a", "id=me&ttl=1h").await;
+    let b = acquire_token(node, "b", "ttl=1h").await;
     let ticket = post(node, "acquire?names=a&names=b&id=me&wait=1h&poll=0").await.expect(202);
     post(node, &format!("release/b?token={b}")).await.expect(200);
     let session = ticket["session"].as_str().unwrap();
     post(node, &format!("ticket/{session}?confirm")).await.expect(200);
     post(node, &format!("renew/a?token={a}&ttl=1h")).await.expect(200);
-    let other = holder(node, "b").await;
+    let other = first_holder(node, "b").await;
     assert!(other["expires_in_ms"].as_u64().unwrap() > 3_000_000, "{other}");
 }
 
@@ -107,8 +107,8 @@ async fn a_confirmed_level_is_renewed_by_its_token() {
 async fn a_wounded_holder_is_promised_only_the_grace_period() {
     let dev = Dev::start();
     let node = &dev.lock;
-    token_of(node, "age", "id=old&ttl=1h").await;
-    let young = token_of(node, "a", "ttl=1h").await;
+    acquire_token(node, "age", "id=old&ttl=1h").await;
+    let young = acquire_token(node, "a", "ttl=1h").await;
     let ticket = post(node, "acquire/a?id=old&policy=wound-wait&wait=1h&poll=0").await.expect(202);
     assert_eq!(ticket["preempted"][0]["token"], young.as_str(), "{ticket}");
     for line in ["GET /v1/lock/validate", "POST /v1/lock/renew"] {
@@ -118,11 +118,11 @@ async fn a_wounded_holder_is_promised_only_the_grace_period() {
     }
 }
 
-/// The first Python client retries a poll for 15 s, and does not ask anew.
+/// The first release of the Python client retries a poll for 15 s, and does not acquire again.
 #[tokio::test]
-async fn a_ticket_that_was_not_asked_for_leaves_more_time() {
+async fn a_ticket_issued_without_the_poll_parameter_has_a_longer_poll_deadline() {
     let dev = Dev::start();
-    token_of(&dev.lock, "a", "ttl=1h").await;
+    acquire_token(&dev.lock, "a", "ttl=1h").await;
     let mut web = Web::open(&dev.lock).await;
     web.ask("POST /v1/lock/acquire/a?ttl=1h&wait=1h", &[], b"").await;
     let ticket = web.answer().await.unwrap().expect(202);
@@ -130,54 +130,54 @@ async fn a_ticket_that_was_not_asked_for_leaves_more_time() {
 }
 
 #[tokio::test]
-async fn a_repetition_may_ask_for_a_longer_wait() {
+async fn a_retry_may_ask_for_a_longer_wait() {
     let dev = Dev::start();
-    let first = post_as(&dev.lock, "k", "acquire/a?wait=5s").await.expect(200);
-    let again = post_as(&dev.lock, "k", "acquire/a?wait=1h").await.expect(200);
+    let first = post_with_key(&dev.lock, "k", "acquire/a?wait=5s").await.expect(200);
+    let again = post_with_key(&dev.lock, "k", "acquire/a?wait=1h").await.expect(200);
     assert_eq!(first["token"], again["token"]);
 }
 
-/// `curl -f … && deploy` would take a ticket for a grant.
+/// `curl -f … && deploy` would mistake a ticket for a grant.
 #[tokio::test]
 async fn a_request_for_one_field_never_gets_a_ticket() {
     let dev = Dev::start();
-    let first = token_of(&dev.lock, "a", "ttl=1s").await;
+    let first = acquire_token(&dev.lock, "a", "ttl=1s").await;
     let held = post(&dev.lock, "acquire/a?wait=1h&poll=0&field=token").await;
     assert_eq!(held.status, 200, "{}", held.text());
     assert!(held.text().trim().parse::<u64>().unwrap() > first.parse().unwrap());
 }
 
 #[tokio::test]
-async fn a_key_is_refused_for_another_request_and_for_a_grant_that_is_gone() {
+async fn an_idempotency_key_is_refused_for_a_different_request_or_a_lost_grant() {
     let dev = Dev::start();
     let node = &dev.lock;
     let is_refused = async |key, line| {
         assert_eq!(
-            post_as(node, key, line).await.expect(409)["code"],
+            post_with_key(node, key, line).await.expect(409)["code"],
             "request_id_reused",
             "{line}"
         );
     };
-    post_as(node, "shared", "acquire/s?shared").await.expect(200);
+    post_with_key(node, "shared", "acquire/s?shared").await.expect(200);
     is_refused("shared", "acquire/s?field=token").await;
-    post_as(node, "exclusive", "acquire/x").await.expect(200);
+    post_with_key(node, "exclusive", "acquire/x").await.expect(200);
     is_refused("exclusive", "acquire/x?shared").await;
-    post_as(node, "waits", "acquire/x?wait=1h&poll=0").await.expect(202);
+    post_with_key(node, "waits", "acquire/x?wait=1h&poll=0").await.expect(202);
     is_refused("waits", "acquire/s?wait=1h&poll=0").await;
     is_refused("waits", "acquire/x?wait=1h&poll=0&shared").await;
-    post_as(node, "waits", "acquire/x?wait=1h&poll=0").await.expect(202);
+    post_with_key(node, "waits", "acquire/x?wait=1h&poll=0").await.expect(202);
 
     let both = "acquire?names=a&names=b&ttl=5m";
-    let held = post_as(node, "both", both).await.expect(200);
-    post_as(node, "both", both).await.expect(200);
+    let held = post_with_key(node, "both", both).await.expect(200);
+    post_with_key(node, "both", both).await.expect(200);
     let token = held["items"][0]["token"].as_str().unwrap();
     post(node, &format!("force-release/a?token={token}&reason=test")).await.expect(200);
-    assert_eq!(post_as(node, "both", both).await.expect(410)["code"], "session_expired");
+    assert_eq!(post_with_key(node, "both", both).await.expect(410)["code"], "session_expired");
 }
 
 /// Sessions and tokens are easily mixed up.
 #[tokio::test]
-async fn the_session_of_another_client_is_no_ticket() {
+async fn the_session_of_another_client_cannot_be_used_as_a_ticket() {
     let dev = Dev::start();
     let _run = Background::start(&dev.lock, &["lock", "run", "a", "--", "sleep", "600"]);
     let shown = async || {
@@ -189,15 +189,15 @@ async fn the_session_of_another_client_is_no_ticket() {
         let line = format!("{route}/{}", before["session"].as_str().unwrap());
         assert_eq!(post(&dev.lock, &line).await.expect(409)["code"], "conflict");
     }
-    assert_eq!(holder(&dev.lock, "a").await["token"], before["token"]);
+    assert_eq!(first_holder(&dev.lock, "a").await["token"], before["token"]);
 }
 
 #[tokio::test]
 async fn requests_with_one_id_are_one_owner() {
     let dev = Dev::start();
     let node = &dev.lock;
-    let a = token_of(node, "a", "id=A&owner=ann&ttl=5m").await;
-    token_of(node, "b", "id=B&owner=bob&ttl=5m").await;
+    let a = acquire_token(node, "a", "id=A&owner=ann&ttl=5m").await;
+    acquire_token(node, "b", "id=B&owner=bob&ttl=5m").await;
     post(node, "acquire/b?id=A&owner=ann&wait=1h&poll=0").await.expect(202);
     for wait in ["20s", "1h"] {
         let refused =
@@ -205,12 +205,12 @@ async fn requests_with_one_id_are_one_owner() {
         assert_eq!(refused["code"], "deadlock");
         assert_eq!(refused["cycle"].as_array().unwrap().len(), 2, "{refused}");
     }
-    assert_eq!(token_of(node, "a", "id=A").await, a);
+    assert_eq!(acquire_token(node, "a", "id=A").await, a);
     post(node, "acquire/a?id=C").await.expect(423);
 }
 
 #[tokio::test]
-async fn a_key_without_an_owner_from_a_proxy_is_warned_of() {
+async fn a_proxied_request_with_an_idempotency_key_but_no_owner_logs_a_warning() {
     let dev = Dev::start();
     let headers = [("Idempotency-Key", "nightly"), ("X-Forwarded-For", "192.0.2.7")];
     let is_warned = || dev.logged().contains("an Idempotency-Key and no owner");
@@ -221,28 +221,28 @@ async fn a_key_without_an_owner_from_a_proxy_is_warned_of() {
 }
 
 #[tokio::test]
-async fn a_repeated_refusal_makes_no_false_claim_about_the_lock() {
+async fn a_replayed_refusal_says_that_the_lock_was_busy_at_the_first_attempt() {
     let dev = Dev::start();
     let node = &dev.lock;
-    let token = token_of(node, "a", "ttl=1h").await;
+    let token = acquire_token(node, "a", "ttl=1h").await;
     // After this many refusals, further ones are stored without their holders.
     let mut web = Web::open(node).await;
     for _ in 0..1_001 {
         web.ask("POST /v1/lock/acquire/a", &[], b"").await;
         assert_eq!(web.answer().await.unwrap().status, 423);
     }
-    post_as(node, "acquire", "acquire/a").await.expect(423);
+    post_with_key(node, "acquire", "acquire/a").await.expect(423);
     post(node, &format!("release/a?token={token}")).await.expect(200);
-    let again = post_as(node, "acquire", "acquire/a").await.text();
+    let again = post_with_key(node, "acquire", "acquire/a").await.text();
     assert!(again.contains("a was busy when this request was first made"), "{again}");
 }
 
 #[tokio::test]
 async fn a_repeated_release_names_the_current_holder() {
     let dev = Dev::start();
-    let first = post_as(&dev.lock, "k", "release/a?token=99").await.text();
+    let first = post_with_key(&dev.lock, "k", "release/a?token=99").await.text();
     assert!(first.contains("nobody holds it"), "{first}");
-    token_of(&dev.lock, "a", "ttl=1h&owner=ann").await;
-    let again = post_as(&dev.lock, "k", "release/a?token=99").await.text();
+    acquire_token(&dev.lock, "a", "ttl=1h&owner=ann").await;
+    let again = post_with_key(&dev.lock, "k", "release/a?token=99").await.text();
     assert!(again.contains("it is held by ann"), "{again}");
 }

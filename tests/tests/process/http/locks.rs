@@ -9,7 +9,7 @@ use dsync_tests::process::web::{Web, ask, ask_with};
 use dsync_tests::process::{Cluster, Dev, Leader, dsctl};
 use serde_json::{Value, json};
 
-/// The first thing that anybody tries, at a node of another role too.
+/// This is the first command that a new user tries, so it must work at a node of any role.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_is_taken_by_one_curl() {
     let dev = Dev::start();
@@ -51,7 +51,7 @@ async fn a_lock_is_held_renewed_lost_and_taken_again() {
     assert_eq!(get("show/deploy/prod").await.expect(200)["holders"][0]["owner"], "alice");
     assert_eq!(get("list?prefix=deploy/").await.expect(200)["items"][0]["name"], "deploy/prod");
 
-    // Whoever loses a lock learns of it when it renews.
+    // A holder learns that it has lost the lock when it tries to renew.
     let force = format!("force-release/deploy/prod?token={token}&reason=gone");
     assert_eq!(post(&force).await.expect(200)["kind"], "LockForceRelease");
     let lost = post(&format!("renew/deploy/prod?token={token}")).await.expect(409);
@@ -68,7 +68,7 @@ async fn a_lock_is_held_renewed_lost_and_taken_again() {
 }
 
 #[tokio::test]
-async fn several_locks_are_one_lease_and_share_or_not() {
+async fn multi_lock_shared_and_permit_acquires_work_over_http() {
     let dev = Dev::start();
     let acquire = async |body: Value| {
         ask(&dev.lock, "POST /v1/lock/acquire", body.to_string().as_bytes()).await
@@ -92,7 +92,7 @@ async fn several_locks_are_one_lease_and_share_or_not() {
 async fn an_upgrade_waits_for_the_other_holders() {
     let dev = Dev::start();
     let (own, other) =
-        (token_of(&dev.lock, "a", "shared").await, token_of(&dev.lock, "a", "shared").await);
+        (acquire_token(&dev.lock, "a", "shared").await, acquire_token(&dev.lock, "a", "shared").await);
     let convert = format!("POST /v1/lock/convert/a?token={own}&to=exclusive");
     assert_eq!(
         ask(&dev.lock, &format!("{convert}&wait=200ms"), b"").await.expect(423)["code"],
@@ -119,16 +119,16 @@ pub(super) async fn waiters(node: &str, lock: &str) -> Vec<Value> {
     shown.expect(200)["waiters"].as_array().unwrap().clone()
 }
 
-pub(super) async fn token_of(node: &str, lock: &str, more: &str) -> String {
+pub(super) async fn acquire_token(node: &str, lock: &str, more: &str) -> String {
     let held = ask(node, &format!("POST /v1/lock/acquire/{lock}?{more}"), b"").await;
     held.expect(200)["token"].as_str().unwrap().to_owned()
 }
 
-/// A long wait is several requests, and one place in the queue.
+/// A long wait takes several HTTP requests, but keeps one position in the lock's queue.
 #[tokio::test]
-async fn a_ticket_keeps_the_place_in_line() {
+async fn a_ticket_keeps_its_position_in_the_wait_queue() {
     let dev = Dev::start();
-    let first = token_of(&dev.lock, "a", "ttl=5m").await;
+    let first = acquire_token(&dev.lock, "a", "ttl=5m").await;
     let line = "POST /v1/lock/acquire/a?wait=10m&poll=100ms&owner=early";
     let waits = ask(&dev.lock, line, b"").await;
     let ticket = waits.expect(202);
@@ -146,16 +146,16 @@ async fn a_ticket_keeps_the_place_in_line() {
     let late = late.header("location").replace("ticket", "cancel");
     assert_eq!(ask(&dev.lock, &format!("POST {late}"), b"").await.expect(200)["cancelled"], true);
     assert!(waiters(&dev.lock, "a").await.is_empty());
-    // It may be asked again whether the answer has arrived or not, and ends for the ticket.
+    // A cancellation can safely be retried, and the ticket can no longer be polled.
     ask(&dev.lock, &format!("POST {late}"), b"").await.expect(200);
     ask(&dev.lock, &format!("POST {}", late.replace("cancel", "ticket")), b"").await.expect(410);
 }
 
-/// Its request is withdrawn at once: nobody behind it waits for its lease.
+/// The request is withdrawn at once, so later waiters need not wait for its lease to expire.
 #[tokio::test]
-async fn a_client_that_goes_away_leaves_the_queue() {
+async fn a_client_that_disconnects_leaves_the_wait_queue() {
     let dev = Dev::start();
-    let held = token_of(&dev.lock, "a", "ttl=5m").await;
+    let held = acquire_token(&dev.lock, "a", "ttl=5m").await;
     let mut gone = Web::open(&dev.lock).await;
     gone.ask("POST /v1/lock/acquire/a?wait=20s&ttl=10m&owner=gone", &[], b"").await;
     wait_until("the request to wait", async || {
@@ -172,7 +172,7 @@ async fn a_client_that_goes_away_leaves_the_queue() {
 }
 
 #[tokio::test]
-async fn a_request_with_a_name_has_one_effect() {
+async fn a_lock_request_with_an_idempotency_key_takes_effect_once() {
     let dev = Dev::start();
     let post = async |line: &str, key: &str| {
         let line = format!("POST /v1/lock/{line}");
@@ -182,14 +182,14 @@ async fn a_request_with_a_name_has_one_effect() {
     let again = post("acquire/a?ttl=5m", "one").await.expect(200);
     assert_eq!((&first["token"], &first["session"]), (&again["token"], &again["session"]));
     post("acquire/a?ttl=5m", "two").await.expect(423);
-    // The same name from another owner is another request.
+    // The same key from another owner is a different request.
     post("acquire/a?ttl=5m&owner=other", "one").await.expect(423);
     let reused = post("acquire/b?ttl=5m", "one").await.expect(409);
     assert_eq!(reused["code"], "request_id_reused");
     let release = format!("release/a?token={}", first["token"].as_str().unwrap());
     post(&release, "three").await.expect(200);
     post(&release, "three").await.expect(200);
-    // The same name for another lock is not taken for its release.
+    // Reusing the key to release another lock must not count as a retry.
     let other = post("acquire/c?ttl=5m", "five").await.expect(200);
     let release_other = format!("release/c?token={}", other["token"].as_str().unwrap());
     assert_eq!(post(&release_other, "three").await.expect(409)["code"], "request_id_reused");
@@ -197,9 +197,9 @@ async fn a_request_with_a_name_has_one_effect() {
     assert_eq!(post("acquire/a?ttl=5m", "one").await.expect(410)["code"], "session_expired");
 }
 
-/// Runners of one build often have the same name for a request.
+/// The runners of one build often use the same idempotency key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_hosts_with_one_name_do_not_share_a_lock() {
+async fn two_hosts_with_the_same_idempotency_key_do_not_share_a_lock() {
     let dev = Dev::start();
     let from = |host: &str| {
         let url = format!("{}/v1/lock/acquire/deploy?ttl=5m", dev.lock);
@@ -211,12 +211,13 @@ async fn two_hosts_with_one_name_do_not_share_a_lock() {
     assert_eq!([from("127.0.0.1"), from("127.0.0.1"), from("127.0.0.2")], ["200", "200", "423"]);
 }
 
-/// A renewal that is repeated says how it is now, and a wait that is over is no lost session.
+/// A retried renewal reports the current state, and an expired wait is reported as a timeout rather
+/// than as a lost session.
 #[tokio::test]
-async fn answers_are_true_when_they_are_given() {
+async fn retried_renewals_and_expired_waits_report_the_current_state() {
     let dev = Dev::start();
     // The lease must last until the first renewal, even if the test or the node stalls.
-    let token = token_of(&dev.lock, "a", "ttl=4s").await;
+    let token = acquire_token(&dev.lock, "a", "ttl=4s").await;
     let renew = format!("POST /v1/lock/renew/a?token={token}");
     let again = async || ask_with(&dev.lock, &renew, &[("Idempotency-Key", "one")], b"").await;
     again().await.expect(200);
@@ -233,9 +234,9 @@ async fn answers_are_true_when_they_are_given() {
 }
 
 #[tokio::test]
-async fn events_go_on_where_a_client_has_stopped() {
+async fn an_event_stream_resumes_from_last_event_id() {
     let dev = Dev::start();
-    let token = token_of(&dev.lock, "warm-up", "").await;
+    let token = acquire_token(&dev.lock, "warm-up", "").await;
     let mut web = Web::open(&dev.lock).await;
     web.ask("GET /v1/lock/events?prefix=a", &[], b"").await;
     let head = web.until("events of locks\n\n").await;
@@ -243,12 +244,12 @@ async fn events_go_on_where_a_client_has_stopped() {
     let begin = web.until("\n\n").await;
     let begin = begin.lines().find_map(|line| line.strip_prefix("id: ")).unwrap().to_owned();
     ask(&dev.lock, &format!("POST /v1/lock/release/warm-up?token={token}"), b"").await.expect(200);
-    let token = token_of(&dev.lock, "a", "owner=alice").await;
+    let token = acquire_token(&dev.lock, "a", "owner=alice").await;
     let event = web.until("}\n\n").await;
     assert!(event.contains("event: granted\n") && event.contains("\"owner\":\"alice\""), "{event}");
     let id = event.lines().find_map(|line| line.strip_prefix("id: ")).unwrap().to_owned();
     drop(web);
-    // A stream that ended before its first event goes on where it began.
+    // A stream that was closed before its first event resumes from its starting position.
     let mut web = Web::open(&dev.lock).await;
     web.ask("GET /v1/lock/events?prefix=a", &[("Last-Event-ID", &begin)], b"").await;
     assert!(web.until("}\n\n").await.contains("event: granted\n"));
@@ -260,13 +261,13 @@ async fn events_go_on_where_a_client_has_stopped() {
     assert!(event.contains("event: released\n") && !event.contains("granted"), "{event}");
 }
 
-/// A node that takes over answers what was asked of the one that died.
+/// The new leader answers the requests that were waiting at the old one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_outlive_the_leader() {
+async fn a_waiting_request_survives_a_leader_crash() {
     let mut cluster = Cluster::start(3).await;
     let Leader { at, .. } = cluster.wait_for_leader().await;
     let other = cluster.nodes[(at + 1) % 3].listen.clone();
-    let held = token_of(&other, "a", "ttl=5m").await;
+    let held = acquire_token(&other, "a", "ttl=5m").await;
     let waits = {
         let other = other.clone();
         tokio::spawn(

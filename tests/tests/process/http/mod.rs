@@ -1,4 +1,4 @@
-//! HTTP and JSON at the port that all nodes have.
+//! The HTTP and JSON API, which every node serves on its main port.
 
 mod batches;
 mod bursts;

@@ -1,4 +1,4 @@
-//! What nodes say of themselves and of each other.
+//! The HTTP routes that report the status of nodes and of the cluster.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use dsync_tests::process::{Cluster, Dev};
 use serde_json::json;
 
 #[tokio::test]
-async fn any_node_tells_of_all() {
+async fn any_node_reports_the_status_of_all_nodes() {
     let dev = Dev::start();
     let roles = BTreeSet::from(["cache", "lock", "queue"]);
     wait_until("all nodes to serve", async || {
@@ -41,7 +41,7 @@ async fn any_node_tells_of_all() {
 }
 
 #[tokio::test]
-async fn a_node_that_does_not_answer_is_named_and_a_role_without_nodes_is_empty() {
+async fn unreachable_nodes_are_listed_and_a_role_without_nodes_returns_no_items() {
     let mut cluster = Cluster::start(3).await;
     let address = cluster.nodes[0].listen.clone();
     for route in ["GET /v1/cache/stats", "GET /v1/cache/lost"] {

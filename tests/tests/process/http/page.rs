@@ -1,4 +1,5 @@
-//! The page, in a real browser. The tests are in `tests/suites/page`, and start their own nodes.
+//! Tests the web page in a real browser. The tests are in `tests/suites/page`, and start their own
+//! nodes.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::Command;
@@ -6,7 +7,7 @@ use std::process::Command;
 use dsync_tests::process::binaries;
 use dsync_tests::source::root;
 
-fn passes(class: &str) {
+fn run_browser_tests(class: &str) {
     let mut command = Command::new("python3");
     command.current_dir(root().join("tests/suites/page")).args(["-B", "-m", "unittest"]);
     command.env("DSYNC_PROGRAMS", binaries::dsd().parent().unwrap());
@@ -15,46 +16,46 @@ fn passes(class: &str) {
 }
 
 #[test]
-fn every_view_shows_what_is_there() {
-    passes("test_page.Views");
+fn the_page_shows_the_current_locks_jobs_and_keys() {
+    run_browser_tests("test_page.Views");
 }
 
 #[test]
 fn long_lists_are_paged_searched_and_grouped() {
-    passes("test_page.Lists");
+    run_browser_tests("test_page.Lists");
 }
 
 #[test]
-fn every_act_asks_once_and_is_one_call() {
-    passes("test_page.Acts");
+fn each_page_action_asks_for_confirmation_once_and_makes_one_call() {
+    run_browser_tests("test_page.Acts");
 }
 
 #[test]
-fn markup_stays_text_and_all_can_use_it() {
-    passes("test_page.Texts");
+fn the_page_escapes_user_markup_and_is_accessible() {
+    run_browser_tests("test_page.Texts");
 }
 
 #[test]
-fn it_says_when_its_node_is_gone() {
-    passes("test_page.Failures");
+fn it_says_when_the_node_that_serves_the_page_is_down() {
+    run_browser_tests("test_page.Failures");
 }
 
 #[test]
-fn a_closed_cluster_wants_a_token() {
-    passes("test_page.Closed");
+fn a_closed_cluster_requires_a_token_for_the_page() {
+    run_browser_tests("test_page.Closed");
 }
 
 #[test]
-fn what_is_stuck_is_listed_and_can_be_freed() {
-    passes("test_work.Stuck");
+fn the_page_lists_stuck_work_and_can_unblock_it() {
+    run_browser_tests("test_work.Stuck");
 }
 
 #[test]
-fn figures_come_first_and_fixes_are_folded() {
-    passes("test_work.Findings");
+fn figures_come_first_on_the_page_and_suggested_fixes_are_collapsed() {
+    run_browser_tests("test_work.Findings");
 }
 
 #[test]
-fn jobs_show_their_cause_their_kind_and_their_latest_payload() {
-    passes("test_work.Jobs");
+fn the_page_shows_the_failure_cause_kind_and_latest_payload_of_jobs() {
+    run_browser_tests("test_work.Jobs");
 }

@@ -1,4 +1,4 @@
-//! `/livez` and `/readyz`, as load balancers ask for them: without a token, and under any name.
+//! `/livez` and `/readyz` as load balancers request them: without a token, and with any host name.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync_core::access::Right;
@@ -14,7 +14,7 @@ async fn probe(mut web: Web, line: &str, headers: &str) -> Answer {
 }
 
 #[tokio::test]
-async fn an_open_node_answers_probes_under_any_name() {
+async fn an_open_node_answers_probes_for_any_host_name() {
     let cluster = Cluster::start(1).await;
     let address = &cluster.nodes[0].listen;
     for line in ["GET /livez", "GET /readyz", "OPTIONS /", "OPTIONS *"] {
@@ -24,7 +24,7 @@ async fn an_open_node_answers_probes_under_any_name() {
 }
 
 #[tokio::test]
-async fn a_closed_node_tells_everybody_whether_it_is_ready_but_not_why() {
+async fn a_closed_node_reports_readiness_without_a_token_but_hides_the_reason() {
     let mut cluster = Cluster::start_plan(closed_plan("")).await;
     let address = cluster.nodes[0].listen.clone();
     let ask = async |line, headers: &str| probe(Web::open_tls(&address).await, line, headers).await;
@@ -45,7 +45,7 @@ async fn a_closed_node_tells_everybody_whether_it_is_ready_but_not_why() {
 }
 
 #[tokio::test]
-async fn a_full_node_answers_probes_and_nothing_else() {
+async fn a_node_at_its_client_limit_answers_only_probes_on_new_connections() {
     let plan = Plan { size: 1, lines: "MAX_CLIENTS=3".to_owned(), ..Plan::default() };
     let cluster = Cluster::start_plan(plan).await;
     let address = &cluster.nodes[0].listen;

@@ -18,7 +18,7 @@ use super::closed::{closed_plan, secret};
 
 const BOTH: [Balancer; 2] = [Balancer::Nginx, Balancer::Haproxy];
 
-fn manual() -> String {
+fn read_proxy_manual() -> String {
     fs::read_to_string(root().join("docs/operate/proxies.md")).unwrap()
 }
 
@@ -26,32 +26,33 @@ fn addresses(cluster: &Cluster) -> Vec<String> {
     cluster.nodes.iter().map(|node| node.listen.clone()).collect()
 }
 
-async fn in_front_of(plan: BalancerPlan, nodes: &[String]) -> LoadBalancer {
+async fn start_proxy(plan: BalancerPlan, nodes: &[String]) -> LoadBalancer {
     let balancer = LoadBalancer::start(plan, nodes).await;
-    until_ready(&balancer.address).await;
+    wait_until_ready(&balancer.address).await;
     balancer
 }
 
-async fn until_ready(address: &str) {
+async fn wait_until_ready(address: &str) {
     let is_ready = async || (ask(address, "GET /readyz", b"").await.status == 200).then_some(());
     wait_until("a node to be ready", is_ready).await;
 }
 
-/// The three nodes of `dsd dev`, each of which answers for all.
-async fn ready(dev: &Dev) -> Vec<String> {
+/// Waits until the three nodes of `dsd dev` are ready, and returns their addresses. Each of them
+/// accepts requests for every role.
+async fn ready_addresses(dev: &Dev) -> Vec<String> {
     let nodes = [&dev.lock, &dev.queue, &dev.cache].map(String::clone).to_vec();
     for node in &nodes {
-        until_ready(node).await;
+        wait_until_ready(node).await;
     }
     nodes
 }
 
-/// A proxy with the lines that the manual has for closed clusters.
-pub(super) async fn in_front_of_closed(kind: Balancer, cluster: &Cluster) -> LoadBalancer {
+/// Starts a proxy with the configuration lines that the manual gives for closed clusters.
+pub(super) async fn start_proxy_for_closed_cluster(kind: Balancer, cluster: &Cluster) -> LoadBalancer {
     let authority = cluster.folder().join("dsync.pem");
     fs::write(&authority, &cluster.dsctl(&["ca"]).await.expect(0).stdout).unwrap();
     let documented = |beginning: &str| {
-        let line = manual().lines().find(|line| line.starts_with(beginning)).unwrap().to_owned();
+        let line = read_proxy_manual().lines().find(|line| line.starts_with(beginning)).unwrap().to_owned();
         line.replace("/etc/dsync.pem", authority.to_str().unwrap())
     };
     let before = |text: &'static str, line: String| (text, &*format!("{line} {text}").leak());
@@ -77,7 +78,7 @@ pub(super) async fn in_front_of_closed(kind: Balancer, cluster: &Cluster) -> Loa
     LoadBalancer::start(plan, &addresses(cluster)).await
 }
 
-async fn until_waiters(node: &str, lock: &str, count: usize) {
+async fn wait_for_waiters(node: &str, lock: &str, count: usize) {
     wait_until("the waiters to change", async || {
         let shown = ask(node, &format!("GET /v1/lock/show/{lock}"), b"").await.json();
         (shown["waiters"].as_array()?.len() == count).then_some(())
@@ -86,8 +87,8 @@ async fn until_waiters(node: &str, lock: &str, count: usize) {
 }
 
 #[test]
-fn the_lines_in_the_manual_are_in_the_files() {
-    let manual = manual();
+fn the_proxy_settings_in_the_manual_match_the_shipped_configurations() {
+    let manual = read_proxy_manual();
     let rows = manual.lines().skip_while(|line| !line.starts_with("| a proxy must")).skip(2);
     let rows: Vec<Vec<&str>> =
         rows.take_while(|row| !row.is_empty()).map(|row| row.split('|').collect()).collect();
@@ -102,16 +103,16 @@ fn the_lines_in_the_manual_are_in_the_files() {
 }
 
 #[tokio::test]
-async fn names_bodies_and_events_pass_unchanged() {
+async fn names_bodies_and_events_pass_through_a_proxy_unchanged() {
     let dev = Dev::start();
-    let nodes = ready(&dev).await;
+    let nodes = ready_addresses(&dev).await;
     for kind in BOTH {
-        let proxy = in_front_of(BalancerPlan::of(kind), &nodes).await;
+        let proxy = start_proxy(BalancerPlan::of(kind), &nodes).await;
         let address = &proxy.address;
         let mut events = Web::open(address).await;
         events.ask("GET /v1/lock/events", &[], b"").await;
         events.until("events of locks").await;
-        // nginx has a location for each of these.
+        // nginx handles each of these request forms in a different `location` block.
         let key = format!("{kind:?}");
         let ways = [("", None), ("", Some(("Idempotency-Key", &*key))), ("&field=name", None)];
         for (number, (more, header)) in ways.into_iter().enumerate() {
@@ -132,21 +133,22 @@ async fn names_bodies_and_events_pass_unchanged() {
 }
 
 #[tokio::test]
-async fn a_client_that_has_gone_gets_no_lock() {
+async fn a_client_that_disconnects_from_the_proxy_leaves_the_wait_queue() {
     let dev = Dev::start();
-    let nodes = ready(&dev).await;
+    let nodes = ready_addresses(&dev).await;
     ask(&dev.lock, "POST /v1/lock/acquire/x?ttl=10m", b"").await.expect(200);
     for kind in BOTH {
-        let proxy = in_front_of(BalancerPlan::of(kind), &nodes).await;
+        let proxy = start_proxy(BalancerPlan::of(kind), &nodes).await;
         let mut gone = Web::open(&proxy.address).await;
         gone.ask("POST /v1/lock/acquire/x?wait=1h&field=token", &[], b"").await;
-        until_waiters(&dev.lock, "x", 1).await;
+        wait_for_waiters(&dev.lock, "x", 1).await;
         drop(gone);
-        until_waiters(&dev.lock, "x", 0).await;
+        wait_for_waiters(&dev.lock, "x", 0).await;
     }
 }
 
-/// Passes on one request, and ends the connection in place of the answer if it is a `PUT` and `cuts` is set.
+/// Forwards one request. If it is a `PUT` and `cuts` is set, closes the connection instead of
+/// forwarding the response.
 async fn relay(mut client: TcpStream, node: String, cuts: Arc<AtomicBool>) -> std::io::Result<()> {
     let mut node = TcpStream::connect(node).await?;
     let mut method = [0; 3];
@@ -170,11 +172,11 @@ async fn relay(mut client: TcpStream, node: String, cuts: Arc<AtomicBool>) -> st
 }
 
 #[tokio::test]
-async fn a_change_whose_answer_is_lost_is_never_reported_as_refused() {
+async fn a_write_whose_response_is_lost_is_never_reported_as_refused() {
     let dev = Dev::start();
     let cuts = Arc::new(AtomicBool::new(false));
     let mut relays = Vec::new();
-    for node in ready(&dev).await {
+    for node in ready_addresses(&dev).await {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         relays.push(listener.local_addr().unwrap().to_string());
         let cuts = Arc::clone(&cuts);
@@ -192,7 +194,7 @@ async fn a_change_whose_answer_is_lost_is_never_reported_as_refused() {
         (Balancer::Haproxy, &[absent], 502),
         (Balancer::Haproxy, &[absent, key], 200),
     ] {
-        let proxy = in_front_of(BalancerPlan::of(kind), &relays).await;
+        let proxy = start_proxy(BalancerPlan::of(kind), &relays).await;
         cuts.store(true, Ordering::Relaxed);
         let line = format!("PUT /v1/cache/key/{kind:?}{}", headers.len());
         let answer = ask_with(&proxy.address, &line, headers, b"mine").await;
@@ -202,15 +204,15 @@ async fn a_change_whose_answer_is_lost_is_never_reported_as_refused() {
 }
 
 #[tokio::test]
-async fn waits_with_a_key_outlast_a_node() {
+async fn proxied_waits_with_an_idempotency_key_survive_a_node_crash() {
     for kind in BOTH {
         let mut cluster = Cluster::start(3).await;
         let nodes = addresses(&cluster);
         let leader = cluster.wait_for_leader().await.at;
         cluster.wait_for_convergence().await;
-        let proxy = in_front_of(BalancerPlan::of(kind), &nodes).await;
+        let proxy = start_proxy(BalancerPlan::of(kind), &nodes).await;
         let held = ask(&proxy.address, "POST /v1/lock/acquire/x?ttl=10m", b"").await.expect(200);
-        // The proxy gives one of each kind to each node.
+        // The proxy sends one waiter of each kind to each node.
         let mut waiters = Vec::new();
         for wait in ["20s", "1h&field=token"] {
             for _ in 0..3 {
@@ -220,7 +222,7 @@ async fn waits_with_a_key_outlast_a_node() {
                 web.ask(&line, &[("Idempotency-Key", &key)], b"").await;
                 waiters.push(web);
             }
-            until_waiters(&nodes[leader], "x", waiters.len()).await;
+            wait_for_waiters(&nodes[leader], "x", waiters.len()).await;
         }
         cluster.node((leader + 1) % 3).kill();
         let release = format!("POST /v1/lock/release/x?token={}", held["token"].as_str().unwrap());
@@ -235,15 +237,15 @@ async fn waits_with_a_key_outlast_a_node() {
 }
 
 #[tokio::test]
-async fn a_long_wait_may_be_asked_for_in_the_body() {
+async fn proxies_allow_a_long_wait_that_is_requested_in_the_body() {
     let dev = Dev::start();
-    let nodes = ready(&dev).await;
+    let nodes = ready_addresses(&dev).await;
     ask(&dev.lock, "POST /v1/lock/acquire/x?ttl=10m", b"").await.expect(200);
     let edited = |kind, edits| BalancerPlan { edits, ..BalancerPlan::of(kind) };
     let nginx = edited(Balancer::Nginx, &[("read_timeout 35s", "read_timeout 1s")]);
     let haproxy = edited(Balancer::Haproxy, &[("timeout server 35s", "timeout server 1s")]);
-    let nginx = in_front_of(nginx, &nodes).await;
-    let haproxy = in_front_of(haproxy, &nodes).await;
+    let nginx = start_proxy(nginx, &nodes).await;
+    let haproxy = start_proxy(haproxy, &nodes).await;
     let waits = async |proxy: &LoadBalancer, query: &str, body: &str| {
         let line = format!("POST /v1/lock/acquire/x{query}");
         ask(&proxy.address, &line, body.as_bytes()).await.expect(423);
@@ -256,11 +258,11 @@ async fn a_long_wait_may_be_asked_for_in_the_body() {
 }
 
 #[tokio::test]
-async fn nginx_serves_though_every_node_has_failed_lately() {
+async fn nginx_keeps_serving_after_every_node_has_recently_failed() {
     let mut cluster = Cluster::start(3).await;
     let edits = &[("fail_timeout=5s", "fail_timeout=1h")];
     let plan = BalancerPlan { edits, ..BalancerPlan::of(Balancer::Nginx) };
-    let proxy = in_front_of(plan, &addresses(&cluster)).await;
+    let proxy = start_proxy(plan, &addresses(&cluster)).await;
     for at in 0..3 {
         cluster.node(at).kill();
         for _ in 0..6 {
@@ -275,19 +277,19 @@ async fn nginx_serves_though_every_node_has_failed_lately() {
 }
 
 #[tokio::test]
-async fn a_closed_cluster_is_reached_by_the_documented_lines() {
+async fn a_closed_cluster_is_reachable_with_the_documented_proxy_settings() {
     let cluster = Cluster::start_plan(closed_plan("")).await;
     let token = format!("Bearer {}", secret().token(Right::Writer).expose());
     for kind in BOTH {
-        let proxy = in_front_of_closed(kind, &cluster).await;
+        let proxy = start_proxy_for_closed_cluster(kind, &cluster).await;
         let line = format!("POST /v1/lock/acquire/{kind:?}");
         ask(&proxy.address, &line, b"").await.expect(401);
         ask_with(&proxy.address, &line, &[("Authorization", &token)], b"").await.expect(200);
-        // It outlasts three checks of each node: if they failed, HAProxy would end it.
+        // The wait spans three health checks of each node. If they failed, HAProxy would end it.
         let wait = format!("{line}?wait=4s");
         ask_with(&proxy.address, &wait, &[("Authorization", &token)], b"").await.expect(423);
-        until_ready(&proxy.address).await;
+        wait_until_ready(&proxy.address).await;
     }
-    let proxy = in_front_of_closed(Balancer::HaproxyTcp, &cluster).await;
+    let proxy = start_proxy_for_closed_cluster(Balancer::HaproxyTcp, &cluster).await;
     dsctl::run(&proxy.address, &["lock", "acquire", "tcp"]).await.expect(0);
 }

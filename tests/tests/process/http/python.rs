@@ -1,4 +1,4 @@
-//! The client for Python, by its own tests.
+//! Runs the test suite of the Python client.
 
 use std::process::Command;
 
@@ -9,12 +9,13 @@ use dsync_tests::source::root;
 #[test]
 fn the_python_client_passes_its_tests() {
     let dev = Dev::start();
-    // For the nodes that the tests start themselves.
+    // These ports are for the nodes that the Python tests start themselves.
     let mut ports = Ports::claim();
     let folder = root().join("shared/python");
     let output = Command::new("python3")
         .arg("tests/run.py")
-        // Compiling the client is half of each start of a worker.
+        // Allow cached bytecode, because compiling the client takes half of a worker's startup
+        // time.
         .env_remove("PYTHONDONTWRITEBYTECODE")
         .env("PYTHONPYCACHEPREFIX", concat!(env!("CARGO_TARGET_TMPDIR"), "/pycache"))
         .current_dir(&folder)

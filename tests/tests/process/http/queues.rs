@@ -14,7 +14,7 @@ async fn stats(dev: &Dev, queue: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_job_goes_from_hand_to_hand() {
+async fn a_job_is_pushed_popped_retried_and_acknowledged() {
     let dev = Dev::start();
     let pushed = post(&dev, "push/mails?id=m-1&priority=3&header.to=ann", "hello ann").await;
     assert_eq!(pushed.expect(201)["status"], "created");
@@ -31,7 +31,7 @@ async fn a_job_goes_from_hand_to_hand() {
         (&again["items"][0]["attempt"], &again["items"][0]["last_error"]),
         (&json!(2), &json!("later"))
     );
-    // The first delivery is over.
+    // The receipt of the first delivery is no longer valid.
     let stale = post(&dev, &format!("ack/mails?receipt={receipt}"), "").await.expect(409);
     assert_eq!(stale["code"], "stale_receipt");
     let receipts = json!({"receipt": [receipt, again["items"][0]["receipt"]]});
@@ -57,9 +57,9 @@ async fn a_plus_in_an_id_needs_no_encoding() {
     post(&dev, &format!("ack/q?receipt={receipt}"), "").await.expect(200);
 }
 
-/// What cannot be undone is refused before it is done.
+/// An invalid request must be refused before it does anything irreversible.
 #[tokio::test]
-async fn no_job_is_lost_by_a_wrong_question() {
+async fn an_invalid_pop_or_purge_is_refused_before_it_removes_jobs() {
     let dev = Dev::start();
     post(&dev, "push/q", "x").await.expect(201);
     post(&dev, "pop/q?ack&field=payload&wait=5s", "").await.expect(400);
@@ -71,7 +71,7 @@ async fn no_job_is_lost_by_a_wrong_question() {
 }
 
 #[tokio::test]
-async fn many_jobs_are_pushed_once() {
+async fn many_jobs_in_a_retried_batch_are_pushed_only_once() {
     let dev = Dev::start();
     let jobs = json!({"jobs": [{"payload": "a", "id": "one"}, {"payload_base64": "/w=="}, {"payload": "c"}]});
     let push = async || {
@@ -94,9 +94,9 @@ async fn many_jobs_are_pushed_once() {
     );
 }
 
-/// A program may name all that it does in one run by one key.
+/// A program may use one idempotency key for all the requests of a run.
 #[tokio::test]
-async fn one_key_serves_two_queues() {
+async fn one_idempotency_key_can_be_used_for_two_queues() {
     let dev = Dev::start();
     let pop = async |queue: &str, key: &str| {
         let line = format!("POST /v1/queue/pop/{queue}?wait=5s");
@@ -114,12 +114,12 @@ async fn one_key_serves_two_queues() {
 }
 
 #[tokio::test]
-async fn what_a_lost_consumer_waited_for_goes_to_the_next() {
+async fn a_job_goes_to_the_next_consumer_if_a_waiting_one_disconnects() {
     let dev = Dev::start();
     post(&dev, "push/q?delay=1d", "later").await.expect(201);
     let mut gone = Web::open(&dev.lock).await;
     gone.ask("POST /v1/queue/pop/q?wait=20s&lease=1h", &[], b"").await;
-    // On the same node, so that it comes after the pop.
+    // Send a request to the same node, so that the pop has arrived before the client disconnects.
     ask(&dev.lock, "GET /v1/queue/stats/q", b"").await.expect(200);
     drop(gone);
     post(&dev, "push/q", "now").await.expect(201);
@@ -131,7 +131,7 @@ async fn what_a_lost_consumer_waited_for_goes_to_the_next() {
 }
 
 #[tokio::test]
-async fn queues_are_managed() {
+async fn queues_can_be_limited_paused_redriven_and_deleted() {
     let dev = Dev::start();
     let limits = post(&dev, "limit/q?max_jobs=1", "").await.expect(200);
     assert_eq!(limits["limits"]["max_jobs"], 1);

@@ -1,4 +1,4 @@
-//! The quick starts of docs/clients/http.md, as they stand there.
+//! Runs the quick starts of `docs/clients/http.md` as written.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
@@ -13,21 +13,22 @@ use dsync_tests::source::root;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-/// An id with all characters that mean something in an address, in JSON or to a shell.
+/// A job id with the characters that are special in a URL, in JSON or in a shell.
 const ODD_ID: &str = r#"ann+news@example.org&a=%41#?/../\n"'$é:1"#;
 
-/// The block of code under a heading.
-fn block(heading: &str, language: &str) -> String {
+/// Returns the code block in `language` under `heading`.
+fn code_block(heading: &str, language: &str) -> String {
     let page = fs::read_to_string(root().join("docs/clients/http.md")).unwrap();
     let (_, section) = page.split_once(&format!("\n### {heading}\n")).unwrap();
     let (_, code) = section.split_once(&format!("```{language}\n")).unwrap();
     code.split_once("\n```").unwrap().0.to_owned()
 }
 
-/// Runs a quick start against real nodes in place of those at the usual ports.
-fn run(heading: &str, language: &str, file: &str, program: &str, options: &[&str]) -> String {
+/// Runs a quick start against the test's nodes instead of the default ports, and returns its
+/// output.
+fn run_quick_start(heading: &str, language: &str, file: &str, program: &str, options: &[&str]) -> String {
     let dev = Dev::start();
-    let code = block(heading, language);
+    let code = code_block(heading, language);
     assert!(code.contains("localhost:8001"), "{code}");
     assert!(code.lines().count() <= 14, "{heading} is no quick start any more");
     let folder = tempfile::TempDir::new().unwrap();
@@ -48,7 +49,7 @@ fn run(heading: &str, language: &str, file: &str, program: &str, options: &[&str
         assert!(output.status.success(), "{line}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     };
-    // Every id gets through.
+    // The example must also handle a job id with special characters.
     if code.contains("mails") {
         dsctl(&format!("queue push mails odd --priority 9 --id {ODD_ID}"));
         let (done, said) = start(&code);
@@ -56,11 +57,12 @@ fn run(heading: &str, language: &str, file: &str, program: &str, options: &[&str
         let stats: Value = serde_json::from_str(&dsctl("queue stats mails -o json")).unwrap();
         assert_eq!(stats.get("leased"), Some(&json!(0)), "{heading}: {stats}");
     }
-    // Somebody else deploys, and nobody claims the contrary.
+    // While another client holds the lock, the example must fail and must not claim to hold it.
     let wait = "&wait=20s";
     if code.contains(wait) {
         dsctl("lock acquire deploy --ttl 10m --wait 30s");
-        // Without a wait it is refused; with a long one it may get a ticket, which is no grant.
+        // Without a wait the request is refused. With a wait it may get a ticket, which is not a
+        // grant.
         for other_wait in ["", "&wait=1s&poll=0s"] {
             let (done, said) = start(&code.replace(wait, other_wait));
             assert!(!done && !said.contains("nobody else deploys"), "{heading}: {said}");
@@ -70,26 +72,26 @@ fn run(heading: &str, language: &str, file: &str, program: &str, options: &[&str
 }
 
 #[test]
-fn curl() {
-    let said = run("curl", "sh", "quick.sh", "sh", &["-eu"]);
+fn curl_quick_start_works() {
+    let said = run_quick_start("curl", "sh", "quick.sh", "sh", &["-eu"]);
     assert!(said.contains("hello ann") && said.contains("ada"), "{said}");
 }
 
 #[test]
-fn python() {
-    let said = run("Python", "python", "quick.py", "python3", &[]);
+fn python_quick_start_works() {
+    let said = run_quick_start("Python", "python", "quick.py", "python3", &[]);
     assert!(said.contains("hello ann"), "{said}");
 }
 
 #[test]
-fn java() {
-    let said = run("Java", "java", "Quick.java", "java", &[]);
+fn java_quick_start_works() {
+    let said = run_quick_start("Java", "java", "Quick.java", "java", &[]);
     assert!(said.contains("token"), "{said}");
 }
 
 /// Returns the commands that run the demos of the Go and Node clients against these addresses.
 pub(super) fn demos(addresses: &str) -> [Command; 2] {
-    let code = block("Go and Node", "sh").replace("localhost:8001", addresses);
+    let code = code_block("Go and Node", "sh").replace("localhost:8001", addresses);
     let (go, node) = code.split_once('\n').unwrap();
     [(go, "go"), (node, "node20")].map(|(line, package)| {
         let (program, arguments) = line.split_once(' ').unwrap();
@@ -99,7 +101,8 @@ pub(super) fn demos(addresses: &str) -> [Command; 2] {
     })
 }
 
-/// Relays connections to a node. Returns its own address, and all that clients send through it.
+/// Relays connections to a node. Returns the relay's address, and a buffer of all bytes that
+/// clients send through it.
 fn recording_relay(node: String) -> (String, Arc<Mutex<Vec<u8>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -126,7 +129,7 @@ fn recording_relay(node: String) -> (String, Arc<Mutex<Vec<u8>>>) {
 }
 
 #[test]
-fn go_and_node() {
+fn go_and_node_demos_work_and_mark_follow_up_pushes() {
     let dev = Dev::start();
     let (address, recording) = recording_relay(dev.lock.clone());
     for mut demo in demos(&address) {

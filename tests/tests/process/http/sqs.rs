@@ -18,8 +18,9 @@ use tempfile::TempDir;
 use super::closed::{closed_plan, secret};
 use super::stores::{Nodes, Store};
 
-/// Without the tester's environment and files, which could name a real account.
-fn python() -> Command {
+/// Returns a Python command without the developer's environment and AWS files, which could refer to
+/// a real account.
+fn isolated_python() -> Command {
     let mut command = Command::new(python::with("sqs-clients"));
     command.current_dir(root().join("tests/suites/sqs")).env_clear();
     command.envs([("PYTHONDONTWRITEBYTECODE", "1"), ("AWS_EC2_METADATA_DISABLED", "true")]);
@@ -27,7 +28,7 @@ fn python() -> Command {
     command
 }
 
-async fn passes(mut command: Command) {
+async fn assert_succeeds(mut command: Command) {
     let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
     let said = [output.stdout, output.stderr].concat();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&said));
@@ -35,31 +36,31 @@ async fn passes(mut command: Command) {
 
 fn pytest(scheme: &str, cluster: &Cluster, files: &[&str]) -> Command {
     let urls = cluster.nodes.iter().map(|node| format!("{scheme}://{}", node.listen));
-    let mut command = python();
+    let mut command = isolated_python();
     command.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]).args(files);
     command.env("SQS_NODES", urls.collect::<Vec<_>>().join(","));
     command.env("DSCTL", dsync_tests::process::binaries::dsctl());
     command
 }
 
-async fn boto3_has_every_action(store: Store) {
+async fn check_boto3_actions(store: Store) {
     let nodes = Nodes::start(Role::Queue, store, 3).await;
     let files = ["test_queues.py", "test_messages.py", "test_handles.py"];
-    passes(pytest("http", &nodes.cluster, &files)).await;
+    assert_succeeds(pytest("http", &nodes.cluster, &files)).await;
 }
 
 #[tokio::test]
-async fn boto3_has_every_action_on_raft() {
-    boto3_has_every_action(Store::Raft).await;
+async fn every_sqs_action_works_with_boto3_on_raft() {
+    check_boto3_actions(Store::Raft).await;
 }
 
 #[tokio::test]
-async fn boto3_has_every_action_on_redis() {
-    boto3_has_every_action(Store::Redis).await;
+async fn every_sqs_action_works_with_boto3_on_redis() {
+    check_boto3_actions(Store::Redis).await;
 }
 
 #[tokio::test]
-async fn tokens_hold_as_they_do_by_http() {
+async fn sqs_enforces_token_roles_and_prefixes_like_http() {
     let folder = TempDir::new().unwrap();
     let file = |name| folder.path().join(name).display().to_string();
     let make =
@@ -73,13 +74,13 @@ async fn tokens_hold_as_they_do_by_http() {
     for (name, right) in [("READER", Right::Reader), ("WRITER", Right::Writer)] {
         command.env(name, secret().token(right).expose());
     }
-    passes(command).await;
+    assert_succeeds(command).await;
 }
 
 const RECEIVE: [(&str, &str); 1] = [("X-Amz-Target", "AmazonSQS.ReceiveMessage")];
 
 #[tokio::test]
-async fn a_poll_is_empty_while_the_queue_is_out_of_reach() {
+async fn an_sqs_poll_returns_no_messages_while_the_queue_is_unavailable() {
     let mut nodes = Nodes::start(Role::Queue, Store::Raft, 3).await;
     let addresses = nodes.addresses();
     let leader = nodes.cluster.wait_for_leader().await.at;
@@ -87,7 +88,7 @@ async fn a_poll_is_empty_while_the_queue_is_out_of_reach() {
     let mut polls = Vec::new();
     for (at, wait) in [(stops, 20), (stays, 2)] {
         let mut web = Web::open(&addresses[at]).await;
-        // So that the node has taken the connection.
+        // Complete one request first, to be sure that the node has accepted the connection.
         web.ask("GET /livez", &[], b"").await;
         web.answer().await.unwrap();
         let poll = json!({ "QueueUrl": "q", "WaitTimeSeconds": wait }).to_string();
@@ -108,7 +109,7 @@ async fn a_poll_is_empty_while_the_queue_is_out_of_reach() {
 }
 
 #[tokio::test]
-async fn a_client_that_is_not_served_is_told_why() {
+async fn errors_explain_disabled_sqs_and_the_unsupported_query_protocol() {
     let cluster =
         Cluster::start_plan(Plan { size: 1, lines: "SQS=false".to_owned(), ..Plan::default() })
             .await;
@@ -124,31 +125,31 @@ async fn a_client_that_is_not_served_is_told_why() {
     }
 }
 
-async fn a_worker_of_celery_outlasts_each_difference(store: Store) {
+async fn check_celery_tolerates_sqs_differences(store: Store) {
     let nodes = Nodes::start(Role::Queue, store, 3).await;
-    passes(pytest("http", &nodes.cluster, &["test_celery.py"])).await;
+    assert_succeeds(pytest("http", &nodes.cluster, &["test_celery.py"])).await;
 }
 
 #[tokio::test]
-async fn a_worker_of_celery_outlasts_each_difference_on_raft() {
-    a_worker_of_celery_outlasts_each_difference(Store::Raft).await;
+async fn a_worker_of_celery_outlasts_each_difference_from_amazon_sqs_on_raft() {
+    check_celery_tolerates_sqs_differences(Store::Raft).await;
 }
 
 #[tokio::test]
-async fn a_worker_of_celery_outlasts_each_difference_on_redis() {
-    a_worker_of_celery_outlasts_each_difference(Store::Redis).await;
+async fn a_worker_of_celery_outlasts_each_difference_from_amazon_sqs_on_redis() {
+    check_celery_tolerates_sqs_differences(Store::Redis).await;
 }
 
 #[tokio::test]
 async fn a_worker_of_celery_outlasts_full_memory() {
-    let mut command = python();
+    let mut command = isolated_python();
     command.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]);
     command.arg("test_celery_full.py").env("DSCTL", dsync_tests::process::binaries::dsctl());
     command.env("PATH", std::env::var_os("PATH").unwrap());
-    passes(command).await;
+    assert_succeeds(command).await;
 }
 
-/// A worker of Celery. When it is dropped, it is killed with its children.
+/// A Celery worker, which is killed with its children on drop.
 struct Worker(Child);
 
 impl Drop for Worker {
@@ -158,13 +159,14 @@ impl Drop for Worker {
     }
 }
 
+/// Returns a Python command with the environment of the example Celery app, `shop.py`.
 fn shop(address: &str, done: &Path, arguments: &[&str]) -> Command {
-    let mut command = python();
+    let mut command = isolated_python();
     command.args(arguments).env("SQS_ADDRESS", address).env("DONE", done).env("C_FORCE_ROOT", "1");
     command
 }
 
-async fn celery_runs_every_task(store: Store) {
+async fn check_celery_survives_crashes(store: Store) {
     let mut nodes = Nodes::start(Role::Queue, store, 3).await;
     let proxy = LoadBalancer::start(BalancerPlan::of(Balancer::Haproxy), &nodes.addresses()).await;
     let done = TempDir::new().unwrap();
@@ -190,26 +192,27 @@ async fn celery_runs_every_task(store: Store) {
             seen = cluster.wait_until("a further task to be done", more).await;
         }
     };
-    passes(shop(&["shop.py", "0", "100"])).await;
+    assert_succeeds(shop(&["shop.py", "0", "100"])).await;
     until_done(&nodes.cluster, 20).await;
     drop(killed);
     until_done(&nodes.cluster, 100).await;
-    // Each node in turn, so that one has the poll of the worker, and one is in charge of the queue.
+    // Kill each node in turn, to hit both the node that has the worker's poll and the node in
+    // charge of the queue.
     for (at, first) in [100, 110, 120].into_iter().enumerate() {
         nodes.cluster.node(at).kill();
-        passes(shop(&["shop.py", &first.to_string(), &(first + 10).to_string()])).await;
+        assert_succeeds(shop(&["shop.py", &first.to_string(), &(first + 10).to_string()])).await;
         until_done(&nodes.cluster, first + 10).await;
         nodes.cluster.spawn_all().await;
-        nodes.all_serve().await;
+        nodes.wait_until_all_ready().await;
     }
 }
 
 #[tokio::test]
-async fn celery_runs_every_task_on_raft() {
-    celery_runs_every_task(Store::Raft).await;
+async fn celery_runs_every_task_despite_worker_and_node_crashes_on_raft() {
+    check_celery_survives_crashes(Store::Raft).await;
 }
 
 #[tokio::test]
-async fn celery_runs_every_task_on_redis() {
-    celery_runs_every_task(Store::Redis).await;
+async fn celery_runs_every_task_despite_worker_and_node_crashes_on_redis() {
+    check_celery_survives_crashes(Store::Redis).await;
 }

@@ -14,14 +14,15 @@ use parking_lot::Mutex;
 use rustix::process::Signal;
 use serde_json::Value;
 
-/// Three nodes, and their addresses.
-async fn start(role: Role) -> (Cluster, Arc<Vec<String>>) {
+/// Starts three nodes, and returns the cluster and their addresses.
+async fn start_cluster(role: Role) -> (Cluster, Arc<Vec<String>>) {
     let cluster = Cluster::start_plan(Plan { role: Some(role), ..Plan::default() }).await;
     let nodes = cluster.nodes.iter().map(|node| node.listen.clone()).collect();
     (cluster, Arc::new(nodes))
 }
 
-/// One request to the first node that can answer it, from that place on. `None`: no node could.
+/// Tries a request on each node, starting at index `first`. Returns the first response with a
+/// status below 500, if there is one.
 async fn ask_any(nodes: &[String], first: usize, line: &str, key: &str) -> Option<Answer> {
     for at in 0..nodes.len() {
         let node = &nodes[(first + at) % nodes.len()];
@@ -35,8 +36,8 @@ async fn ask_any(nodes: &[String], first: usize, line: &str, key: &str) -> Optio
     None
 }
 
-/// Stops each node and starts it again, while clients go on.
-async fn stop_each(cluster: &mut Cluster) {
+/// Gracefully restarts each node in turn.
+async fn restart_each_node(cluster: &mut Cluster) {
     for at in 0..cluster.nodes.len() {
         cluster.nodes[at].signal(Signal::TERM);
         assert_eq!(cluster.nodes[at].exit_code(Duration::from_secs(30)).await, 0);
@@ -47,10 +48,10 @@ async fn stop_each(cluster: &mut Cluster) {
     }
 }
 
-/// Whoever takes jobs without a receipt has nobody to ask for them again.
+/// A pop with `ack` removes the jobs at once, so they would be lost if the response were lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_job_is_lost_between_a_node_and_its_consumer() {
-    let (mut cluster, nodes) = start(Role::Queue).await;
+async fn a_rolling_restart_loses_no_auto_acknowledged_job() {
+    let (mut cluster, nodes) = start_cluster(Role::Queue).await;
     let ended = Arc::new(AtomicBool::new(false));
     let pushed = Arc::new(AtomicUsize::new(0));
     let taken = Arc::new(Mutex::new(BTreeSet::new()));
@@ -85,7 +86,7 @@ async fn no_job_is_lost_between_a_node_and_its_consumer() {
         })
     });
     let producers: Vec<_> = producers.collect();
-    stop_each(&mut cluster).await;
+    restart_each_node(&mut cluster).await;
     ended.store(true, Ordering::Relaxed);
     for client in consumers.into_iter().chain(producers) {
         client.await.unwrap();
@@ -97,10 +98,10 @@ async fn no_job_is_lost_between_a_node_and_its_consumer() {
     assert_eq!(pushed, taken + usize::try_from(rest["ready"].as_u64().unwrap()).unwrap(), "{rest}");
 }
 
-/// The request is in the queue of the lock, though the node that was asked has stopped.
+/// The request stays in the lock's queue although the node that received it has stopped.
 #[tokio::test]
-async fn a_named_request_for_a_lock_goes_on() {
-    let (cluster, nodes) = start(Role::Lock).await;
+async fn a_lock_request_with_an_idempotency_key_survives_a_node_shutdown() {
+    let (cluster, nodes) = start_cluster(Role::Lock).await;
     let held = ask(&nodes[0], "POST /v1/lock/acquire/a?ttl=5m", b"").await.expect(200);
     let key = [("Idempotency-Key", "one")];
     let line = "POST /v1/lock/acquire/a?wait=20s&ttl=5m&owner=next";
@@ -120,10 +121,10 @@ async fn a_named_request_for_a_lock_goes_on() {
     assert_eq!(again["owner"], "next");
 }
 
-/// Reads that miss the node's own memory, and changes, go to the nodes that stay.
+/// A stopping node must send its writes and cache misses to the remaining nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cache_node_that_stops_leaves_no_request_without_an_answer() {
-    let (mut cluster, nodes) = start(Role::Cache).await;
+async fn a_stopping_cache_node_answers_every_request() {
+    let (mut cluster, nodes) = start_cluster(Role::Cache).await;
     let ended = Arc::new(AtomicBool::new(false));
     let clients = (0..12).map(|client| {
         let nodes = Arc::clone(&nodes);
@@ -144,7 +145,7 @@ async fn a_cache_node_that_stops_leaves_no_request_without_an_answer() {
         })
     });
     let clients: Vec<_> = clients.collect();
-    stop_each(&mut cluster).await;
+    restart_each_node(&mut cluster).await;
     ended.store(true, Ordering::Relaxed);
     for client in clients {
         assert!(client.await.unwrap() > 0);

@@ -12,7 +12,7 @@ pub(super) enum Store {
     Redis,
 }
 
-/// Nodes that serve, and their Redis if they have one.
+/// A running cluster, and its Redis server if it uses one.
 pub(super) struct Nodes {
     pub(super) cluster: Cluster,
     pub(super) redis: Option<Redis>,
@@ -32,11 +32,11 @@ impl Nodes {
             Cluster::prepare(Plan { size, role: Some(role), lines, ..Plan::default() });
         cluster.spawn_all().await;
         let this = Self { cluster, redis };
-        this.all_serve().await;
+        this.wait_until_all_ready().await;
         this
     }
 
-    pub(super) async fn all_serve(&self) {
+    pub(super) async fn wait_until_all_ready(&self) {
         for address in self.addresses() {
             wait_until("a node to serve", async || {
                 tokio::net::TcpStream::connect(&address).await.ok()?;

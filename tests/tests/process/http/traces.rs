@@ -11,7 +11,7 @@ fn traceparent(span: usize) -> String {
     format!("00-0123456789abcdef0123456789abcdef-{span:016x}-01")
 }
 
-async fn a_retry_in_a_new_span_is_the_same_push(store: Store) {
+async fn check_trace_context_propagation(store: Store) {
     let nodes = Nodes::start(Role::Queue, store, 3).await;
     nodes.cluster.dsctl(&["cluster", "wait", "--for", "all-up"]).await.expect(0);
     let addresses = nodes.addresses();
@@ -47,11 +47,11 @@ async fn a_retry_in_a_new_span_is_the_same_push(store: Store) {
 }
 
 #[tokio::test]
-async fn on_raft() {
-    a_retry_in_a_new_span_is_the_same_push(Store::Raft).await;
+async fn the_trace_context_of_a_push_reaches_the_consumer_on_raft() {
+    check_trace_context_propagation(Store::Raft).await;
 }
 
 #[tokio::test]
-async fn on_redis() {
-    a_retry_in_a_new_span_is_the_same_push(Store::Redis).await;
+async fn the_trace_context_of_a_push_reaches_the_consumer_on_redis() {
+    check_trace_context_propagation(Store::Redis).await;
 }

@@ -1,5 +1,5 @@
-//! Every verb through `dsctl` and through HTTP, with good and bad input: the answers are the same, and they are
-//! what `openapi.json` describes. The steps are in `verbs.txt`.
+//! Runs every verb through `dsctl` and HTTP, with valid and invalid input. The answers must match
+//! each other and `openapi.json`. The steps are in `verbs.txt`.
 #![expect(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -16,13 +16,14 @@ use dsync_tests::process::{Dev, dsctl};
 use dsync_tests::source::root;
 use serde_json::{Value, json};
 
-/// Operations that no step sends, because their answer is no document.
+/// Operations that need no step, because they do not return an ordinary JSON document.
 const NO_DOCUMENT: [&str; 7] =
     ["welcome", "livez", "readyz", "openapi", "node_ca", "lock_events", "cache_get"];
-/// They succeed only for a node that has lost its data, or is one of several, so their steps are ones that fail.
+/// Operations that succeed only on a node that has lost its data or has peers, so only their
+/// failures are tested.
 const NEED_OTHER_NODES: [&str; 3] = ["raft_replace", "cluster_init", "cluster_remove"];
-/// Fields that differ between two clusters, or from one moment to the next: only their types are compared. So are
-/// those of times, which end in `_ms`, `_ms_ago` or `_us`.
+/// Fields that differ between clusters or over time, so only their types are compared. The same
+/// applies to times, whose names end in `_ms`, `_ms_ago` or `_us`.
 const VARYING: &str = "token last_token session receipt version incarnation epoch address listen pid \
                        cluster index last_log_index flushed committed applied summary";
 
@@ -52,13 +53,13 @@ struct Side {
 }
 
 impl Side {
-    fn fill(&self, text: &str) -> String {
+    fn fill_placeholders(&self, text: &str) -> String {
         let fill =
             |text: String, (name, value): (_, &String)| text.replace(&format!("${name}"), value);
         self.latest.iter().fold(text.to_owned(), fill)
     }
 
-    fn remember(&mut self, document: &Value) {
+    fn record_placeholders(&mut self, document: &Value) {
         for name in ["token", "session", "receipt", "version", "ticket"] {
             if let Some(value) = document[name].as_str().or(document["items"][0][name].as_str()) {
                 self.latest.insert(name, value.to_owned());
@@ -66,28 +67,29 @@ impl Side {
         }
     }
 
-    /// The document, or the code of the error.
+    /// Runs a `dsctl` command, and returns its document or its error code.
     async fn dsctl(&mut self, line: &str) -> Result<Value, String> {
-        let line = format!("-o json {}", self.fill(line));
+        let line = format!("-o json {}", self.fill_placeholders(line));
         let mut command = dsctl::command(&self.dev.lock, &line.split(' ').collect::<Vec<_>>());
         // The name that a node gives to a caller without a token.
         command.env("DSCTL_OWNER", "http@127.0.0.1");
         let run = dsctl::run_command(command).await;
         let document = run.json();
-        self.remember(&document);
+        self.record_placeholders(&document);
         let error = document["error"]["code"].as_str().map(str::to_owned);
         assert_eq!(error.is_none(), run.code == 0, "{run}");
         error.map_or(Ok(document), Err)
     }
 
-    /// The same by HTTP, and the response as `validate.py` reads it.
+    /// Sends the step's HTTP request. Returns its document or error code, and the response in the
+    /// format that `validate.py` reads.
     async fn http(&mut self, step: &Step) -> (Result<Value, String>, Value) {
-        let line = self.fill(step.request);
-        let body = self.fill(step.body);
+        let line = self.fill_placeholders(step.request);
+        let body = self.fill_placeholders(step.body);
         let answer = ask(&self.dev.lock, &line, body.as_bytes()).await;
         let document = answer.json();
         if answer.status < 400 {
-            self.remember(&document);
+            self.record_placeholders(&document);
         }
         let response = json!({"status": answer.status, "type": answer.header("content-type"), "body": document});
         let error = (answer.status >= 400).then(|| document["code"].as_str().unwrap().to_owned());
@@ -96,27 +98,27 @@ impl Side {
 }
 
 /// Replaces the values that vary by the names of their types, and removes the fields in `except`.
-fn masked(value: &Value, except: &[&str]) -> Value {
+fn mask_varying_fields(value: &Value, except: &[&str]) -> Value {
     let field = |(name, value): (&String, &Value)| {
         let is_time = ["_ms", "_ms_ago", "_us"].iter().any(|unit| name.ends_with(unit));
         let varies = is_time || VARYING.split_whitespace().any(|one| one == name)
-            // That of a Raft member, not that of a job.
+            // A numeric id belongs to a Raft member and varies, unlike the id of a job.
             || name == "id" && value.as_str().is_some_and(|id| id.parse::<u64>().is_ok());
         let value = match (value.is_string(), value.is_number()) {
             (true, _) if varies => json!("a string"),
             (_, true) if varies => json!("a number"),
-            _ => masked(value, except),
+            _ => mask_varying_fields(value, except),
         };
         (!except.contains(&name.as_str())).then(|| (name.clone(), value))
     };
     match (value.as_object(), value.as_array()) {
         (Some(fields), _) => fields.iter().filter_map(field).collect(),
-        (_, Some(items)) => items.iter().map(|item| masked(item, except)).collect(),
+        (_, Some(items)) => items.iter().map(|item| mask_varying_fields(item, except)).collect(),
         _ => value.clone(),
     }
 }
 
-/// The path and the method of the operation that a request is for.
+/// Returns the path and method under which `contract` lists the operation that `request` calls.
 pub(crate) fn route(contract: &Value, request: &str) -> (String, String) {
     let (method, target) = request.split_once(' ').unwrap();
     let method = method.to_lowercase();
@@ -128,7 +130,7 @@ pub(crate) fn route(contract: &Value, request: &str) -> (String, String) {
     (found.unwrap_or_else(|| panic!("openapi.json has no {request}")).0.clone(), method)
 }
 
-async fn started() -> Side {
+async fn start_side() -> Side {
     let dev = Dev::start();
     wait_until("all nodes serve", async || {
         let status = ask(&dev.lock, "GET /v1/cluster/status", b"").await.json();
@@ -141,19 +143,20 @@ async fn started() -> Side {
 
 #[tokio::test]
 async fn every_verb_answers_the_same_through_dsctl_and_http() {
-    // One after the other: a start blocks the thread, and a connection that is silent meanwhile is closed.
-    let (mut by_dsctl, mut by_http) = (started().await, started().await);
+    // Start the clusters sequentially: starting one blocks the thread, and the other cluster would
+    // close a connection that stays silent for that long.
+    let (mut by_dsctl, mut by_http) = (start_side().await, start_side().await);
     let contract = ask(&by_http.dev.lock, "GET /v1/openapi.json", b"").await.expect(200);
     let (mut responses, mut differences) = (Vec::new(), Vec::new());
     for step in steps() {
         let (http, mut response) = by_http.http(&step).await;
-        // What only HTTP has is done on both clusters, so that they stay alike.
+        // HTTP-only steps run on both clusters, so that their states stay equal.
         let dsctl = match step.dsctl {
             "-" => by_dsctl.http(&step).await.0,
             line => by_dsctl.dsctl(line).await,
         };
         let except: Vec<_> = step.outcome.split(' ').skip(2).collect();
-        let [dsctl, http] = [dsctl, http].map(|answer| answer.map(|one| masked(&one, &except)));
+        let [dsctl, http] = [dsctl, http].map(|answer| answer.map(|one| mask_varying_fields(&one, &except)));
         let outcome = http.as_ref().err().map_or("ok", String::as_str);
         if dsctl != http || step.outcome.split(' ').next() != Some(outcome) {
             let request = step.request;
@@ -177,7 +180,7 @@ async fn every_verb_answers_the_same_through_dsctl_and_http() {
     assert_complete(&contract, &responses);
 }
 
-/// Every operation has a step that succeeds, and one that fails if it has parameters.
+/// Checks that every operation has a step that succeeds and, if it has parameters, one that fails.
 fn assert_complete(contract: &Value, responses: &[Value]) {
     let key = |one: &Value| {
         let operation =
