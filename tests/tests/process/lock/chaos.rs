@@ -1,4 +1,4 @@
-//! Faults under load: whatever is killed, stopped or cut off, every invariant holds after it.
+//! Kills, suspends and disconnects nodes under load, and checks that every lock invariant holds.
 #![expect(clippy::panic, reason = "a test fails by panicking")]
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,15 +11,15 @@ use rustix::process::Signal;
 use tokio::time::sleep;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leader_is_killed_again_and_again() {
+async fn lock_invariants_hold_when_the_leader_is_killed_repeatedly() {
     let mut cluster = Cluster::start(3).await;
     let load = Load::start(&cluster, 1, Mix::default(), &["kill -9 of the leader"]);
     for kills in 0..60 {
-        // A busy machine does less work between two kills, and so gets more of them.
+        // A busy machine grants fewer locks between kills, so it runs more rounds.
         if kills >= 11 && load.grants() > 500 {
             break;
         }
-        // Time for work, and for a lease or two to end.
+        // Give the clients time to work, and let a lease or two expire.
         sleep(Duration::from_secs(2)).await;
         let leader = cluster.wait_for_leader().await;
         let fault = load.begin();
@@ -33,7 +33,7 @@ async fn the_leader_is_killed_again_and_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_stopped_and_goes_on_misleads_nobody() {
+async fn lock_invariants_hold_when_the_leader_is_suspended_and_resumed() {
     let cluster = Cluster::start(3).await;
     let load = Load::start(&cluster, 2, Mix::default(), &["SIGSTOP of the leader"]);
     for _ in 0..4 {
@@ -42,7 +42,7 @@ async fn a_leader_that_is_stopped_and_goes_on_misleads_nobody() {
         let Some(node) = cluster.nodes.get(leader.at) else { continue };
         let fault = load.begin();
         node.signal(Signal::STOP);
-        // Longer than a lease of the workers' sessions, so that what it believes is out of date.
+        // Wait longer than the workers' session lease, so that the old leader's state is stale.
         sleep(Duration::from_secs(5)).await;
         node.signal(Signal::CONT);
         load.recovered(&cluster, "SIGSTOP of the leader", fault).await;
@@ -51,7 +51,7 @@ async fn a_leader_that_is_stopped_and_goes_on_misleads_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_network_that_cuts_holds_delays_and_alters_breaks_nothing() {
+async fn lock_invariants_hold_under_partitions_delays_resets_and_corruption() {
     let plan = Plan { proxied: true, seed: 3, ..Plan::default() };
     let cluster = Cluster::start_plan(plan).await;
     let kinds = ["isolated leader", "one-way cut", "delay", "resets", "altered bytes"];
@@ -98,8 +98,8 @@ async fn a_network_that_cuts_holds_delays_and_alters_breaks_nothing() {
     load.finish(&cluster).await;
 }
 
-/// A shift of the wall clock of each node, in a file that libfaketime reads again and again.
-fn shift(cluster: &Cluster, at: usize, seconds: i64) {
+/// Sets the wall clock offset of node `at`, in a file that libfaketime keeps rereading.
+fn set_clock_offset(cluster: &Cluster, at: usize, seconds: i64) {
     let file = cluster.folder().join(format!("clock-{at}"));
     let fresh = cluster.folder().join(format!("clock-{at}.new"));
     let written = std::fs::write(&fresh, format!("{seconds:+}\n"));
@@ -107,10 +107,10 @@ fn shift(cluster: &Cluster, at: usize, seconds: i64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wall_clocks_that_jump_by_an_hour_change_nothing() {
+async fn wall_clocks_that_jump_by_an_hour_break_no_lock_invariant() {
     let mut cluster = Cluster::prepare(Plan::default());
     for at in 0..3 {
-        shift(&cluster, at, 0);
+        set_clock_offset(&cluster, at, 0);
         let file = cluster.folder().join(format!("clock-{at}"));
         cluster.node(at).environment = dsync_tests::process::clock::environment(&file);
     }
@@ -120,7 +120,7 @@ async fn wall_clocks_that_jump_by_an_hour_change_nothing() {
     let load = Load::start(&cluster, 4, Mix::default(), &["clock jump", "kill -9 of the leader"]);
     for (at, seconds) in [(0, 3_600), (1, -3_600), (2, 3_600), (0, -3_600), (1, 3_600), (2, 0)] {
         sleep(Duration::from_secs(2)).await;
-        shift(&cluster, at, seconds);
+        set_clock_offset(&cluster, at, seconds);
         sleep(Duration::from_millis(200)).await;
         let node = cluster.node(at);
         let told = dsync_tests::process::clock::told(&node.environment);

@@ -1,4 +1,5 @@
-//! Following a leader: a watch has its note, and outlasts an outage. Python's is tested with its client.
+//! A watch on a leader's lock reports the leader's note, and survives an outage. The Python watch
+//! is tested with the Python client.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::Stdio;
@@ -7,7 +8,7 @@ use dsync_tests::process::{Cluster, dsctl};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWriteExt as _, BufReader, Lines};
 use tokio::net::TcpStream;
 
-async fn line_with(lines: &mut Lines<BufReader<impl AsyncRead + Unpin>>, text: &str) -> String {
+async fn read_until_line_with(lines: &mut Lines<BufReader<impl AsyncRead + Unpin>>, text: &str) -> String {
     loop {
         let line = lines.next_line().await.unwrap().unwrap();
         if line.contains(text) {
@@ -17,7 +18,7 @@ async fn line_with(lines: &mut Lines<BufReader<impl AsyncRead + Unpin>>, text: &
 }
 
 #[tokio::test]
-async fn every_watch_tells_the_note_of_the_next_leader_after_an_outage() {
+async fn every_watch_reports_the_note_of_the_next_leader_after_an_outage() {
     let mut cluster = Cluster::start(3).await;
     let lead =
         |owner, note| ["lock", "acquire", "l", "--owner", owner, "--note", note, "--ttl", "1h"];
@@ -34,17 +35,17 @@ async fn every_watch_tells_the_note_of_the_next_leader_after_an_outage() {
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
     let mut printed = BufReader::new(child.stdout.take().unwrap()).lines();
     let mut remarks = BufReader::new(child.stderr.take().unwrap()).lines();
-    line_with(&mut printed, "at-a").await;
+    read_until_line_with(&mut printed, "at-a").await;
     let mut stream = TcpStream::connect(&cluster.node(0).listen).await.unwrap();
     stream.write_all(b"GET /v1/lock/events HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
     let mut streamed = BufReader::new(stream).lines();
-    line_with(&mut streamed, "id: ").await;
+    read_until_line_with(&mut streamed, "id: ").await;
 
     for at in [1, 2] {
         cluster.node(at).kill();
     }
-    line_with(&mut remarks, "still watching").await;
-    line_with(&mut streamed, ": unavailable").await;
+    read_until_line_with(&mut remarks, "still watching").await;
+    read_until_line_with(&mut streamed, ": unavailable").await;
     cluster.spawn_all().await;
     cluster.wait_for_convergence().await;
     cluster.dsctl(&["lock", "release", "l", "--token", &first.token.0.to_string()]).await.expect(0);
@@ -54,7 +55,7 @@ async fn every_watch_tells_the_note_of_the_next_leader_after_an_outage() {
     assert_eq!((released.is_granted, released.token), (false, first.token));
     assert_eq!((granted.note.as_deref(), granted.time.is_some()), (Some("at-b"), true));
     for line in
-        [line_with(&mut printed, "granted").await, line_with(&mut streamed, "\"granted\"").await]
+        [read_until_line_with(&mut printed, "granted").await, read_until_line_with(&mut streamed, "\"granted\"").await]
     {
         assert!(line.contains(r#""note":"at-b""#) && line.contains(r#""time":"2"#), "{line}");
     }

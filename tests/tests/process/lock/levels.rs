@@ -1,4 +1,4 @@
-//! Locks that are entered several times: each level has its own lease and release.
+//! Reentrant locks: each nested acquisition, or level, has its own lease and release.
 
 use std::time::Duration;
 
@@ -12,28 +12,29 @@ use dsync_tests::process::{Cluster, Plan};
 
 use crate::cli::shell_owners::script;
 
-/// Shell functions: `levels LOCK N` waits until a lock is entered N times, `waiting N` until there are N waiters.
-const WAITS: &str = r#"
+/// Shell functions: `levels LOCK N` waits until a lock has N levels, and `waiting N` waits until
+/// there are N waiters.
+const WAIT_FUNCTIONS: &str = r#"
     levels() { until [ "$(dsctl lock show $1 -o json | jq '.holders[0].count')" = $2 ]; do sleep 0.05; done; }
     waiting() { until [ "$(dsctl lock deadlocks -o name | wc -l)" = $1 ]; do sleep 0.05; done; }
     export -f levels waiting
 "#;
 
-/// What a script prints, which must end with 0.
-async fn said(cluster: &Cluster, text: &str) -> (String, String) {
-    let run = script(cluster, &format!("{WAITS}{text}")).await;
+/// Runs a script, checks that it exits with 0, and returns its stdout and stderr.
+async fn run_script_ok(cluster: &Cluster, text: &str) -> (String, String) {
+    let run = script(cluster, &format!("{WAIT_FUNCTIONS}{text}")).await;
     (run.expect(0).stdout.clone(), run.stderr.clone())
 }
 
 #[tokio::test]
-async fn the_late_release_of_an_inner_level_leaves_the_outer_one() {
+async fn releasing_an_expired_inner_level_keeps_the_outer_level() {
     let cluster = Cluster::start(1).await;
     let text = "t=$(dsctl lock acquire a --id X --ttl 1h -o token)
         dsctl lock acquire a --id X --ttl 2s > /dev/null; levels a 1
         dsctl lock release a --token $t > /dev/null || echo late $?
         dsctl lock acquire a --owner stranger > /dev/null || echo stranger $?
         dsctl lock release a --token $t > /dev/null; dsctl lock show a || echo free $?";
-    let (out, errors) = said(&cluster, text).await;
+    let (out, errors) = run_script_ok(&cluster, text).await;
     assert_eq!(out, "late 73\nstranger 75\nfree 66\n");
     assert!(errors.contains("one command's lease on the nested lock a has ended"), "{errors}");
 
@@ -42,7 +43,7 @@ async fn the_late_release_of_an_inner_level_leaves_the_outer_one() {
         dsctl lock renew r --token $t > /dev/null || echo renewal $?
         dsctl lock release r --token $t > /dev/null || echo late $?
         dsctl lock validate r --token $t > /dev/null; echo goes on'";
-    assert_eq!(said(&cluster, text).await.0, "renewal 73\nlate 73\ngoes on\n");
+    assert_eq!(run_script_ok(&cluster, text).await.0, "renewal 73\nlate 73\ngoes on\n");
 }
 
 #[tokio::test]
@@ -57,12 +58,13 @@ async fn levels_are_released_in_any_order() {
         dsctl lock renew b --token $t --session $s --ttl 9h > /dev/null; left b
         dsctl lock release b --token $t --session $s > /dev/null; left b
         dsctl lock release b --token $t --session $s || echo again $?; left b";
-    assert_eq!(said(&cluster, text).await.0, "5\n9\n1\nagain 73\n1\n");
+    assert_eq!(run_script_ok(&cluster, text).await.0, "5\n9\n1\nagain 73\n1\n");
 }
 
-/// A `dsctl` of format 2 says only by the description of its session that it renews it.
+/// With a `dsctl` of format 2, only the session's description shows that it renews the session
+/// itself.
 #[tokio::test]
-async fn the_command_of_an_earlier_dsctl_keeps_its_level() {
+async fn a_nested_release_keeps_the_level_held_by_an_older_dsctl_version() {
     let cluster = Cluster::start(1).await;
     let name = |text| Name::parse("name", text).unwrap();
     let command = Command::Take {
@@ -83,7 +85,7 @@ async fn the_command_of_an_earlier_dsctl_keeps_its_level() {
     let text = "t=$(DSYNC_LOCK_IDS=a dsctl lock acquire r --ttl 1h -o token)
         dsctl lock release r --token $t > /dev/null
         dsctl lock show r -o json | jq -r '.holders[0].owner'";
-    assert_eq!(said(&cluster, text).await.0, "earlier\n");
+    assert_eq!(run_script_ok(&cluster, text).await.0, "earlier\n");
 }
 
 #[tokio::test]
@@ -95,17 +97,17 @@ async fn restored_levels_belong_to_their_lock_if_another_has_the_same_token() {
         "dsctl lock acquire a --id X --ttl 1h -o token; dsctl lock acquire a --id X --ttl 2h -o token
         dsctl raft snapshot save {backup} > /dev/null"
     );
-    assert_eq!(said(&lost, &text).await.0, "1\n1\n");
+    assert_eq!(run_script_ok(&lost, &text).await.0, "1\n1\n");
     let text = format!(
         "dsctl lock run b -- sh -ec 'echo $DSYNC_LOCK_TOKEN; dsctl raft snapshot restore {backup} --yes >&2'
         dsctl lock show b || echo free $?
         dsctl lock release a --token 1 -o json | jq .remaining"
     );
-    assert_eq!(said(&next, &text).await.0, "1\nfree 66\n1\n");
+    assert_eq!(run_script_ok(&next, &text).await.0, "1\nfree 66\n1\n");
 }
 
 #[tokio::test]
-async fn a_cycle_that_a_grant_closes_is_refused() {
+async fn a_deadlock_created_by_a_grant_is_detected() {
     let cluster = Cluster::start(1).await;
     let text =
         "t=$(dsctl lock acquire ca --ttl 1h -o token); dsctl lock acquire cb --id B --ttl 1h >&2
@@ -114,7 +116,7 @@ async fn a_cycle_that_a_grant_closes_is_refused() {
         dsctl lock acquire ca --id B --wait 60 >&2 & last=$!; waiting 3
         dsctl lock release ca --token $t >&2; wait $closes || echo refused $?
         dsctl lock release ca >&2; wait $last; wait";
-    assert_eq!(said(&cluster, text).await.0, "refused 81\n");
+    assert_eq!(run_script_ok(&cluster, text).await.0, "refused 81\n");
 }
 
 #[tokio::test]
@@ -125,15 +127,15 @@ async fn two_waiters_with_one_id_are_granted_together() {
         dsctl lock acquire w --id A --ttl 1h --wait 30 -o token > two & two=$!; waiting 2
         dsctl lock release w --token $t >&2; wait $one; wait $two; cmp one two
         dsctl lock show w -o json | jq '.holders[0].count'";
-    assert_eq!(said(&cluster, text).await.0, "2\n");
+    assert_eq!(run_script_ok(&cluster, text).await.0, "2\n");
 }
 
 #[tokio::test]
-async fn a_conversion_keeps_the_level_that_waits_for_it() {
+async fn a_waiting_conversion_keeps_its_lock_level_from_expiring() {
     let cluster = Cluster::start(1).await;
     let by_dsctl = "dsctl lock convert $lock --token $t --to exclusive --wait 60";
     let by_http = r#"curl -fsS -XPOST "$DSCTL_ENDPOINTS/v1/lock/convert/$lock?token=$t&to=exclusive&wait=20s""#;
-    // The reader stays for longer than the lease of the inner level.
+    // The other shared holder keeps the lock for longer than the lease of the inner level.
     let text = |lock: &str, convert: &str| {
         format!(
             "lock={lock}; dsctl lock acquire $lock -s --ttl 5s >&2
@@ -144,20 +146,20 @@ async fn a_conversion_keeps_the_level_that_waits_for_it() {
     };
     let one = text("a", by_dsctl);
     let other = text("b", by_http);
-    let (one, other) = tokio::join!(said(&cluster, &one), said(&cluster, &other));
+    let (one, other) = tokio::join!(run_script_ok(&cluster, &one), run_script_ok(&cluster, &other));
     assert_eq!((one.0.as_str(), other.0.as_str()), ("2\n", "2\n"));
 }
 
 #[tokio::test]
-async fn the_cluster_holds_the_rest_however_long_the_lease_is() {
+async fn hold_at_least_keeps_the_lock_after_dsctl_exits_regardless_of_the_ttl() {
     let cluster = Cluster::start(1).await;
-    // A `dsctl` that stayed for the hour would be ended by the script's time limit.
+    // If `dsctl` itself waited for the hour, the script would time out.
     let text = "dsctl lock run n --ttl 5h --hold-at-least 1h -- true
         dsctl lock show n -o json | jq '.holders[0].expires_in_ms / 3600000 | ceil'
         dsctl lock release n || echo refused $?
         dsctl lock run x -- dsctl lock run x --hold-at-least 1h -- true
         dsctl lock acquire x || echo inner $?";
-    let (out, errors) = said(&cluster, text).await;
+    let (out, errors) = run_script_ok(&cluster, text).await;
     assert_eq!(out, "1\nrefused 77\ninner 75\n");
     assert!(errors.contains("acquired the lock has ended: wait for"), "{errors}");
 }

@@ -1,4 +1,4 @@
-//! The client library against real clusters: programs that give up waiting, under faults.
+//! The client library against real clusters, with cancelled waits and node failures.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,8 +13,8 @@ use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
 const CLIENTS: u32 = 8;
-/// Longest time for a worker to end.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// How long to wait for a worker to finish.
+const WORKER_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dropped_futures_leave_nothing_held_and_nobody_waiting() {
@@ -46,16 +46,16 @@ async fn dropped_futures_leave_nothing_held_and_nobody_waiting() {
     stop.store(true, Ordering::Relaxed);
     let mut sessions = Vec::new();
     for worker in workers {
-        let ended = timeout(PATIENCE, worker).await.unwrap_or_else(|_| panic!("a worker hangs"));
+        let ended = timeout(WORKER_TIMEOUT, worker).await.unwrap_or_else(|_| panic!("a worker hangs"));
         sessions.push(ended.unwrap_or_else(|error| panic!("{error}")));
     }
     let counts = (ledger.entered.load(Ordering::Relaxed), ledger.dropped.load(Ordering::Relaxed));
     println!("{} holds, {} requests dropped", counts.0, counts.1);
     assert!(counts.0 > 50 && counts.1 > 50, "hardly any work was done: {counts:?}");
 
-    // Every session lives on, so that nothing is given back but what the library gives back.
+    // The sessions stay open, so only the library can have released the locks, not session expiry.
     let client = cluster.client("after");
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + WORKER_TIMEOUT;
     loop {
         let left = list(&client).await;
         let open = |lock: &&LockView| !lock.holders.is_empty() || !lock.waiters.is_empty();
@@ -70,9 +70,9 @@ async fn dropped_futures_leave_nothing_held_and_nobody_waiting() {
     assert!(alive > 0, "no session lived on: nothing was tested");
 }
 
-/// The release of a dropped guard is sent in the background; what the session asks for next comes after it.
+/// A dropped guard is released in the background, but before the session's next request.
 #[tokio::test]
-async fn who_drops_a_lock_and_asks_again_stands_behind_those_who_wait() {
+async fn reacquiring_after_dropping_a_guard_does_not_overtake_waiters() {
     let cluster = Cluster::start(1).await;
     let open = async |name: &str| {
         Session::open(&cluster.client(name), SessionOptions::new(name)).await.expect("it is opened")
@@ -94,13 +94,14 @@ async fn who_drops_a_lock_and_asks_again_stands_behind_those_who_wait() {
         assert!(matches!(again, Err(LockError::WouldBlock { .. })), "{again:?}");
         let got = waiting.await.expect("it does not panic").expect("it was in line");
         got.release().await.expect("it had it");
-        // Held by the same session in another way a moment ago.
+        // A shared guard that was just dropped must not block an exclusive acquire by its session.
         drop(a.acquire("x", &Acquire::shared()).await.expect("it is free"));
         a.acquire("x", &now).await.expect("it is free").release().await.expect("it had it");
     }
 }
 
-/// Many tasks share one session, one of them waits for long, and the leader is restarted as planned.
+/// Many tasks share one session and one of them waits for a long time, while the leader is
+/// restarted gracefully.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_busy_session_leaves_no_lock_behind_when_the_leader_changes() {
     const TASKS: u32 = 200;
@@ -130,7 +131,7 @@ async fn a_busy_session_leaves_no_lock_behind_when_the_leader_changes() {
                 if let Ok(guard) = busy.acquire(&lock, &how).await {
                     assert_eq!(guard.count(), 1, "{lock} was left held");
                     taken += 1;
-                    // What is not confirmed is tried on in the background.
+                    // An unconfirmed release is retried in the background.
                     drop(guard.release().await);
                 }
             }
@@ -149,7 +150,7 @@ async fn a_busy_session_leaves_no_lock_behind_when_the_leader_changes() {
     stop.store(true, Ordering::Relaxed);
     let mut taken = 0;
     for task in tasks {
-        taken += timeout(PATIENCE, task).await.expect("it ends").expect("it does not panic");
+        taken += timeout(WORKER_TIMEOUT, task).await.expect("it ends").expect("it does not panic");
     }
     println!("{taken} locks taken");
     assert!(taken > 200 && busy.is_valid(), "hardly any work was done: {taken}");

@@ -1,4 +1,4 @@
-//! The note, the age and the longest hold of a grant, by `dsctl`, HTTP and the library.
+//! The note, age and maximum hold time of a grant, through `dsctl`, HTTP and the library.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -14,31 +14,31 @@ use tokio::time::timeout;
 use crate::raft::upgrade::name_as_the_first_version;
 
 const HOUR: Duration = Duration::from_secs(3_600);
-/// Far less than any lease of these tests.
-const PATIENCE: Duration = Duration::from_secs(40);
+/// A timeout that is far shorter than any lease in these tests.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 
-async fn session(cluster: &Cluster, owner: &str) -> Session {
+async fn open_session(cluster: &Cluster, owner: &str) -> Session {
     Session::open(&cluster.client(owner), SessionOptions::new(owner).ttl(HOUR)).await.unwrap()
 }
 
-async fn http(cluster: &Cluster, line: &str, status: u16) -> Value {
+async fn request_expecting_status(cluster: &Cluster, line: &str, status: u16) -> Value {
     ask(&cluster.nodes[0].listen, line, b"").await.expect(status)
 }
 
 #[tokio::test]
-async fn whoever_looks_or_is_refused_sees_the_note_and_the_age() {
+async fn listings_and_refusals_show_the_note_and_age_of_the_holder() {
     let mut cluster = Cluster::start(1).await;
     let note = "10.0.0.7:443 \"größe\"\n\u{1b}[2J";
     cluster.dsctl(&["lock", "acquire", "by/dsctl", "--ttl", "1h", "--note", note]).await.expect(0);
     let body = json!({"ttl": "1h", "note": note}).to_string();
     let line = "POST /v1/lock/acquire/by/http";
     ask(&cluster.nodes[0].listen, line, body.as_bytes()).await.expect(200);
-    let noted = session(&cluster, "library").await.with_note(note);
+    let noted = open_session(&cluster, "library").await.with_note(note);
     let _guard = noted.acquire("by/library", &Acquire::exclusive()).await.unwrap();
     cluster.node(0).kill();
     cluster.node(0).spawn();
     cluster.wait_for_leader().await;
-    // Cluster time goes on from the last grant, once the first entry of the term is committed.
+    // Cluster time resumes from the last grant once the first entry of the term is committed.
     cluster.wait_for_convergence().await;
     tokio::time::sleep(Duration::from_millis(20)).await;
 
@@ -46,14 +46,14 @@ async fn whoever_looks_or_is_refused_sees_the_note_and_the_age() {
         assert_eq!(holder["note"], note, "{holder}");
         assert!(holder["held_ms"].as_u64().unwrap() > 0, "{holder}");
     };
-    let listed = http(&cluster, "GET /v1/lock/list", 200).await;
+    let listed = request_expecting_status(&cluster, "GET /v1/lock/list", 200).await;
     assert_eq!(listed["items"].as_array().unwrap().len(), 3);
     listed["items"].as_array().unwrap().iter().for_each(is_shown);
     for lock in ["by/dsctl", "by/http", "by/library"] {
         is_shown(&cluster.dsctl(&["lock", "show", lock, "-o", "json"]).await.ok()["holders"][0]);
         for wait in ["0", "50ms"] {
             let line = format!("POST /v1/lock/acquire/{lock}?wait={wait}");
-            is_shown(&http(&cluster, &line, 423).await["holders"][0]);
+            is_shown(&request_expecting_status(&cluster, &line, 423).await["holders"][0]);
             let refused = cluster.dsctl(&["lock", "run", lock, "--wait", wait, "--", "true"]).await;
             let said = &refused.expect(75).stderr;
             assert!(
@@ -69,7 +69,7 @@ async fn whoever_looks_or_is_refused_sees_the_note_and_the_age() {
 }
 
 #[tokio::test]
-async fn bad_values_are_refused_before_anything_is_held() {
+async fn an_invalid_note_or_max_hold_is_refused_without_taking_the_lock() {
     let cluster = Cluster::start(1).await;
     let long = "n".repeat(1_025);
     for (flags, query, words) in [
@@ -78,16 +78,16 @@ async fn bad_values_are_refused_before_anything_is_held() {
     ] {
         let run = cluster.dsctl(&[&["lock", "acquire", "a"], &flags[..]].concat()).await;
         assert!(run.code != 0 && run.stderr.contains(words), "{run}");
-        let refused = http(&cluster, &format!("POST /v1/lock/acquire/a?{query}"), 400).await;
+        let refused = request_expecting_status(&cluster, &format!("POST /v1/lock/acquire/a?{query}"), 400).await;
         assert!(refused["detail"].as_str().unwrap().contains(words), "{refused}");
     }
-    http(&cluster, "GET /v1/lock/show/a", 404).await;
+    request_expecting_status(&cluster, "GET /v1/lock/show/a", 404).await;
 }
 
 #[tokio::test]
-async fn a_hung_command_is_stopped_before_its_longest_hold_is_over() {
+async fn a_hung_command_is_stopped_before_max_hold_expires() {
     let cluster = Cluster::start(1).await;
-    // At the TERM it asks whether it still has the lock, and then hangs on.
+    // On SIGTERM, the command checks that it still holds the lock, and then keeps running.
     let script = "trap 'dsctl lock validate a --token $DSYNC_LOCK_TOKEN -o json' TERM; \
                   while :; do sleep 0.1; done";
     let script = script.replace("dsctl", dsync_tests::process::binaries::dsctl().to_str().unwrap());
@@ -100,7 +100,7 @@ async fn a_hung_command_is_stopped_before_its_longest_hold_is_over() {
 }
 
 #[tokio::test]
-async fn a_command_that_enters_a_grant_stops_at_the_first_longest_hold() {
+async fn a_command_that_reenters_a_lock_stops_at_the_earlier_max_hold() {
     let cluster = Cluster::start(1).await;
     for (lock, outer, inner) in [("a", "1h", "2s"), ("b", "4s", "1h")] {
         let common = [lock, "--id", "i", "--ttl", "1h", "--max-hold"];
@@ -112,37 +112,37 @@ async fn a_command_that_enters_a_grant_stops_at_the_first_longest_hold() {
 }
 
 #[tokio::test]
-async fn no_renewal_promises_more_than_the_longest_hold() {
+async fn a_renewal_never_extends_a_lease_beyond_max_hold() {
     let cluster = Cluster::start(1).await;
-    let held = http(&cluster, "POST /v1/lock/acquire/a?ttl=1h&max_hold=1m", 200).await;
+    let held = request_expecting_status(&cluster, "POST /v1/lock/acquire/a?ttl=1h&max_hold=1m", 200).await;
     let renew = format!("POST /v1/lock/renew/a?token={}&ttl=2h", held["token"].as_str().unwrap());
-    for answer in [held, http(&cluster, &renew, 200).await] {
+    for answer in [held, request_expecting_status(&cluster, &renew, 200).await] {
         assert!(answer["expires_in_ms"].as_u64().unwrap() <= 60_000, "{answer}");
     }
-    http(&cluster, "POST /v1/lock/acquire/b?ttl=1h&max_hold=1s", 200).await;
-    http(&cluster, "POST /v1/lock/acquire/b?wait=20s", 200).await;
+    request_expecting_status(&cluster, "POST /v1/lock/acquire/b?ttl=1h&max_hold=1s", 200).await;
+    request_expecting_status(&cluster, "POST /v1/lock/acquire/b?wait=20s", 200).await;
 }
 
 #[tokio::test]
-async fn a_guard_knows_the_end_of_its_longest_hold_without_a_node() {
+async fn a_guard_expires_at_max_hold_even_if_no_node_responds() {
     let mut cluster = Cluster::start(1).await;
-    let session = session(&cluster, "hung").await;
+    let session = open_session(&cluster, "hung").await;
     let how = Acquire::exclusive().max_hold(Duration::from_secs(4));
     let guard = session.acquire("a", &how).await.unwrap();
     let entered = session.acquire("a", &Acquire::exclusive()).await.unwrap();
     cluster.node(0).signal(Signal::STOP);
     for guard in [&guard, &entered] {
-        assert_eq!(timeout(PATIENCE, guard.lost()).await, Ok(Loss::Taken));
+        assert_eq!(timeout(WAIT_TIMEOUT, guard.lost()).await, Ok(Loss::Taken));
         assert!(!guard.is_valid() && session.is_valid());
     }
     cluster.node(0).signal(Signal::CONT);
 }
 
-/// Its runtime stands still, as that of a program which was killed or is paused.
+/// The waiter's runtime is blocked, as if its program had been killed or suspended.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_silent_waiter_holds_up_nobody_for_its_lease_and_waits_on_when_it_wakes() {
+async fn a_frozen_waiter_does_not_block_others_for_its_lease_and_waits_again_on_resume() {
     let cluster = Cluster::start(1).await;
-    let first = session(&cluster, "first").await;
+    let first = open_session(&cluster, "first").await;
     let guard = first.acquire("a", &Acquire::exclusive()).await.unwrap();
     let endpoints = cluster.endpoints();
     let (wake, woken) = std::sync::mpsc::channel::<()>();
@@ -164,12 +164,12 @@ async fn a_silent_waiter_holds_up_nobody_for_its_lease_and_waits_on_when_it_wake
         })
     });
     let waits = async || {
-        (http(&cluster, "GET /v1/lock/list", 200).await["items"][0]["waiters"] == 1).then_some(())
+        (request_expecting_status(&cluster, "GET /v1/lock/list", 200).await["items"][0]["waiters"] == 1).then_some(())
     };
     cluster.wait_until("the request to wait", waits).await;
     pause.send(()).unwrap();
     guard.release().await.unwrap();
-    let next = first.acquire("a", &Acquire::exclusive().wait(PATIENCE)).await;
+    let next = first.acquire("a", &Acquire::exclusive().wait(WAIT_TIMEOUT)).await;
     wake.send(()).unwrap();
     let next = next.unwrap();
     let token = next.token();
@@ -184,7 +184,7 @@ async fn until_an_upgrade_is_finished_waits_work_and_notes_are_refused() {
     name_as_the_first_version(&cluster.nodes[0]);
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
-    let long = session(&cluster, "long").await;
+    let long = open_session(&cluster, "long").await;
     let guard = long.acquire("a", &Acquire::exclusive()).await.unwrap();
     let noted = long.with_note("n").acquire("b", &Acquire::exclusive()).await;
     assert!(
@@ -193,18 +193,18 @@ async fn until_an_upgrade_is_finished_waits_work_and_notes_are_refused() {
     );
     let refused = cluster.dsctl(&["lock", "acquire", "b", "--note", "n"]).await;
     assert!(refused.code != 0 && refused.stderr.contains("finish the upgrade"), "{refused}");
-    let ticket = http(&cluster, "POST /v1/lock/acquire/a?ttl=1h&wait=1h&poll=0&id=x", 202).await;
+    let ticket = request_expecting_status(&cluster, "POST /v1/lock/acquire/a?ttl=1h&wait=1h&poll=0&id=x", 202).await;
     cluster.dsctl(&["cluster", "upgrade", "--finish"]).await.expect(0);
-    let shown = http(&cluster, "GET /v1/lock/show/a", 200).await;
+    let shown = request_expecting_status(&cluster, "GET /v1/lock/show/a", 200).await;
     assert_eq!(shown["holders"][0]["held_ms"], Value::Null);
     guard.release().await.unwrap();
     let line = format!("POST /v1/lock/ticket/{}", ticket["session"].as_str().unwrap());
-    assert_eq!(http(&cluster, &line, 200).await["ttl_ms"], 3_600_000);
+    assert_eq!(request_expecting_status(&cluster, &line, 200).await["ttl_ms"], 3_600_000);
     cluster.dsctl(&["lock", "acquire", "b", "--note", "n"]).await.expect(0);
 }
 
 #[tokio::test]
-async fn an_id_is_refused_for_a_request_with_another_note_or_hold() {
+async fn a_request_id_cannot_be_reused_with_a_different_note_or_max_hold() {
     let cluster = Cluster::start(1).await;
     let by_dsctl = async |options: &str| {
         let line = format!("lock acquire a --ttl 1h --request-id 7 {options}");

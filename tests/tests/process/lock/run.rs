@@ -15,7 +15,7 @@ async fn lock_run(cluster: &Cluster, options: &[&str], child: &[&str]) -> Run {
 }
 
 #[tokio::test]
-async fn the_childs_exit_code_comes_back_and_the_lock_is_free_after() {
+async fn lock_run_returns_the_exit_code_of_the_child_and_releases_the_lock() {
     let cluster = Cluster::start(1).await;
     for (child, code) in [
         (vec!["true"], 0),
@@ -39,7 +39,7 @@ async fn the_childs_exit_code_comes_back_and_the_lock_is_free_after() {
 }
 
 #[tokio::test]
-async fn the_child_has_its_lock_in_the_environment_and_the_callers_streams() {
+async fn the_child_gets_lock_variables_and_inherits_the_standard_streams() {
     let cluster = Cluster::start(1).await;
     let script = "read line; echo \"got $line\"; echo to-stderr >&2; env | grep ^DSYNC_LOCK_";
     let arguments = ["lock", "run", "a", "--ttl", "20s", "--", "sh", "-c", script];
@@ -62,7 +62,7 @@ async fn the_child_has_its_lock_in_the_environment_and_the_callers_streams() {
 }
 
 #[tokio::test]
-async fn not_acquired_in_time_is_75_and_no_leader_is_69() {
+async fn lock_run_exits_75_if_the_lock_is_busy_and_69_if_the_cluster_is_down() {
     let mut cluster = Cluster::start(3).await;
     cluster
         .dsctl(&["lock", "acquire", "a", "--ttl", "10m", "--owner", "x", "-o", "json"])
@@ -82,7 +82,7 @@ async fn two_runs_of_one_lock_never_overlap() {
     let cluster = Cluster::start(3).await;
     let file = cluster.folder().join("counter");
     std::fs::write(&file, "0").unwrap();
-    // Read, wait, write: two at once would lose a count.
+    // The script reads, sleeps and writes, so overlapping runs would lose an increment.
     let script = "n=$(cat \"$1\"); sleep 0.05; echo $((n + 1)) > \"$1\"";
     let path = file.to_str().unwrap().to_owned();
     let runs = (0..8).map(|_| {
@@ -97,13 +97,13 @@ async fn two_runs_of_one_lock_never_overlap() {
     assert_eq!(std::fs::read_to_string(&file).unwrap().trim(), "8");
 }
 
-fn background(cluster: &Cluster, options: &[&str], child: &[&str]) -> Background {
+fn start_lock_run(cluster: &Cluster, options: &[&str], child: &[&str]) -> Background {
     let arguments = [&["lock", "run", "a"], options, &["--"], child].concat();
     Background::start(&cluster.endpoints(), &arguments)
 }
 
-/// Waits until the child has written its process id there.
-async fn child_pid(cluster: &Cluster, file: &Path) -> u32 {
+/// Waits until the child has written its process id to `file`, and returns the id.
+async fn wait_for_child_pid(cluster: &Cluster, file: &Path) -> u32 {
     cluster
         .wait_until("the child to start", async || {
             std::fs::read_to_string(file).ok()?.trim().parse().ok()
@@ -112,7 +112,7 @@ async fn child_pid(cluster: &Cluster, file: &Path) -> u32 {
 }
 
 fn is_alive(pid: u32) -> bool {
-    // A zombie has ended: it only waits to be fetched.
+    // A zombie counts as dead, because it only waits to be reaped.
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let state = stat.rsplit(')').next().unwrap_or_default().trim_start().chars().next();
     state.is_some_and(|s| s != 'Z' && s != 'X')
@@ -126,8 +126,8 @@ async fn a_signal_reaches_the_child_and_frees_the_lock() {
     for (signal, code) in [(Signal::TERM, 143), (Signal::INT, 130), (Signal::HUP, 129)] {
         let file = cluster.folder().join(format!("pid-{code}"));
         let child = ["sh", "-c", SLEEPER, "child", file.to_str().unwrap()];
-        let mut run = background(&cluster, &[], &child);
-        let pid = child_pid(&cluster, &file).await;
+        let mut run = start_lock_run(&cluster, &[], &child);
+        let pid = wait_for_child_pid(&cluster, &file).await;
         send(run.id(), signal);
         assert_eq!(run.code().await, code);
         assert!(!is_alive(pid), "the child outlived {signal:?}");
@@ -136,42 +136,43 @@ async fn a_signal_reaches_the_child_and_frees_the_lock() {
     }
 }
 
-/// Ctrl-Z reaches dsctl alone. Stopped, it would not keep the lease up, and the command would go on.
+/// Ctrl-Z reaches only `dsctl`. If it were suspended, it would stop renewing the lease while the
+/// command kept running.
 #[tokio::test]
-async fn a_stop_from_the_terminal_does_not_cost_the_lock() {
+async fn sigtstp_does_not_make_dsctl_lose_the_lock() {
     let cluster = Cluster::start(1).await;
     let file = cluster.folder().join("pid");
     let script = "echo $$ > \"$1.new\"; mv \"$1.new\" \"$1\"; sleep 8; exit 7";
     let child = ["sh", "-c", script, "child", file.to_str().unwrap()];
-    let mut run = background(&cluster, &["--ttl", "5s"], &child);
-    child_pid(&cluster, &file).await;
+    let mut run = start_lock_run(&cluster, &["--ttl", "5s"], &child);
+    wait_for_child_pid(&cluster, &file).await;
     send(run.id(), Signal::TSTP);
     assert_eq!(run.code().await, 7);
 }
 
 #[tokio::test]
-async fn a_killed_dsctl_takes_its_child_along() {
+async fn killing_dsctl_also_kills_its_child() {
     let cluster = Cluster::start(1).await;
     let file = cluster.folder().join("pid");
     let child = ["sh", "-c", SLEEPER, "child", file.to_str().unwrap()];
-    let mut run = background(&cluster, &["--ttl", "3s"], &child);
-    let pid = child_pid(&cluster, &file).await;
+    let mut run = start_lock_run(&cluster, &["--ttl", "3s"], &child);
+    let pid = wait_for_child_pid(&cluster, &file).await;
     send(run.id(), Signal::KILL);
     assert_eq!(run.code().await, 137);
     cluster.wait_until("the child to die", async || (!is_alive(pid)).then_some(())).await;
 }
 
 #[tokio::test]
-async fn a_paused_holder_loses_the_lock_its_token_and_then_its_child() {
+async fn a_suspended_dsctl_loses_the_lock_and_its_child_is_stopped() {
     let cluster = Cluster::start(3).await;
     let file = cluster.folder().join("pid");
     let child = ["sh", "-c", SLEEPER, "child", file.to_str().unwrap()];
-    let mut run = background(&cluster, &["--ttl", "3s"], &child);
-    let pid = child_pid(&cluster, &file).await;
+    let mut run = start_lock_run(&cluster, &["--ttl", "3s"], &child);
+    let pid = wait_for_child_pid(&cluster, &file).await;
     let show = cluster.dsctl(&["lock", "show", "a", "-o", "json"]).await.ok();
     let old = show["holders"][0]["token"].as_str().unwrap().to_owned();
     send(run.id(), Signal::STOP);
-    // The lease runs out and the lock goes on; the paused one's token is worth nothing now.
+    // The lease expires and the next owner gets the lock, so the old token is no longer valid.
     let next = ["lock", "acquire", "a", "--owner", "next", "--wait", "60s", "-o", "json"];
     let next = cluster.dsctl(&next).await.ok();
     let number = |text: &str| text.parse::<u64>().unwrap();
@@ -183,12 +184,12 @@ async fn a_paused_holder_loses_the_lock_its_token_and_then_its_child() {
 }
 
 #[tokio::test]
-async fn without_a_quorum_the_child_is_dead_before_the_lock_can_go_on() {
+async fn without_a_quorum_the_child_is_stopped_before_the_next_grant() {
     let mut cluster = Cluster::start(3).await;
     let file = cluster.folder().join("pid");
     let child = ["sh", "-c", SLEEPER, "child", file.to_str().unwrap()];
-    let mut run = background(&cluster, &["--ttl", "3s"], &child);
-    let pid = child_pid(&cluster, &file).await;
+    let mut run = start_lock_run(&cluster, &["--ttl", "3s"], &child);
+    let pid = wait_for_child_pid(&cluster, &file).await;
     cluster.kill_all();
     assert_eq!(run.code().await, 80);
     assert!(!is_alive(pid), "the child outlived the lock");
@@ -199,15 +200,15 @@ async fn without_a_quorum_the_child_is_dead_before_the_lock_can_go_on() {
 }
 
 #[tokio::test]
-async fn a_lock_taken_by_force_ends_the_child_before_the_next_grant() {
+async fn a_force_release_stops_the_child_before_the_next_grant() {
     let lines = "LOCK_DELAY_MS=3000\n".to_owned();
     let cluster = Cluster::start_plan(Plan { lines, ..Plan::default() }).await;
     let file = cluster.folder().join("pid");
-    // The child does not end when asked to.
+    // The child ignores SIGTERM.
     let script = format!("trap '' TERM; {}", SLEEPER.replace("exec ", ""));
     let child = ["sh", "-c", &script, "child", file.to_str().unwrap()];
-    let mut run = background(&cluster, &["--ttl", "1h"], &child);
-    let pid = child_pid(&cluster, &file).await;
+    let mut run = start_lock_run(&cluster, &["--ttl", "1h"], &child);
+    let pid = wait_for_child_pid(&cluster, &file).await;
     let show = cluster.dsctl(&["lock", "show", "a", "-o", "json"]).await.ok();
     let token = show["holders"][0]["token"].as_str().unwrap();
     let force = ["lock", "force-release", "a", "--token", token, "--reason", "a test"];
@@ -219,15 +220,15 @@ async fn a_lock_taken_by_force_ends_the_child_before_the_next_grant() {
 }
 
 #[tokio::test]
-async fn what_the_child_started_does_not_outlive_the_lock_either() {
+async fn a_grandchild_is_killed_when_the_lock_is_lost() {
     let cluster = Cluster::start(1).await;
     let file = cluster.folder().join("pid");
-    // The child ends when asked to, what it started does not.
+    // The child exits on SIGTERM, but the grandchild ignores it.
     let deaf = format!("trap '' TERM; {SLEEPER}");
     let script = "sh -c \"$1\" grandchild \"$2\" & wait";
     let child = ["sh", "-c", script, "child", &deaf, file.to_str().unwrap()];
-    let mut run = background(&cluster, &["--ttl", "1h"], &child);
-    let pid = child_pid(&cluster, &file).await;
+    let mut run = start_lock_run(&cluster, &["--ttl", "1h"], &child);
+    let pid = wait_for_child_pid(&cluster, &file).await;
     let show = cluster.dsctl(&["lock", "show", "a", "-o", "json"]).await.ok();
     let token = show["holders"][0]["token"].as_str().unwrap();
     let force = ["lock", "force-release", "a", "--token", token, "--reason", "a test"];
@@ -237,14 +238,14 @@ async fn what_the_child_started_does_not_outlive_the_lock_either() {
 }
 
 #[tokio::test]
-async fn an_older_request_gets_the_lock_only_after_the_child_is_dead() {
+async fn a_wound_wait_request_gets_the_lock_only_after_the_child_is_dead() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client("older");
     let older = holdings::open(&client, "older", 600_000).await;
     let file = cluster.folder().join("pid");
     let child = ["sh", "-c", SLEEPER, "child", file.to_str().unwrap()];
-    let mut run = background(&cluster, &["--ttl", "1h"], &child);
-    let pid = child_pid(&cluster, &file).await;
+    let mut run = start_lock_run(&cluster, &["--ttl", "1h"], &child);
+    let pid = wait_for_child_pid(&cluster, &file).await;
     let mut ask = holdings::acquire("a", "older", 60_000);
     let Command::Acquire { policy, .. } = &mut ask else { unreachable!("an acquire") };
     *policy = Policy::WoundWait;
