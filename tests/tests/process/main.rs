@@ -1,4 +1,4 @@
-//! Real processes on this machine: nodes, `dsctl`, and what becomes of them.
+//! End-to-end tests that run `dsd` and `dsctl` as real processes on this machine.
 
 mod admission;
 mod cli;

@@ -1,13 +1,13 @@
-//! Clusters whose nodes are not told where the others reach them: they form all the same.
+//! Clusters form even if their nodes are not configured with an address to advertise.
 
 use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::node::Node;
 use dsync_tests::process::ports::Ports;
 use dsync_tests::process::{Cluster, Plan};
 
-/// One port, and for each node a loopback address of its own, as machines have.
+/// Each node has its own loopback address, so all can use the same port, as on separate machines.
 #[tokio::test]
-async fn one_port_at_three_addresses() {
+async fn one_port_on_three_ip_addresses_forms_a_cluster() {
     let mut ports = Ports::claim();
     let folder = tempfile::tempdir().unwrap();
     let port = ports.take();
@@ -25,16 +25,16 @@ async fn one_port_at_three_addresses() {
     cluster.wait_for_leader().await;
 }
 
-/// Nodes that listen everywhere know the name of their machine at best; the others have another one for them.
-/// Each learns it, and the cluster forms; after a restart of all it is there again.
+/// A node that listens on all interfaces knows only its host name, while its peers use another name
+/// for it. Each node learns that name, so the cluster forms and recovers from a full restart.
 #[tokio::test]
-async fn nodes_learn_what_the_others_call_them() {
+async fn nodes_learn_their_advertised_address_from_peers() {
     let mut cluster = Cluster::prepare(Plan::default());
     for node in &mut cluster.nodes {
         let own = format!("NODE_ADVERTISE={}\n", node.listen);
         node.edit(&own, "DSYNC_INSECURE=true\n");
         node.edit("NODE_HOST=127.0.0.1\n", "NODE_HOST=0.0.0.0\n");
-        // The machine that runs the tests may be called localhost itself.
+        // The host name of the test machine may itself be `localhost`.
         node.edit("127.0.0.1:", "localhost:");
         node.edit("METRICS_ADDR=localhost:", "METRICS_ADDR=127.0.0.1:");
     }
@@ -44,7 +44,7 @@ async fn nodes_learn_what_the_others_call_them() {
     let first = cluster.nodes[0].listen.clone();
     let said = cluster.nodes[0].logged();
     assert!(said.contains(&format!("know this node as {first}")), "{said}");
-    // That it is open is told, and nothing that does not work.
+    // The doctor warns that the cluster has no authentication, but reports no failure.
     Diagnosis::of(&cluster.endpoints()).await.run.expect(0);
     cluster.dsctl(&["lock", "acquire", "a", "--ttl", "1m"]).await.expect(0);
     assert_eq!(cluster.stop_all().await, [0, 0, 0]);
@@ -53,9 +53,10 @@ async fn nodes_learn_what_the_others_call_them() {
     cluster.dsctl(&["lock", "show", "a"]).await.expect(0);
 }
 
-/// What was said by hand counts, though it is wrong: then log and doctor say what to write.
+/// An explicit `NODE_ADVERTISE` is used even if it is wrong. The log and the doctor then suggest
+/// the correct value.
 #[tokio::test]
-async fn a_wrong_address_that_was_given_is_named() {
+async fn log_and_doctor_report_a_wrong_advertised_address() {
     let mut cluster = Cluster::prepare(Plan::default());
     let right = cluster.nodes[0].listen.clone();
     let port = right.rsplit(':').next().unwrap().to_owned();

@@ -1,4 +1,4 @@
-//! Questions, and commands of an operator, that once held everybody else up or did not come through.
+//! Regression tests for admin queries and commands that once stalled other clients or failed.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::Stdio;
@@ -12,13 +12,13 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
-async fn queues(size: usize) -> Cluster {
+async fn start_queue_cluster(size: usize) -> Cluster {
     let role = Some(Role::Queue);
     Cluster::start_plan(Plan { size, role, ..Plan::default() }).await
 }
 
-/// Pushes jobs, one a line.
-async fn push(cluster: &Cluster, arguments: &[&str], lines: &str) -> Run {
+/// Pushes one job for each JSON line in `lines`.
+async fn push_jsonl(cluster: &Cluster, arguments: &[&str], lines: &str) -> Run {
     let file = NamedTempFile::new().unwrap();
     std::fs::write(file.path(), lines).unwrap();
     let all = [&["queue", "push"], arguments, &["--jsonl"]].concat();
@@ -27,15 +27,15 @@ async fn push(cluster: &Cluster, arguments: &[&str], lines: &str) -> Run {
     dsctl::run_command(command).await
 }
 
-/// From the moment that leadership is handed over nothing is written until somebody leads.
+/// A leadership transfer blocks writes until a new leader is elected, so its target must respond.
 #[tokio::test]
-async fn leadership_is_not_handed_to_a_node_that_is_silent() {
+async fn leadership_transfer_to_an_unresponsive_node_is_refused() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.wait_for_leader().await;
     let silent = cluster.node((leader.at + 1) % 3);
     let name = silent.name.clone();
     silent.signal(Signal::STOP);
-    // Until its leader misses it.
+    // Give the leader time to notice that the node does not respond.
     sleep(Duration::from_secs(2)).await;
     let run = cluster.dsctl(&["raft", "transfer", &name, "-o", "json"]).await;
     let said = run.expect(69).json().to_string();
@@ -45,32 +45,32 @@ async fn leadership_is_not_handed_to_a_node_that_is_silent() {
     cluster.node((leader.at + 1) % 3).signal(Signal::CONT);
 }
 
-/// The state of a node is not encoded for a question about it, unless it is small.
+/// A status request encodes and hashes the node's state only if the state is small.
 #[tokio::test]
-async fn the_hash_of_a_large_state_is_not_made_for_a_question() {
-    let cluster = queues(1).await;
+async fn raft_status_does_not_hash_a_large_state() {
+    let cluster = start_queue_cluster(1).await;
     let hash = async || {
         let status = cluster.dsctl(&["raft", "status", "-o", "json"]).await.ok();
         status["state_hash"].clone()
     };
-    push(&cluster, &["q"], "{\"payload\":\"x\"}\n").await.expect(0);
+    push_jsonl(&cluster, &["q"], "{\"payload\":\"x\"}\n").await.expect(0);
     let small = hash().await;
     assert!(!small.as_str().unwrap().trim_matches('0').is_empty(), "{small}");
     let large = format!("{{\"payload\":\"{}\"}}\n", "x".repeat(400_000)).repeat(12);
-    push(&cluster, &["q"], &large).await.expect(0);
+    push_jsonl(&cluster, &["q"], &large).await.expect(0);
     let large = hash().await;
     assert!(large.as_str().unwrap().trim_matches('0').is_empty(), "{large}");
 }
 
-/// Jobs with long payloads and errors are more than one answer holds: they come in several.
+/// Jobs with long payloads and errors exceed the size of one reply, so listing them takes several.
 #[tokio::test]
-async fn jobs_that_are_more_than_one_answer_holds_are_all_listed() {
+async fn job_lists_larger_than_one_reply_are_complete() {
     const JOBS: usize = 150;
-    let cluster = queues(1).await;
+    let cluster = start_queue_cluster(1).await;
     let headers = format!("{{\"h\":\"{}\"}}", "h".repeat(5_000));
     let payload = "x".repeat(4_096);
     let job = format!("{{\"payload\":\"{payload}\",\"headers\":{headers},\"max_attempts\":3}}\n");
-    push(&cluster, &["q"], &job.repeat(JOBS)).await.expect(0);
+    push_jsonl(&cluster, &["q"], &job.repeat(JOBS)).await.expect(0);
     for _ in 0..3 {
         let mut popped = Vec::new();
         while popped.len() < JOBS {
@@ -90,7 +90,7 @@ async fn jobs_that_are_more_than_one_answer_holds_are_all_listed() {
     assert_eq!(ready.ok()["items"].as_array().unwrap().len(), JOBS);
 }
 
-/// A node that greets late is reached within the time that is given.
+/// A slow handshake succeeds as long as it finishes within `--timeout`.
 #[tokio::test]
 async fn a_node_behind_a_slow_link_is_reached() {
     let cluster = Cluster::start(1).await;

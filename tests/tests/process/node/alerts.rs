@@ -1,5 +1,5 @@
-//! Each shipped rule is raised by its fault, on real nodes, and by nothing else; and the dashboard shows what `dsctl`
-//! does.
+//! Each shipped alert rule fires on its own fault and on no other, mostly tested on real nodes. The
+//! dashboard must also agree with `dsctl`.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
@@ -28,7 +28,7 @@ use tokio::net::TcpStream;
 const NONE: [&str; 0] = [];
 
 #[track_caller]
-fn raised(watch: &Watch, expected: &[&str]) {
+fn assert_alerts(watch: &Watch, expected: &[&str]) {
     let expected: BTreeSet<String> = expected.iter().map(|name| (*name).to_owned()).collect();
     assert_eq!(watch.alerts(), expected);
 }
@@ -37,15 +37,15 @@ fn nodes(cluster: &Cluster) -> Vec<&Node> {
     cluster.nodes.iter().collect()
 }
 
-/// A figure of a node.
+/// Returns the current value of one of the node's metric series.
 async fn metric(node: &Node, series: &str) -> f64 {
     let page = http_get(&node.metrics, "/metrics").await;
     let line = page.lines().find_map(|line| line.strip_prefix(series));
     line.unwrap_or_else(|| panic!("no {series} in {page}")).trim().parse().unwrap()
 }
 
-/// The questions of the dashboard, by panel and by what is written beside the line.
-fn dashboard() -> BTreeMap<(String, String), String> {
+/// Returns the dashboard's PromQL queries, keyed by panel title and legend.
+fn dashboard_queries() -> BTreeMap<(String, String), String> {
     let text = std::fs::read_to_string(root().join("docker/observability/grafana/dsync.json"));
     let board: Value = serde_json::from_str(&text.unwrap()).unwrap();
     let words = |value: &Value| value.as_str().unwrap().to_owned();
@@ -60,12 +60,12 @@ fn dashboard() -> BTreeMap<(String, String), String> {
 }
 
 #[test]
-fn every_rule_is_raised_by_a_test() {
+fn every_alert_rule_is_covered_by_a_test() {
     let rules = std::fs::read_to_string(root().join("docker/observability/alerts.yml")).unwrap();
     let names: Vec<&str> =
         rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
     assert!(names.len() > 5, "{names:?}");
-    // Its counter is that of `dsctl cache lost`.
+    // `DsyncCacheLost` is exempt because it uses the same counter as `dsctl cache lost`.
     for name in names.into_iter().filter(|name| *name != "DsyncCacheLost") {
         let tests = [include_str!("alerts.rs"), include_str!("../raft/replicas.rs")];
         assert!(tests.iter().any(|test| test.contains(&format!("\"{name}\""))), "{name}");
@@ -73,9 +73,9 @@ fn every_rule_is_raised_by_a_test() {
 }
 
 #[tokio::test]
-async fn lock_nodes_without_a_quorum_and_the_figures_of_those_that_have_one() {
+async fn lock_nodes_without_a_quorum_raise_alerts_and_the_dashboard_is_accurate() {
     let mut cluster = Cluster::start(3).await;
-    // A series begins with its first event, which no rate can tell.
+    // A series only appears with its first event, which rate queries miss. Create the series first.
     for node in &cluster.nodes {
         let lock = format!("first-at-{}", node.name);
         dsctl::run(&node.listen, &["lock", "acquire", &lock, "--ttl", "1h"]).await.expect(0);
@@ -83,7 +83,7 @@ async fn lock_nodes_without_a_quorum_and_the_figures_of_those_that_have_one() {
     let mut watch = Watch::default();
     watch.look(&nodes(&cluster)).await;
     watch.look(&nodes(&cluster)).await;
-    // Asked at each node: two of three hand it on.
+    // Send requests to every node, so that two thirds of them are forwarded to the leader.
     for (number, node) in (0..9).zip(cluster.nodes.iter().cycle()) {
         let lock = format!("lock-{number}");
         dsctl::run(&node.listen, &["lock", "acquire", &lock, "--ttl", "1h"]).await.expect(0);
@@ -92,8 +92,8 @@ async fn lock_nodes_without_a_quorum_and_the_figures_of_those_that_have_one() {
     cluster.wait_for_convergence().await;
     tokio::time::sleep(Duration::from_secs(2)).await;
     watch.look(&nodes(&cluster)).await;
-    raised(&watch, &NONE);
-    let board = dashboard();
+    assert_alerts(&watch, &NONE);
+    let board = dashboard_queries();
     let figure = |panel: &str, line: &str, label: &str| {
         watch.figure(&board[&(panel.to_owned(), line.to_owned())], label)
     };
@@ -108,7 +108,7 @@ async fn lock_nodes_without_a_quorum_and_the_figures_of_those_that_have_one() {
     let held = list["items"].as_array().unwrap().len();
     is(figure("Locks", "locks", ""), f64::from(u32::try_from(held).unwrap()), "locks held");
 
-    // The leader lives, and can change nothing.
+    // Kill both followers. The leader keeps running, but cannot commit anything.
     let leader = cluster.wait_for_leader().await.at;
     for at in (0..3).filter(|at| *at != leader) {
         cluster.node(at).kill();
@@ -118,10 +118,10 @@ async fn lock_nodes_without_a_quorum_and_the_figures_of_those_that_have_one() {
     cluster.wait_until("the leader to count no more", alone).await;
     watch.look(&nodes(&cluster)).await;
     watch.look(&nodes(&cluster)).await;
-    raised(&watch, &["DsyncNoLeader", "DsyncNodeDown"]);
+    assert_alerts(&watch, &["DsyncNoLeader", "DsyncNodeDown"]);
     assert!(watch.figure(&board[&("Leaders".to_owned(), "{{role}}".to_owned())], "lock") < 0.5);
 
-    // Leaders that stand still for a while, as on a disk or a machine that is too slow.
+    // Pause the leader for a while, as a slow disk or machine would, to cause an election.
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
     // The election only shows as an increase if the next scrape reaches both followers.
@@ -134,20 +134,20 @@ async fn lock_nodes_without_a_quorum_and_the_figures_of_those_that_have_one() {
     cluster.nodes[leader].signal(Signal::CONT);
     cluster.wait_for_convergence().await;
     watch.look(&nodes(&cluster)).await;
-    raised(&watch, &["DsyncElections"]);
+    assert_alerts(&watch, &["DsyncElections"]);
     cluster.kill_all();
     watch.look(&nodes(&cluster)).await;
     watch.look(&nodes(&cluster)).await;
-    raised(&watch, &["DsyncNodeDown", "DsyncRoleDown"]);
+    assert_alerts(&watch, &["DsyncNodeDown", "DsyncRoleDown"]);
 }
 
-fn run(redis: &Redis, words: &[&str]) {
+fn run_redis_command(redis: &Redis, words: &[&str]) {
     let (name, arguments) = words.split_first().unwrap();
     redis::cmd(name).arg(arguments).exec(&mut redis.connection()).unwrap();
 }
 
 #[tokio::test]
-async fn jobs_that_die_and_a_redis_that_is_full_or_gone() {
+async fn jobs_that_die_and_a_full_or_unreachable_redis_raise_alerts() {
     let mut cache = Nodes::start(true, false, "").await;
     let redis = cache.redis.as_ref().unwrap();
     let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
@@ -160,13 +160,13 @@ async fn jobs_that_die_and_a_redis_that_is_full_or_gone() {
     queue.wait_until("the first push", pushed).await;
     let mut watch = Watch::default();
     let look = async |watch: &mut Watch, queue: &Cluster, cache: &Nodes| {
-        // What is counted by the way is shown once a second.
+        // Some metrics are only updated once a second.
         tokio::time::sleep(Duration::from_millis(1_500)).await;
         watch.look(&queue.nodes.iter().chain(&cache.cluster.nodes).collect::<Vec<_>>()).await;
     };
     look(&mut watch, &queue, &cache).await;
     look(&mut watch, &queue, &cache).await;
-    // Nobody wants it while its time lasts: that is what a time to live is for.
+    // A job that expires unclaimed must not raise an alert, because that is the purpose of a TTL.
     ask(&["queue", "push", "short", "x", "--ttl", "100ms"]).await.expect(0);
     cache.at(0).set("k", "v").await.unwrap();
     assert_eq!(cache.at(1).get("k").await.unwrap().as_deref(), Some("v"));
@@ -176,17 +176,17 @@ async fn jobs_that_die_and_a_redis_that_is_full_or_gone() {
     };
     queue.wait_until("the job to outlive its time", died).await;
     look(&mut watch, &queue, &cache).await;
-    raised(&watch, &NONE);
+    assert_alerts(&watch, &NONE);
 
     ask(&["queue", "push", "bad", "x", "--max-attempts", "1"]).await.expect(0);
     ask(&["queue", "work", "bad", "--drain", "--", "false"]).await;
     look(&mut watch, &queue, &cache).await;
-    raised(&watch, &["DsyncDeadJobs"]);
+    assert_alerts(&watch, &["DsyncDeadJobs"]);
 
-    // Cache nodes alone tell of it too.
+    // Redis alerts must also fire when only cache nodes are scraped.
     let mut alone = Watch::default();
     alone.look(&nodes(&cache.cluster)).await;
-    run(redis, &["CONFIG", "SET", "maxmemory", "900kb"]);
+    run_redis_command(redis, &["CONFIG", "SET", "maxmemory", "900kb"]);
     let first = &cache.cluster.nodes[0];
     let told = async || {
         let ready = http_get(&first.metrics, "/readyz").await;
@@ -197,8 +197,8 @@ async fn jobs_that_die_and_a_redis_that_is_full_or_gone() {
     tokio::time::sleep(Duration::from_secs(3)).await;
     alone.look(&nodes(&cache.cluster)).await;
     alone.look(&nodes(&cache.cluster)).await;
-    raised(&alone, &["DsyncRedisTakesNoWrites"]);
-    run(redis, &["CONFIG", "SET", "maxmemory", "0"]);
+    assert_alerts(&alone, &["DsyncRedisTakesNoWrites"]);
+    run_redis_command(redis, &["CONFIG", "SET", "maxmemory", "0"]);
     let well = async || http_get(&first.metrics, "/readyz").await.ends_with("ok\n").then_some(());
     cache.cluster.wait_until("there to be room again", well).await;
 
@@ -214,11 +214,11 @@ async fn jobs_that_die_and_a_redis_that_is_full_or_gone() {
     cache.cluster.wait_until("the cache to serve nothing", serving).await;
     alone.look(&nodes(&cache.cluster)).await;
     alone.look(&nodes(&cache.cluster)).await;
-    raised(&alone, &["DsyncCacheServesNothing", "DsyncRedisDown"]);
+    assert_alerts(&alone, &["DsyncCacheServesNothing", "DsyncRedisDown"]);
 }
 
 #[tokio::test]
-async fn strangers_that_call_again_and_again() {
+async fn strangers_that_keep_using_a_foreign_protocol_raise_an_alert() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
     let mut watch = Watch::default();
@@ -232,12 +232,12 @@ async fn strangers_that_call_again_and_again() {
     let counted = async || (metric(node, series).await >= 20.0).then_some(());
     cluster.wait_until("all of them to be counted", counted).await;
     watch.look(&[node]).await;
-    raised(&watch, &["DsyncRefusesConnections"]);
+    assert_alerts(&watch, &["DsyncRefusesConnections"]);
 }
 
-/// The other rules could not tell the types of nodes apart, and would be silent.
+/// Without a role label, the other rules cannot distinguish node types and would never fire.
 #[tokio::test]
-async fn a_target_whose_role_nobody_set() {
+async fn a_scrape_target_without_a_role_label_raises_an_alert() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
     let mut watch = Watch::default();
@@ -245,30 +245,30 @@ async fn a_target_whose_role_nobody_set() {
         let page = http_get(&node.metrics, "/metrics").await;
         watch.add([((node.name.clone(), String::new()), Some(page))].into());
     }
-    raised(&watch, &["DsyncNoRole"]);
+    assert_alerts(&watch, &["DsyncNoRole"]);
 }
 
 #[tokio::test]
-async fn a_backlog_that_fills_the_memory() {
-    let cluster = Cluster::start_plan(crate::raft::memory::plan(1)).await;
+async fn a_backlog_that_fills_memory_raises_an_alert() {
+    let cluster = Cluster::start_plan(crate::raft::memory::small_queue_plan(1)).await;
     let mut watch = Watch::default();
     for _ in 0..3 {
         watch.look(&nodes(&cluster)).await;
     }
-    raised(&watch, &NONE);
-    crate::raft::memory::fill(&cluster).await;
+    assert_alerts(&watch, &NONE);
+    crate::raft::memory::fill_backlog(&cluster).await;
     let figure = async |name: &str| metric(&cluster.nodes[0], &format!("dsync_raft_{name} ")).await;
     let is_full =
         async || (figure("memory_bytes").await >= figure("memory_limit_bytes").await).then_some(());
     cluster.wait_until("the metric to tell", is_full).await;
     watch.look(&nodes(&cluster)).await;
     watch.look(&nodes(&cluster)).await;
-    raised(&watch, &["DsyncMemoryNearlyFull"]);
+    assert_alerts(&watch, &["DsyncMemoryNearlyFull"]);
 }
 
-/// The disks are simulated: nothing else makes a real one slow.
+/// Uses simulated disks, whose syncs can be delayed on demand.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_that_is_slow() {
+async fn a_slow_or_hung_disk_raises_an_alert() {
     let disks = [SimFs::new(), SimFs::new(), SimFs::new()];
     let given = disks.iter().map(|disk| -> Arc<dyn Fs> { Arc::new(disk.clone()) }).collect();
     let local = Local::start_on(Role::Lock, EngineOptions::default(), given).await;
@@ -293,11 +293,11 @@ async fn a_disk_that_is_slow() {
     look(&mut watch);
     write().await;
     look(&mut watch);
-    raised(&watch, &NONE);
+    assert_alerts(&watch, &NONE);
     disks[slow].hang(Duration::from_millis(150));
     write().await;
     look(&mut watch);
-    raised(&watch, &["DsyncSlowDisk"]);
+    assert_alerts(&watch, &["DsyncSlowDisk"]);
 
     // A sync that does not end adds nothing to the histogram.
     disks[slow].hang(Duration::from_secs(8));
@@ -305,13 +305,14 @@ async fn a_disk_that_is_slow() {
     tokio::time::sleep(Duration::from_secs(4)).await;
     let mut watch = Watch::default();
     (0..3).for_each(|_| look(&mut watch));
-    raised(&watch, &["DsyncSlowDisk"]);
+    assert_alerts(&watch, &["DsyncSlowDisk"]);
     disks[slow].hang(Duration::ZERO);
 }
 
-/// These would take minutes or days to come about. The tests of the doctor show that nodes have such series.
+/// These faults would take minutes or days to develop, so the metrics are synthetic. The doctor's
+/// tests check that real nodes export these series.
 #[test]
-fn work_that_stays_stuck_and_what_is_running_out() {
+fn work_that_stays_stuck_and_dwindling_resources_raise_alerts() {
     let alerts = |bad: u64| {
         let mut watch = Watch::default();
         for step in 0..3 {
@@ -380,7 +381,7 @@ async fn a_node_reports_its_process_disk_connections_and_last_backup() {
         }
         watch
     };
-    raised(&watch_with(&[]), &NONE);
+    assert_alerts(&watch_with(&[]), &NONE);
     let faults = [
         ("dsync_disk_free_bytes", "1000"),
         ("dsync_connections{", "4000"),
@@ -389,5 +390,5 @@ async fn a_node_reports_its_process_disk_connections_and_last_backup() {
     ];
     let expected =
         ["DsyncDiskNearlyFull", "DsyncTooManyClients", "DsyncOverMemoryBudget", "DsyncBackupIsOld"];
-    raised(&watch_with(&faults), &expected);
+    assert_alerts(&watch_with(&faults), &expected);
 }

@@ -14,17 +14,17 @@ use dsync_tests::process::resp::Resp;
 use dsync_tests::process::{Cluster, Node, Plan, Redis, RedisPlan, dsctl, web};
 
 use crate::docs::manual::{MAJORITY_OF_ALL, shell, steps};
-use crate::security::cluster_tokens::{accepts, closed, create};
+use crate::security::cluster_tokens::{accepts_token, closed, create_admin_token};
 
 const SQS: &str = "application/x-amz-json-1.0";
 const ENDS_WITHIN: Duration = Duration::from_secs(30);
 
-async fn is_healthy(endpoints: &str) {
+async fn assert_healthy(endpoints: &str) {
     let health = ["doctor", "cluster", "health", "--wait", "45s"];
     Diagnosis::with(endpoints, &health).await.expect_healthy();
 }
 
-/// The voters of each role.
+/// Returns the names of the voters of each role.
 async fn voters(cluster: &Cluster) -> Vec<BTreeSet<String>> {
     let mut all = Vec::new();
     for role in Role::ALL {
@@ -39,7 +39,7 @@ fn in_every_role(names: &[&str]) -> Vec<BTreeSet<String>> {
 }
 
 #[tokio::test]
-async fn one_port_has_every_role_and_protocol() {
+async fn one_port_serves_every_role_and_protocol() {
     let mut cluster = machines::start(3, "").await;
     put(&cluster, "a").await;
     for node in &cluster.nodes {
@@ -64,9 +64,9 @@ async fn one_port_has_every_role_and_protocol() {
         }
         assert_eq!(metrics.matches("# TYPE dsync_raft_term ").count(), 1);
     }
-    is_healthy(&cluster.endpoints()).await;
+    assert_healthy(&cluster.endpoints()).await;
 
-    // The loss of a machine is one finding, and stops no role.
+    // Losing a machine produces a single finding, and every role keeps serving.
     cluster.node(0).kill();
     put(&cluster, "b").await;
     let found = Diagnosis::of(&cluster.endpoints()).await;
@@ -82,7 +82,7 @@ async fn one_port_has_every_role_and_protocol() {
 }
 
 #[tokio::test]
-async fn one_machine_is_durable_and_grows_to_three_and_five() {
+async fn a_single_node_keeps_its_data_and_grows_to_three_and_five_nodes() {
     let mut cluster = machines::prepare(5, 1, "");
     let join = format!("JOIN={}\n", cluster.nodes[0].listen);
     cluster.node(0).edit(&join, "");
@@ -114,11 +114,11 @@ async fn one_machine_is_durable_and_grows_to_three_and_five() {
     assert_eq!(voters(&cluster).await, in_every_role(&["m3", "m4", "m5"]));
     assert_eq!(has(&cluster, "a").await, [true; 3]);
     let rest: Vec<_> = cluster.nodes[2..].iter().map(|node| node.listen.as_str()).collect();
-    is_healthy(&rest.join(",")).await;
+    assert_healthy(&rest.join(",")).await;
 }
 
-/// As far as a command comes that is interrupted.
-async fn in_one_role(cluster: &Cluster, role: Role, request: MemberRequest) {
+/// Starts a membership change in one role only, as an interrupted `dsctl` command would.
+async fn change_members_of_one_role(cluster: &Cluster, role: Role, request: MemberRequest) {
     let client = cluster.client("admin");
     let begins = async || {
         let options =
@@ -129,12 +129,12 @@ async fn in_one_role(cluster: &Cluster, role: Role, request: MemberRequest) {
 }
 
 #[tokio::test]
-async fn a_node_that_has_joined_one_role_stops_no_client_and_no_removal() {
+async fn a_partially_added_node_blocks_neither_clients_nor_removals() {
     let mut cluster = machines::prepare(4, 3, "");
     let mut newcomer = cluster.nodes.pop().unwrap();
     machines::found(&mut cluster).await;
     newcomer.spawn();
-    in_one_role(&cluster, Role::Lock, MemberRequest::Add(vec![newcomer.listen.clone()])).await;
+    change_members_of_one_role(&cluster, Role::Lock, MemberRequest::Add(vec![newcomer.listen.clone()])).await;
     let votes = async || {
         let all = cluster.dsctl(&["cluster", "members", "--role", "lock", "-o", "json"]).await.ok();
         (all["items"][3]["state"] == "voter").then_some(())
@@ -151,7 +151,7 @@ async fn a_node_that_has_joined_one_role_stops_no_client_and_no_removal() {
 }
 
 #[tokio::test]
-async fn a_new_machine_at_the_address_of_a_lost_one_does_not_hide_it() {
+async fn a_lost_node_is_still_reported_when_a_new_node_reuses_its_address() {
     let mut cluster = machines::start(3, "").await;
     let node = cluster.node(2);
     node.kill();
@@ -173,11 +173,11 @@ async fn a_new_machine_at_the_address_of_a_lost_one_does_not_hide_it() {
 }
 
 #[tokio::test]
-async fn a_node_that_has_left_one_role_serves_the_others() {
+async fn a_node_removed_from_one_role_keeps_serving_its_other_roles() {
     let mut cluster = machines::start(3, "").await;
     let remove = ["cluster", "remove", "m3", "--timeout", "60s"];
     cluster.dsctl(&[&remove[..], &["--role", "queue"]].concat()).await.expect(64);
-    in_one_role(&cluster, Role::Queue, MemberRequest::Remove(vec!["m3".to_owned()])).await;
+    change_members_of_one_role(&cluster, Role::Queue, MemberRequest::Remove(vec!["m3".to_owned()])).await;
     let is_told = async || {
         let found = Diagnosis::of(&cluster.endpoints()).await;
         let is_of_m3 =
@@ -194,7 +194,7 @@ async fn a_node_that_has_left_one_role_serves_the_others() {
 }
 
 #[tokio::test]
-async fn a_lost_disk_is_filled_again_for_every_role() {
+async fn a_wiped_node_recovers_the_data_of_every_role() {
     let mut cluster = machines::start(3, "").await;
     put(&cluster, "a").await;
     for at in [2, 0] {
@@ -208,9 +208,9 @@ async fn a_lost_disk_is_filled_again_for_every_role() {
 }
 
 #[tokio::test]
-async fn the_last_disk_brings_back_all_roles_and_the_tokens() {
+async fn all_roles_and_tokens_are_restored_from_the_last_surviving_disk() {
     let mut cluster = machines::start(3, &closed()).await;
-    let token = create(&cluster.endpoints(), "ci", &[]).await;
+    let token = create_admin_token(&cluster.endpoints(), "ci", &[]).await;
     cluster.dsctl(&["raft", "transfer", "m1", "--timeout", "30s"]).await.expect(0);
     put(&cluster, "a").await;
     cluster.stop_all().await;
@@ -228,11 +228,11 @@ async fn the_last_disk_brings_back_all_roles_and_the_tokens() {
         cluster.dsctl(&["restore", &file(role), "--yes"]).await.expect(0);
     }
     assert_eq!(has(&cluster, "a").await, [true; 3]);
-    assert_eq!(accepts(&cluster.nodes[2], &token).await, Some(true));
+    assert_eq!(accepts_token(&cluster.nodes[2], &token).await, Some(true));
 }
 
 #[tokio::test]
-async fn with_a_redis_only_locks_are_on_raft() {
+async fn only_locks_use_raft_when_redis_is_configured() {
     let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
     let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port());
     let mut cluster = machines::prepare(4, 3, &lines);
@@ -253,7 +253,7 @@ async fn with_a_redis_only_locks_are_on_raft() {
 }
 
 #[tokio::test]
-async fn it_forms_no_cluster_with_a_node_of_one_role() {
+async fn all_role_and_single_role_nodes_do_not_form_a_cluster() {
     let mut cluster = machines::prepare(3, 3, "");
     cluster.node(2).has_all_roles = false;
     cluster.spawn_all().await;
@@ -263,7 +263,7 @@ async fn it_forms_no_cluster_with_a_node_of_one_role() {
 }
 
 #[tokio::test]
-async fn the_data_of_one_kind_of_node_is_not_opened_by_the_other() {
+async fn all_role_and_single_role_nodes_refuse_each_others_data_directory() {
     let mut one = Cluster::start(1).await;
     let mut all = machines::start(1, "").await;
     for cluster in [&mut one, &mut all] {
@@ -281,9 +281,9 @@ async fn the_data_of_one_kind_of_node_is_not_opened_by_the_other() {
     }
 }
 
-/// Nodes with one role, where no role knows of another.
+/// Uses two single-role clusters that do not know each other.
 #[tokio::test]
-async fn clients_go_on_to_an_endpoint_that_reaches_the_role() {
+async fn clients_try_the_next_endpoint_if_a_node_cannot_reach_the_role() {
     let of =
         |role| Plan { size: 1, role: Some(role), lines: "STORE=raft".into(), ..Plan::default() };
     let locks = Cluster::start(1).await;
@@ -295,12 +295,12 @@ async fn clients_go_on_to_an_endpoint_that_reaches_the_role() {
         }
         dsctl::run(&endpoints, &["cache", "get", "k"]).await.expect(76);
     }
-    // That is an outage, and not a wrong list.
+    // Unreachable queue nodes are reported as an outage (69), not as wrong endpoints (76).
     jobs.kill_all();
     dsctl::run(&both.join(","), &["queue", "stats"]).await.expect(69);
 }
 
-/// The CPU time that the threads with this name have used, in clock ticks.
+/// Returns the CPU time used by the node's threads called `name`, in clock ticks.
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 fn cpu_of_threads(node: &Node, name: &str) -> u64 {
     let threads = std::fs::read_dir(format!("/proc/{}/task", node.pid().unwrap())).unwrap();
@@ -325,11 +325,11 @@ async fn clients_are_served_by_the_thread_of_their_role() {
 }
 
 #[tokio::test]
-async fn many_producers_leave_the_thread_idle_that_accepts_connections() {
+async fn many_producers_do_not_load_the_thread_that_accepts_connections() {
     let cluster = machines::start(1, "").await;
     let node = &cluster.nodes[0];
     let mut producers = Vec::new();
-    // The first 128 move to the thread of the queues.
+    // The first 128 connections move to the queue thread, and the rest to the overflow thread.
     for _ in 0..160 {
         let mut producer = web::Web::open(&node.listen).await;
         producer.ask("POST /v1/queue/push/q", &[], b"x").await;

@@ -1,5 +1,5 @@
-//! Nodes keep serving while system calls block that they can do without: writes to a stderr that
-//! nobody reads, and lookups of files.
+//! Nodes keep serving while non-essential system calls block: writes to a stderr that nobody reads,
+//! and file lookups.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::File;
@@ -74,7 +74,7 @@ async fn a_leader_is_elected_and_nodes_stop_while_their_logs_are_stalled() {
 }
 
 #[tokio::test]
-async fn dropped_lines_are_counted_and_reported_and_the_last_lines_arrive() {
+async fn dropped_log_lines_are_reported_and_shutdown_lines_are_not_lost() {
     let (mut cluster, mut collector) = start_single_node("LOG_LEVEL=info,openraft=trace");
     collector.stall();
     machines::all_serve(&cluster).await;
@@ -123,7 +123,7 @@ async fn a_node_serves_while_lookups_of_its_files_hang() {
     cluster.dsctl(&status).await.expect(0);
 
     disk.hang_lookups();
-    // The node looks at its free space and at the tokens file within this time.
+    // The node checks its free disk space and the tokens file within this time.
     tokio::time::sleep(Duration::from_secs(3)).await;
     cluster.dsctl(&["doctor", "cluster", "health"]).await;
     cluster.dsctl(&status).await.expect(0);

@@ -1,15 +1,15 @@
-//! Nobody is refused anything, and nobody else begins to lead, while an operator asks all there is to ask at a
-//! cluster that holds much. `tests/bench served` measures the same at a million records.
+//! Admin commands on a cluster with a large data set cause no refused writes and no leader change.
+//! `tests/bench served` measures the same scenario with a million records.
 
 use std::time::Duration;
 
 use dsync_core::node::Role;
 use dsync_tests::admin_latency::LatencyRig;
 
-/// A tenth of what the benchmark has.
+/// Number of stored records: a tenth of the benchmark's.
 const RECORDS: u64 = 100_000;
 
-async fn serves(role: Role, on_redis: bool) {
+async fn assert_writes_succeed_during_admin_commands(role: Role, on_redis: bool) {
     let mut served = LatencyRig::start(role, on_redis, Duration::ZERO).await;
     served.fill(RECORDS).await;
     let leader = served.leader().await;
@@ -22,26 +22,26 @@ async fn serves(role: Role, on_redis: bool) {
 }
 
 #[tokio::test]
-async fn locks_are_served() {
-    serves(Role::Lock, false).await;
+async fn locks_are_served_during_admin_commands() {
+    assert_writes_succeed_during_admin_commands(Role::Lock, false).await;
 }
 
 #[tokio::test]
-async fn queues_are_served() {
-    serves(Role::Queue, false).await;
+async fn queues_are_served_during_admin_commands() {
+    assert_writes_succeed_during_admin_commands(Role::Queue, false).await;
 }
 
 #[tokio::test]
-async fn queues_on_redis_are_served() {
-    serves(Role::Queue, true).await;
+async fn queues_on_redis_are_served_during_admin_commands() {
+    assert_writes_succeed_during_admin_commands(Role::Queue, true).await;
 }
 
 #[tokio::test]
-async fn the_cache_is_served() {
-    serves(Role::Cache, false).await;
+async fn the_cache_is_served_during_admin_commands() {
+    assert_writes_succeed_during_admin_commands(Role::Cache, false).await;
 }
 
 #[tokio::test]
-async fn the_cache_on_redis_is_served() {
-    serves(Role::Cache, true).await;
+async fn the_cache_on_redis_is_served_during_admin_commands() {
+    assert_writes_succeed_during_admin_commands(Role::Cache, true).await;
 }

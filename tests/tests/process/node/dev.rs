@@ -1,4 +1,4 @@
-//! `dsd dev`: a cluster in one process, from its banner to its end.
+//! `dsd dev`, which runs a whole cluster in one process: its banner, data and shutdown.
 #![expect(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
@@ -12,10 +12,10 @@ use dsync_tests::process::{binaries, dsctl, web};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-/// Kills what a failed test leaves behind.
-struct Running(Option<Child>);
+/// A `dsd dev` process that is killed on drop, so that a failed test does not leak it.
+struct DevProcess(Option<Child>);
 
-impl Running {
+impl DevProcess {
     fn end(mut self, signal: Signal) -> Output {
         let child = self.0.take().unwrap();
         kill_process(Pid::from_child(&child), signal).unwrap();
@@ -23,21 +23,21 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for DevProcess {
     fn drop(&mut self) {
         if let Some(child) = &mut self.0 {
-            // One that has ended already is as good.
+            // Errors are ignored because the process may have exited already.
             drop(child.kill());
             drop(child.wait());
         }
     }
 }
 
-fn dev(ports: &str, temporary: &Path, more: &[&str]) -> Command {
-    dev_by(Command::new(binaries::dsd()), ports, temporary, more)
+fn dev_command(ports: &str, temporary: &Path, more: &[&str]) -> Command {
+    dev_command_from(Command::new(binaries::dsd()), ports, temporary, more)
 }
 
-fn dev_by(mut command: Command, ports: &str, temporary: &Path, more: &[&str]) -> Command {
+fn dev_command_from(mut command: Command, ports: &str, temporary: &Path, more: &[&str]) -> Command {
     let ports: Vec<&str> = ports.split(' ').collect();
     let [locks, queues, caches] = ports[..] else { panic!("three sets of ports: {ports:?}") };
     command
@@ -51,21 +51,21 @@ fn dev_by(mut command: Command, ports: &str, temporary: &Path, more: &[&str]) ->
     command
 }
 
-/// Starts it and reads its banner of six lines.
-fn start(ports: &str, temporary: &Path, more: &[&str]) -> (Running, Vec<String>) {
-    start_with(dev(ports, temporary, more), temporary)
+/// Starts `dsd dev`, and returns the process and the six lines of its banner.
+fn start(ports: &str, temporary: &Path, more: &[&str]) -> (DevProcess, Vec<String>) {
+    spawn_and_read_banner(dev_command(ports, temporary, more), temporary)
 }
 
-fn start_with(mut command: Command, temporary: &Path) -> (Running, Vec<String>) {
+fn spawn_and_read_banner(mut command: Command, temporary: &Path) -> (DevProcess, Vec<String>) {
     let mut child = command.spawn().unwrap();
     let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    let running = Running(Some(child));
+    let running = DevProcess(Some(child));
     let banner: Vec<String> = lines.take(6).map(Result::unwrap).collect();
     assert_eq!(banner.len(), 6, "{}", fs::read_to_string(temporary.join("log")).unwrap());
     (running, banner)
 }
 
-fn ports() -> (Ports, String, String) {
+fn claim_ports() -> (Ports, String, String) {
     let mut claimed = Ports::claim();
     let mut three =
         || [claimed.take(), claimed.take(), claimed.take()].map(|port| port.to_string());
@@ -74,16 +74,16 @@ fn ports() -> (Ports, String, String) {
     (claimed, format!("{} {} {}", locks.join(","), queues.join(","), caches.join(",")), first)
 }
 
-/// Names in the folder beside the log.
-fn left(temporary: &Path) -> Vec<String> {
+/// Returns the names of all files in `temporary` except the log.
+fn leftover_files(temporary: &Path) -> Vec<String> {
     let names = fs::read_dir(temporary).unwrap().map(|e| e.unwrap().file_name());
     names.map(|n| n.into_string().unwrap()).filter(|n| n != "log").collect()
 }
 
 #[tokio::test]
-async fn the_banner_is_true_and_nothing_is_left_after_ctrl_c() {
+async fn banner_commands_work_and_ctrl_c_removes_the_temporary_data() {
     let temporary = TempDir::new().unwrap();
-    let (_claimed, ports, first) = ports();
+    let (_claimed, ports, first) = claim_ports();
     let (running, banner) = start(&ports, temporary.path(), &[]);
     assert!(banner[0].starts_with("3 lock nodes (ports "), "{banner:?}");
     assert!(banner[0].contains(", 3 queue nodes (ports "), "{banner:?}");
@@ -104,20 +104,20 @@ async fn the_banner_is_true_and_nothing_is_left_after_ctrl_c() {
     assert!(popped.expect(0).stdout.contains(&said[1]), "{} in {}", said[1], popped.stdout);
     let peers = dsctl::run(&first, &["raft", "peers", "-o", "name"]).await;
     assert_eq!(peers.expect(0).stdout.lines().count(), 9, "of all Rafts");
-    assert_eq!(left(temporary.path()).len(), 1);
+    assert_eq!(leftover_files(temporary.path()).len(), 1);
 
     let output = running.end(Signal::INT);
     assert_eq!(output.status.code(), Some(0));
-    assert_eq!(left(temporary.path()), Vec::<String>::new());
+    assert_eq!(leftover_files(temporary.path()), Vec::<String>::new());
 }
 
 #[tokio::test]
-async fn with_few_open_files_it_warns_once_and_every_node_serves() {
+async fn a_low_open_file_limit_warns_once_and_every_node_serves() {
     let temporary = TempDir::new().unwrap();
-    let (_claimed, ports, _) = ports();
+    let (_claimed, ports, _) = claim_ports();
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", r#"ulimit -n 1024; exec "$0" "$@""#]).arg(binaries::dsd());
-    let (_running, _) = start_with(dev_by(shell, &ports, temporary.path(), &[]), temporary.path());
+    let (_running, _) = spawn_and_read_banner(dev_command_from(shell, &ports, temporary.path(), &[]), temporary.path());
     for port in ports.split([' ', ',']) {
         let node = format!("127.0.0.1:{port}");
         for request in ["POST /v1/lock/acquire/", "POST /v1/queue/push/", "PUT /v1/cache/key/"] {
@@ -131,9 +131,9 @@ async fn with_few_open_files_it_warns_once_and_every_node_serves() {
 }
 
 #[tokio::test]
-async fn a_data_directory_keeps_the_locks() {
+async fn locks_survive_a_restart_with_a_data_directory() {
     let temporary = TempDir::new().unwrap();
-    let (_claimed, ports, first) = ports();
+    let (_claimed, ports, first) = claim_ports();
     let data = temporary.path().join("kept");
     let more = ["--data-dir", data.to_str().unwrap()];
     let (running, banner) = start(&ports, temporary.path(), &more);
@@ -150,21 +150,21 @@ async fn a_data_directory_keeps_the_locks() {
 }
 
 #[test]
-fn a_port_in_use_is_named_with_the_way_out() {
+fn a_port_in_use_exits_69_and_suggests_the_ports_option() {
     let temporary = TempDir::new().unwrap();
-    let (_claimed, ports, first) = ports();
+    let (_claimed, ports, first) = claim_ports();
     let _taken = std::net::TcpListener::bind(&first).unwrap();
-    let status = dev(&ports, temporary.path(), &[]).status().unwrap();
+    let status = dev_command(&ports, temporary.path(), &[]).status().unwrap();
     assert_eq!(status.code(), Some(69));
     let log = fs::read_to_string(temporary.path().join("log")).unwrap();
     assert!(log.contains(&first) && log.contains("dsd dev --ports"), "{log}");
-    assert_eq!(left(temporary.path()), Vec::<String>::new());
+    assert_eq!(leftover_files(temporary.path()), Vec::<String>::new());
 }
 
 #[tokio::test]
-async fn it_is_quiet_has_each_node_once_and_stops_one_that_is_removed() {
+async fn dev_cluster_logs_no_info_lists_each_node_once_and_stops_removed_nodes() {
     let temporary = TempDir::new().unwrap();
-    let (_claimed, ports, first) = ports();
+    let (_claimed, ports, first) = claim_ports();
     let (_running, _) = start(&ports, temporary.path(), &[]);
     let log = || fs::read_to_string(temporary.path().join("log")).unwrap();
     let ask = async |line: &str| {

@@ -1,4 +1,4 @@
-//! Files that hold secrets, tokens, payloads or values are their owner's alone.
+//! Files that hold secrets, tokens, payloads or values are accessible only to their owner.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, Permissions};
@@ -12,8 +12,8 @@ fn mode(path: &Path) -> u32 {
     fs::metadata(path).unwrap().permissions().mode() & 0o777
 }
 
-/// Everything below a folder that others than its owner may read, and can reach.
-fn open_to_others(folder: &Path) -> Vec<String> {
+/// Returns the paths at or below `folder` that users other than the owner can reach and access.
+fn paths_open_to_others(folder: &Path) -> Vec<String> {
     if mode(folder).trailing_zeros() >= 6 {
         return Vec::new();
     }
@@ -21,7 +21,7 @@ fn open_to_others(folder: &Path) -> Vec<String> {
     for entry in fs::read_dir(folder).unwrap().flatten() {
         let path = entry.path();
         if path.is_dir() {
-            found.extend(open_to_others(&path));
+            found.extend(paths_open_to_others(&path));
         } else if mode(&path) & 0o077 != 0 {
             found.push(path.display().to_string());
         }
@@ -29,28 +29,28 @@ fn open_to_others(folder: &Path) -> Vec<String> {
     found
 }
 
-/// Also what a node of an earlier version left open.
+/// Also covers directories that an earlier version created with wider permissions.
 #[tokio::test]
-async fn nobody_else_reads_the_data_of_a_node() {
+async fn the_data_directory_is_accessible_only_to_its_owner() {
     for role in [Role::Lock, Role::Queue, Role::Cache] {
         let lines = "STORE=raft\n".to_owned();
         let mut cluster =
             Cluster::start_plan(Plan { size: 1, role: Some(role), lines, ..Plan::default() }).await;
         cluster.wait_for_leader().await;
         let folder = cluster.node(0).data_dir.clone();
-        assert_eq!(open_to_others(&folder), [""; 0]);
+        assert_eq!(paths_open_to_others(&folder), [""; 0]);
         cluster.kill_all();
         for open in [folder.clone(), folder.join("log")] {
             fs::set_permissions(open, Permissions::from_mode(0o755)).unwrap();
         }
         cluster.spawn_all().await;
         cluster.wait_for_leader().await;
-        assert_eq!(open_to_others(&folder), [""; 0]);
+        assert_eq!(paths_open_to_others(&folder), [""; 0]);
     }
 }
 
 #[tokio::test]
-async fn what_holds_a_token_or_payloads_is_written_for_its_owner() {
+async fn exports_secrets_and_tokens_are_written_with_mode_600() {
     let role = Some(Role::Queue);
     let cluster = Cluster::start_plan(Plan { size: 1, role, ..Plan::default() }).await;
     cluster.dsctl(&["queue", "push", "q", "hello", "-o", "json"]).await.ok();

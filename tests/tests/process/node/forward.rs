@@ -1,4 +1,4 @@
-//! Requests that a follower handed on when the leader stopped: the next leader answers them.
+//! The next leader answers requests that a follower had forwarded to a leader that stopped.
 
 use std::time::Duration;
 
@@ -14,17 +14,17 @@ use tokio::time::sleep;
 /// Long enough that no lease ends during a test.
 const TTL_MS: u64 = 3_600_000;
 
-/// Places of the leader and of one that follows it.
+/// Returns the indexes of the leader and of one follower.
 async fn leader_and_follower(cluster: &Cluster) -> (usize, usize) {
     let leader = cluster.wait_for_leader().await.at;
     cluster.wait_for_convergence().await;
     (leader, (leader + 1) % cluster.nodes.len())
 }
 
-/// The stopped leader keeps its connections and answers nothing. Less time than a request has on
-/// its way to one leader: it ends well only if it goes on to the next one.
+/// The paused leader keeps its connections open, but never replies. The timeout is shorter than one
+/// forwarding attempt, so the request only succeeds if it is redirected to the next leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_acquire_goes_on_to_the_next_leader() {
+async fn a_forwarded_acquire_is_redirected_to_the_next_leader() {
     let mut cluster = Cluster::start(3).await;
     let (leader, follower) = leader_and_follower(&cluster).await;
     let endpoint = cluster.node(follower).listen.clone();
@@ -37,11 +37,11 @@ async fn an_acquire_goes_on_to_the_next_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_waiter_is_told_of_its_grant_by_the_next_leader() {
+async fn a_forwarded_wait_receives_its_grant_from_the_next_leader() {
     let mut cluster = Cluster::start(3).await;
     let (leader, follower) = leader_and_follower(&cluster).await;
     let endpoint = cluster.node(follower).listen.clone();
-    // A client goes to the leader itself once it knows it: one whose first request this is does not.
+    // A client that knows the leader calls it directly. A new client goes through the follower.
     let fresh = || client_of(vec![endpoint.clone()], "waiter");
     let client = fresh();
     let holders = open(&client, "holder", TTL_MS).await;
@@ -55,12 +55,12 @@ async fn a_waiter_is_told_of_its_grant_by_the_next_leader() {
     let waiting = {
         let client = fresh();
         let key = RequestKey::Session { session: waiters, seq: 1 };
-        // Too little time for a second attempt of the client's own.
+        // The timeout is too short for the client to retry by itself.
         let options = CallOptions { timeout: Duration::from_secs(6), ..CallOptions::default() };
         let wait = LockRequest::Await { key, wait_ms: 5_000 };
         tokio::spawn(async move { client.lock(wait, options).await.and_then(|a| a.result) })
     };
-    // Time to reach the leader; too little of it makes the test easier, not wrong.
+    // Let the request reach the leader. If it is slower, the test is weaker but still passes.
     sleep(Duration::from_millis(300)).await;
     cluster.node(leader).signal(Signal::STOP);
     let token = grants.first().map(|grant| grant.token);

@@ -1,5 +1,5 @@
-//! Valid requests whose work could grow with the product of their size and of the stored data. Each
-//! of them would keep a role's thread busy for several times the limit here.
+//! Valid requests whose cost could grow with their size times the amount of stored data. In that
+//! case, each would keep a role's thread busy for several times `CPU_TICKS_MAX`.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_tests::process::resp::Resp;
@@ -12,12 +12,12 @@ use serde_json::{Value, json};
 /// Two seconds of CPU time. Unlike the elapsed time, it does not depend on the machine's load.
 const CPU_TICKS_MAX: u64 = 200;
 
-async fn call(cluster: &Cluster, line: &str, body: &Value) -> Answer {
+async fn send_json(cluster: &Cluster, line: &str, body: &Value) -> Answer {
     let json = [("Content-Type", "application/json")];
     web::ask_with(&cluster.nodes[0].listen, line, &json, body.to_string().as_bytes()).await
 }
 
-async fn with_little_cpu<T>(cluster: &Cluster, request: impl Future<Output = T>) -> T {
+async fn assert_low_cpu_use<T>(cluster: &Cluster, request: impl Future<Output = T>) -> T {
     let ticks = || Usage::of(cluster.nodes[0].pid().unwrap()).cpu_ticks;
     let before = ticks();
     let answer = request.await;
@@ -27,33 +27,33 @@ async fn with_little_cpu<T>(cluster: &Cluster, request: impl Future<Output = T>)
 }
 
 #[tokio::test]
-async fn a_long_filter_is_not_prepared_for_each_dead_letter() {
+async fn a_long_filter_is_not_reprocessed_for_each_dead_letter() {
     let cluster = machines::start(1, "").await;
     let jobs = vec![json!({ "payload": "x", "max_attempts": 1 }); 1_000];
-    call(&cluster, "POST /v1/queue/push-batch/q", &json!({ "jobs": jobs })).await.expect(200);
-    let popped = call(&cluster, "POST /v1/queue/pop/q", &json!({ "max": 1_000 })).await.expect(200);
+    send_json(&cluster, "POST /v1/queue/push-batch/q", &json!({ "jobs": jobs })).await.expect(200);
+    let popped = send_json(&cluster, "POST /v1/queue/pop/q", &json!({ "max": 1_000 })).await.expect(200);
     let receipts = popped["items"].as_array().unwrap().iter().map(|job| job["receipt"].clone());
     let failure = json!({ "receipt": receipts.collect::<Value>(), "error": "Ошибка" });
-    call(&cluster, "POST /v1/queue/nack/q", &failure).await.expect(200);
+    send_json(&cluster, "POST /v1/queue/nack/q", &failure).await.expect(200);
 
     let long = "Ж".repeat(450_000);
     for (route, parameters) in [
         ("GET /v1/queue/dlq-list/q", json!({ "error": long })),
         ("GET /v1/queue/search/q", json!({ "contains": long, "state": "dead" })),
     ] {
-        let found = with_little_cpu(&cluster, call(&cluster, route, &parameters)).await;
+        let found = assert_low_cpu_use(&cluster, send_json(&cluster, route, &parameters)).await;
         assert_eq!(found.expect(200)["items"], json!([]));
     }
-    let found = call(&cluster, "GET /v1/queue/dlq-list/q", &json!({ "error": "ОШИБКА" })).await;
+    let found = send_json(&cluster, "GET /v1/queue/dlq-list/q", &json!({ "error": "ОШИБКА" })).await;
     assert_eq!(found.expect(200)["items"].as_array().unwrap().len(), 10);
 }
 
 #[tokio::test]
-async fn a_release_does_not_search_for_a_deadlock_from_each_waiter_with_its_id() {
+async fn a_release_uses_little_cpu_when_many_waiters_share_the_holders_id() {
     let cluster = machines::start(1, "").await;
     let acquire = async |lock: &str, id: Option<&str>| {
         let parameters = json!({ "ttl": "1h", "wait": "1h", "poll": "1ms", "id": id });
-        call(&cluster, &format!("POST /v1/lock/acquire/{lock}"), &parameters).await
+        send_json(&cluster, &format!("POST /v1/lock/acquire/{lock}"), &parameters).await
     };
     acquire("a", None).await.expect(200);
     for _ in 0..20 {
@@ -65,7 +65,7 @@ async fn a_release_does_not_search_for_a_deadlock_from_each_waiter_with_its_id()
     acquire("b", None).await.expect(202);
 
     let token = json!({ "token": held.expect(200)["token"] });
-    with_little_cpu(&cluster, call(&cluster, "POST /v1/lock/release/b", &token)).await.expect(200);
+    assert_low_cpu_use(&cluster, send_json(&cluster, "POST /v1/lock/release/b", &token)).await.expect(200);
 }
 
 #[tokio::test]
@@ -81,7 +81,7 @@ async fn failing_commands_of_a_transaction_do_not_each_read_a_large_value() {
             redis.reply().await;
         }
     }
-    let replies = with_little_cpu(&cluster, redis.ask("EXEC")).await;
+    let replies = assert_low_cpu_use(&cluster, redis.ask("EXEC")).await;
     assert_eq!(replies.matches("-ERR").count(), COMMANDS);
 }
 

@@ -1,4 +1,4 @@
-//! `dsd` as a process: how it stops, what it refuses to start with, and what an idle one costs.
+//! The `dsd` process: shutdown, reasons for refusing to start, and resource use when idle.
 
 use std::time::Duration;
 
@@ -11,17 +11,17 @@ use rustix::process::Signal;
 use tokio::time::sleep;
 
 /// Long enough for a drain of 5 s on a busy machine.
-const STOP: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test]
-async fn sigterm_and_sigint_end_a_node_cleanly() {
+async fn sigterm_and_sigint_stop_a_node_cleanly() {
     let mut cluster = Cluster::start(3).await;
     cluster.dsctl(&["lock", "acquire", "a", "--ttl", "1h", "-o", "json"]).await.ok();
     for signal in [Signal::TERM, Signal::INT] {
         let leader = cluster.wait_for_leader().await;
         let node = cluster.node(leader.at);
         node.signal(signal);
-        assert_eq!(node.exit_code(STOP).await, 0, "{signal:?}:\n{}", node.tail(20));
+        assert_eq!(node.exit_code(STOP_TIMEOUT).await, 0, "{signal:?}:\n{}", node.tail(20));
         cluster.wait_for_leader().await;
         cluster.node(leader.at).spawn();
         cluster.wait_for_convergence().await;
@@ -31,10 +31,10 @@ async fn sigterm_and_sigint_end_a_node_cleanly() {
 }
 
 #[tokio::test]
-async fn a_second_signal_ends_a_node_at_once_and_loses_nothing() {
+async fn a_second_signal_stops_a_node_immediately_without_data_loss() {
     let mut cluster = Cluster::start(1).await;
     let held = cluster.dsctl(&["lock", "acquire", "a", "--ttl", "1h", "-o", "json"]).await.ok();
-    // A client that waits keeps a drain busy.
+    // A waiting client keeps the graceful shutdown from finishing.
     let mut waiting = dsync_tests::process::dsctl::command(
         &cluster.endpoints(),
         &["lock", "acquire", "a", "--owner", "other", "--wait", "5m"],
@@ -48,11 +48,11 @@ async fn a_second_signal_ends_a_node_at_once_and_loses_nothing() {
         })
         .await;
     let node = cluster.node(0);
-    // Both are there before it can act on the first.
+    // Pause the node, so that both signals are pending before it handles the first.
     for signal in [Signal::STOP, Signal::TERM, Signal::INT, Signal::CONT] {
         node.signal(signal);
     }
-    assert_eq!(node.exit_code(STOP).await, 130, "{}", node.tail(20));
+    assert_eq!(node.exit_code(STOP_TIMEOUT).await, 130, "{}", node.tail(20));
     drop(waiting.kill());
     drop(waiting.wait());
     cluster.node(0).spawn();
@@ -61,21 +61,21 @@ async fn a_second_signal_ends_a_node_at_once_and_loses_nothing() {
     assert_eq!(show["holders"][0]["token"], held["token"]);
 }
 
-/// Starts a node that must not start; gives its exit code and what it said.
-async fn refused(node: &mut Node) -> (i32, String) {
+/// Starts a node that is expected to fail, and returns its exit code and log.
+async fn spawn_and_wait_for_exit(node: &mut Node) -> (i32, String) {
     node.spawn();
-    let code = node.exit_code(STOP).await;
+    let code = node.exit_code(STOP_TIMEOUT).await;
     let said = node.logged();
     node.assert_no_panic();
     (code, said)
 }
 
 #[tokio::test]
-async fn a_port_in_use_is_named_and_ends_with_69() {
+async fn a_port_in_use_is_reported_and_exits_69() {
     let mut cluster = Cluster::prepare(Plan { size: 1, ..Plan::default() });
     let address = cluster.node(0).listen.clone();
     let _taken = std::net::TcpListener::bind(&address).unwrap();
-    let (code, said) = refused(cluster.node(0)).await;
+    let (code, said) = spawn_and_wait_for_exit(cluster.node(0)).await;
     assert_eq!(code, 69, "{said}");
     assert!(said.contains(&address) && said.contains("in use"), "{said}");
 }
@@ -96,16 +96,16 @@ async fn the_data_directory_of_another_node_is_refused() {
     let lines = std::fs::read_to_string(&stranger.env_file).unwrap();
     let lines = lines.replace(stranger.data_dir.to_str().unwrap(), data.to_str().unwrap());
     std::fs::write(&stranger.env_file, lines).unwrap();
-    let (code, said) = refused(&mut stranger).await;
+    let (code, said) = spawn_and_wait_for_exit(&mut stranger).await;
     assert_eq!(code, 78, "{said}");
     assert!(said.contains("node-lock-1") && said.contains("stranger"), "{said}");
-    // Its owner still starts with it.
+    // The node that owns the directory can still start with it.
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
 }
 
 #[tokio::test]
-async fn one_data_directory_is_used_by_one_process_at_a_time() {
+async fn a_second_process_cannot_use_the_same_data_directory() {
     let mut cluster = Cluster::start(1).await;
     let name = cluster.node(0).name.clone();
     let data = cluster.node(0).data_dir.clone();
@@ -116,30 +116,30 @@ async fn one_data_directory_is_used_by_one_process_at_a_time() {
     let lines = std::fs::read_to_string(&twin.env_file).unwrap();
     let lines = lines.replace(twin.data_dir.to_str().unwrap(), data.to_str().unwrap());
     std::fs::write(&twin.env_file, lines).unwrap();
-    let (code, said) = refused(&mut twin).await;
+    let (code, said) = spawn_and_wait_for_exit(&mut twin).await;
     assert_eq!(code, 69, "{said}");
     assert!(said.contains(data.to_str().unwrap()), "{said}");
     cluster.dsctl(&["lock", "acquire", "a", "-o", "json"]).await.ok();
 }
 
 #[tokio::test]
-async fn a_data_directory_that_cannot_be_written_is_named() {
+async fn an_unwritable_data_directory_is_reported_and_exits_78() {
     let mut cluster = Cluster::prepare(Plan { size: 1, ..Plan::default() });
     let file = cluster.folder().join("a-file");
     std::fs::write(&file, "not a folder").unwrap();
     let env = cluster.node(0).env_file.clone();
     let before = cluster.node(0).data_dir.display().to_string();
     let lines = std::fs::read_to_string(&env).unwrap();
-    // Root may write anywhere that is not below a plain file or in the kernel's own file system.
+    // Even root cannot create a directory below a regular file or in sysfs.
     for bad in [format!("{}/below", file.display()), "/sys/dsync-data".to_owned()] {
         std::fs::write(&env, lines.replace(&before, &bad)).unwrap();
-        let (code, said) = refused(cluster.node(0)).await;
+        let (code, said) = spawn_and_wait_for_exit(cluster.node(0)).await;
         assert_eq!(code, 78, "{bad}: {said}");
         assert!(said.contains(&bad), "{said}");
     }
 }
 
-/// A small disk, for as long as this lives.
+/// A small tmpfs mount that is unmounted on drop.
 struct SmallDisk(std::path::PathBuf);
 
 impl SmallDisk {
@@ -172,19 +172,19 @@ impl Drop for SmallDisk {
 }
 
 #[tokio::test]
-async fn a_full_disk_ends_a_node_with_70_and_space_brings_it_back() {
+async fn a_full_disk_ends_a_node_with_code_70_until_space_is_freed() {
     let mut cluster = Cluster::prepare(Plan { size: 1, ..Plan::default() });
     let data = cluster.node(0).data_dir.clone();
     let disk = SmallDisk::mount(&data, "128k");
-    // It fills up with the first record, by the space that the log takes ahead.
-    let (code, said) = refused(cluster.node(0)).await;
+    // The first record fills the disk, because the log preallocates space.
+    let (code, said) = spawn_and_wait_for_exit(cluster.node(0)).await;
     assert_eq!(code, 70, "{said}");
     assert!(said.contains("this node has failed: the Raft log has stopped: cannot "), "{said}");
     assert!(said.contains("free space on that disk"), "{said}");
     assert!(!said.contains("openraft"), "{said}");
     assert!(said.lines().count() < 30, "{said}");
     let before = said.len();
-    let (code, said) = refused(cluster.node(0)).await;
+    let (code, said) = spawn_and_wait_for_exit(cluster.node(0)).await;
     assert_eq!(code, 70, "{said}");
     let said = &said[before..];
     assert!(said.contains("cannot write ") && said.contains("free space on that disk"), "{said}");
@@ -201,12 +201,12 @@ async fn a_full_disk_ends_a_node_with_70_and_space_brings_it_back() {
 }
 
 #[tokio::test]
-async fn bad_configuration_ends_with_78_and_names_every_problem_at_once() {
+async fn bad_configuration_exits_78_and_lists_every_problem() {
     let mut cluster = Cluster::prepare(Plan { size: 1, ..Plan::default() });
     let env = cluster.node(0).env_file.clone();
     let bad = "NODE_ID=a\nNODE_HOST=127.0.0.1\nNODE_PORT=65536\nPEER_ADDRESSES=b:0,,c\nRAFT_HEARTBEAT_MS=soon\n";
     std::fs::write(&env, bad).unwrap();
-    let (code, said) = refused(cluster.node(0)).await;
+    let (code, said) = spawn_and_wait_for_exit(cluster.node(0)).await;
     assert_eq!(code, 78, "{said}");
     for word in ["65536", "b:0", "soon"] {
         assert!(said.contains(word), "{word} in {said}");
@@ -245,7 +245,7 @@ async fn metrics_and_health_are_served_over_http() {
     let figures = get("/metrics").await;
     assert!(figures.starts_with("HTTP/1.1 200") && figures.contains("dsync_"), "{figures}");
     assert!(get("/nothing").await.starts_with("HTTP/1.1 404"));
-    // Alive, but of no use alone: a load balancer must see the difference.
+    // Without a quorum the node is live but not ready, which a load balancer must be able to see.
     for at in [1, 2] {
         cluster.node(at).kill();
     }
@@ -277,7 +277,7 @@ async fn different_member_lists_form_no_cluster_and_the_logs_say_why() {
     }
     let run = cluster.dsctl(&["raft", "leader", "--timeout", "2s", "-o", "json"]).await;
     shape::error(&run.expect(69).json(), 69);
-    // Mended and started again, they form one.
+    // After the list is fixed and the node restarted, the cluster forms.
     std::fs::write(&env, good).unwrap();
     cluster.node(2).kill();
     cluster.node(2).spawn();
@@ -291,7 +291,7 @@ async fn different_member_lists_form_no_cluster_and_the_logs_say_why() {
 }
 
 #[tokio::test]
-async fn a_disk_without_inodes_is_named_while_the_node_runs_and_when_it_cannot_start() {
+async fn a_disk_without_inodes_is_reported_at_run_time_and_at_startup() {
     let mut cluster = Cluster::prepare(Plan { size: 1, ..Plan::default() });
     let disk = cluster.node(0).data_dir.clone();
     let _disk = SmallDisk::mount(&disk, "600m,nr_inodes=100");
@@ -304,7 +304,7 @@ async fn a_disk_without_inodes_is_named_while_the_node_runs_and_when_it_cannot_s
     assert!(Diagnosis::finding(&cluster, "inodes").await.1.contains("df -i"));
     cluster.node(0).kill();
     fill();
-    let (_, said) = refused(cluster.node(0)).await;
+    let (_, said) = spawn_and_wait_for_exit(cluster.node(0)).await;
     assert!(said.contains("free inodes"), "{said}");
 }
 
@@ -320,7 +320,7 @@ async fn the_advice_after_a_start_as_root_lets_a_user_start() {
     cluster.wait_for_leader().await;
     cluster.kill_all();
     cluster.node(0).user = Some(65_534);
-    let (_, said) = refused(cluster.node(0)).await;
+    let (_, said) = spawn_and_wait_for_exit(cluster.node(0)).await;
     let arguments = said.split_once("(chown ").unwrap().1.split([',', ')']).next().unwrap();
     assert!(arguments.ends_with("/outer"), "{said}");
     assert!(

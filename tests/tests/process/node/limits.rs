@@ -1,4 +1,4 @@
-//! Limits that an operator sets: each takes effect, is counted, and is told in the log.
+//! Each configurable limit is enforced, counted in the metrics and reported in the log.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -15,15 +15,15 @@ use tokio::time::timeout;
 
 const WITHIN: Duration = Duration::from_secs(30);
 
-/// What a node may grow by.
+/// Maximum allowed growth of a node's resident memory.
 const GROWTH_KIB: u64 = 50 * 1024;
 
 async fn start(lines: &str) -> Cluster {
     Cluster::start_plan(Plan { size: 1, lines: lines.to_owned(), ..Plan::default() }).await
 }
 
-/// What the node's metrics count as that, for that reason.
-async fn counted(cluster: &Cluster, what: &str, why: &str) -> u64 {
+/// Returns the value of the counter `dsync_{what}_total` with the label `why`.
+async fn read_counter(cluster: &Cluster, what: &str, why: &str) -> u64 {
     let address = cluster.nodes.first().map(|node| node.metrics.clone()).unwrap();
     let metrics = http_get(&address, "/metrics").await;
     let name = format!("dsync_{what}_total{{why=\"{why}\"}} ");
@@ -31,20 +31,20 @@ async fn counted(cluster: &Cluster, what: &str, why: &str) -> u64 {
     count.unwrap_or_else(|| panic!("no {name}in {metrics}"))
 }
 
-/// Waits until so many refused connections are counted, and the log has those words.
-async fn told(cluster: &Cluster, why: &str, least: u64, words: &str) {
-    told_of(cluster, ("connections_refused", why), least, words).await;
+/// Waits until `least` connections were refused for reason `why`, then checks the log for `words`.
+async fn expect_refusals(cluster: &Cluster, why: &str, least: u64, words: &str) {
+    expect_counter_and_log(cluster, ("connections_refused", why), least, words).await;
 }
 
-async fn told_of(cluster: &Cluster, (what, why): (&str, &str), least: u64, words: &str) {
-    let enough = async || (counted(cluster, what, why).await >= least).then_some(());
+async fn expect_counter_and_log(cluster: &Cluster, (what, why): (&str, &str), least: u64, words: &str) {
+    let enough = async || (read_counter(cluster, what, why).await >= least).then_some(());
     cluster.wait_until(&format!("{least} {what}: {why}"), enough).await;
     let log = cluster.nodes.first().map(Node::logged).unwrap();
     assert!(log.contains(words), "no {words:?} in {log}");
 }
 
 #[tokio::test]
-async fn seats_and_silence() {
+async fn connection_limits_and_handshake_and_idle_timeouts_are_enforced() {
     let lines = "MAX_CLIENTS=3\nMAX_UNGREETED=4\nGREET_TIMEOUT_MS=1000\nIDLE_TIMEOUT_MS=1500\n";
     let cluster = start(lines).await;
     let address = cluster.endpoints();
@@ -52,20 +52,20 @@ async fn seats_and_silence() {
     for _ in 0..7 {
         silent.push(Raw::silent(&address).await.unwrap());
     }
-    told(&cluster, "evicted", 3, "4 connections have not greeted yet (MAX_UNGREETED)").await;
-    told(&cluster, "silent", 4, "clients do not greet within 1s (GREET_TIMEOUT_MS)").await;
+    expect_refusals(&cluster, "evicted", 3, "4 connections have not greeted yet (MAX_UNGREETED)").await;
+    expect_refusals(&cluster, "silent", 4, "clients do not greet within 1s (GREET_TIMEOUT_MS)").await;
     let mut seated = crowd(&address, 10).await;
     assert!(seated.len() <= 3, "{} have a seat", seated.len());
-    told(&cluster, "limit", 1, "the limit of 3 connections of clients is reached").await;
+    expect_refusals(&cluster, "limit", 1, "the limit of 3 connections of clients is reached").await;
     for raw in &mut seated {
         assert!(raw.until_closed().await.is_empty());
     }
-    told(&cluster, "stalled", 1, "no message since the greeting").await;
+    expect_refusals(&cluster, "stalled", 1, "no message since the greeting").await;
     cluster.dsctl(&["lock", "acquire", "a", "-o", "json"]).await.ok();
 }
 
 #[tokio::test]
-async fn requests_in_flight_and_answers_that_nobody_reads() {
+async fn in_flight_limit_and_write_stall_timeout_are_enforced() {
     let cluster = start("MAX_IN_FLIGHT=2\nWRITE_STALL_MS=500\n").await;
     let address = cluster.endpoints();
     // Index 0 waits for the next event. An index beyond the log would be answered immediately.
@@ -82,9 +82,9 @@ async fn requests_in_flight_and_answers_that_nobody_reads() {
     let first = timeout(WITHIN, raw.reply()).await.unwrap().unwrap();
     assert!(first.request_id < 2, "{} was read while two were in flight", first.request_id);
     let words = "2 requests in flight on one connection (MAX_IN_FLIGHT)";
-    told_of(&cluster, ("requests_held_back", "in_flight"), 1, words).await;
+    expect_counter_and_log(&cluster, ("requests_held_back", "in_flight"), 1, words).await;
 
-    // About 100 KB for each answer.
+    // Hold enough locks to make each list reply about 100 KB.
     let client = cluster.client("holder");
     let session = holdings::open(&client, "holder", 600_000).await;
     holdings::hold(&client, session, &"x".repeat(200), 300).await;
@@ -99,14 +99,14 @@ async fn requests_in_flight_and_answers_that_nobody_reads() {
                 break;
             }
         }
-        told(&cluster, "stalled", 1, "the peer accepted").await;
+        expect_refusals(&cluster, "stalled", 1, "the peer accepted").await;
     };
     timeout(WITHIN, flood).await.unwrap();
 }
 
-/// Each caller begins a message of a megabyte, and stops before its last byte.
+/// Each client starts to send a 1 MiB message, and stops before the last byte.
 #[tokio::test]
-async fn long_messages_that_do_not_end() {
+async fn incomplete_large_messages_use_bounded_memory_and_time_out() {
     const LONG: usize = 1 << 20;
     let cluster = start("").await;
     let pid = cluster.nodes.first().and_then(Node::pid).unwrap();
@@ -116,17 +116,17 @@ async fn long_messages_that_do_not_end() {
     part.resize(LONG + 7, 7);
     let mut callers = crowd(&cluster.endpoints(), 200).await;
     assert_eq!(callers.len(), 200);
-    // Most cannot send it all: nobody reads it.
+    // Most sends time out, because the node does not read them.
     let sending = callers.iter_mut().map(|raw| timeout(Duration::from_secs(3), raw.send(&part)));
     let sent = join_all(sending).await.into_iter().flatten().count();
     let grown = Usage::of(pid).resident_kib.saturating_sub(before.resident_kib);
     println!("{sent} of 200 were read; grew by {grown} KiB");
     assert!(grown < GROWTH_KIB, "grew by {grown} KiB");
     let words = "16777216 bytes of long messages are being received (MAX_ARRIVING_BYTES)";
-    told_of(&cluster, ("requests_held_back", "arriving"), 100, words).await;
+    expect_counter_and_log(&cluster, ("requests_held_back", "arriving"), 100, words).await;
     cluster.dsctl(&["lock", "acquire", "meanwhile", "-o", "json"]).await.ok();
-    // They are gone after 20 s; then there is room for those who mean it.
-    told(&cluster, "stalled", 200, "a message was not complete after 20s").await;
+    // The node drops the stalled connections after 20 s, and can then receive large messages again.
+    expect_refusals(&cluster, "stalled", 200, "a message was not complete after 20s").await;
     let list =
         LockRequest::List { prefix: "x".repeat(200_000), waiting: false, after: None, limit: 1 };
     let answer = cluster.client("good").lock(list, CallOptions::default()).await;

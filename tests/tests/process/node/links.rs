@@ -1,4 +1,4 @@
-//! Links that fail one way: whoever hears a leader can ask it.
+//! Links that fail in one direction: followers still hear the leader, but cannot connect to it.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -18,8 +18,8 @@ const CLOSED: Rule = Rule {
     corrupt: 0.0,
 };
 
-/// Has a node do what only the leader can; gives the exit code.
-async fn write(role: Role, node: &Node) -> i32 {
+/// Sends `node` a write, which needs the leader, and returns the exit code of `dsctl`.
+async fn try_write(role: Role, node: &Node) -> i32 {
     static LOCKS: AtomicU32 = AtomicU32::new(0);
     let lock = format!("l{}", LOCKS.fetch_add(1, Ordering::Relaxed));
     let arguments: &[&str] = match role {
@@ -30,15 +30,15 @@ async fn write(role: Role, node: &Node) -> i32 {
     dsctl::run(&node.listen, arguments).await.code
 }
 
-async fn all_serve(cluster: &Cluster, role: Role, but: Option<usize>) {
+async fn assert_all_serve(cluster: &Cluster, role: Role, but: Option<usize>) {
     for (_, node) in cluster.nodes.iter().enumerate().filter(|(at, _)| Some(*at) != but) {
-        assert_eq!(write(role, node).await, 0, "{}", node.name);
+        assert_eq!(try_write(role, node).await, 0, "{}", node.name);
     }
 }
 
-/// The leader's listener is gone for the others, and it goes on telling them that it leads.
+/// The followers cannot connect to the leader, but they keep receiving its heartbeats.
 #[tokio::test]
-async fn a_leader_that_nobody_can_ask_is_replaced() {
+async fn a_leader_that_no_follower_can_connect_to_is_replaced() {
     for role in [Role::Lock, Role::Queue, Role::Cache] {
         let plan = Plan { proxied: true, role: Some(role), ..Plan::default() };
         let cluster = Cluster::start_plan(plan).await;
@@ -49,16 +49,16 @@ async fn a_leader_that_nobody_can_ask_is_replaced() {
         }
         let elected = async || cluster.leader().await.filter(|now| now.at != leader);
         cluster.wait_until("another leader", elected).await;
-        all_serve(&cluster, role, Some(leader)).await;
+        assert_all_serve(&cluster, role, Some(leader)).await;
         cluster.faults.heal();
         cluster.wait_for_convergence().await;
-        all_serve(&cluster, role, None).await;
+        assert_all_serve(&cluster, role, None).await;
     }
 }
 
-/// One of two followers cannot open a connection to the leader: it asks by way of the other one.
+/// One follower cannot connect to the leader, so it forwards requests through the other follower.
 #[tokio::test]
-async fn a_follower_that_cannot_reach_its_leader_has_another_way() {
+async fn a_follower_that_cannot_reach_the_leader_forwards_through_a_peer() {
     for role in [Role::Lock, Role::Queue, Role::Cache] {
         let plan = Plan { proxied: true, role: Some(role), ..Plan::default() };
         let cluster = Cluster::start_plan(plan).await;
@@ -66,9 +66,9 @@ async fn a_follower_that_cannot_reach_its_leader_has_another_way() {
         let leader = cluster.nodes[before.at].name.clone();
         let cut = cluster.nodes.iter().find(|node| node.name != leader).unwrap();
         cluster.faults.set(&cut.name, &leader, CLOSED);
-        let served = async || (write(role, cut).await == 0).then_some(());
+        let served = async || (try_write(role, cut).await == 0).then_some(());
         cluster.wait_until("an answer by way of the other follower", served).await;
         assert_eq!(cluster.wait_for_leader().await, before, "nobody else was elected");
-        all_serve(&cluster, role, None).await;
+        assert_all_serve(&cluster, role, None).await;
     }
 }

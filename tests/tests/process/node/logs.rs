@@ -1,4 +1,4 @@
-//! `dsctl logs`, `events` and `debug bundle` on real nodes that are killed, restarted and held up.
+//! `dsctl logs`, `events` and `debug bundle` on real nodes that are killed, restarted and paused.
 #![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};
@@ -23,25 +23,25 @@ use tokio::time::Instant;
 
 const PASSWORD: &str = "hunter2-and-a-half";
 
-/// The lines of a list, or of a stream.
+/// Returns the log entries in the `items` field of a JSON document.
 fn items(document: &Value) -> Vec<&Value> {
     document["items"].as_array().expect("a list").iter().collect()
 }
 
-fn is(line: &Value, node: &str, event: NodeEvent) -> bool {
+fn is_event_from(line: &Value, node: &str, event: NodeEvent) -> bool {
     line["node"] == node && line["event"] == event.as_str()
 }
 
 #[tokio::test]
-async fn the_death_of_a_leader_is_an_event_at_the_others() {
+async fn surviving_nodes_log_a_leader_change_after_the_leader_dies() {
     let mut cluster = Cluster::start(3).await;
     let names: Vec<String> = cluster.nodes.iter().map(|node| node.name.clone()).collect();
-    // Two nodes elect a leader: the third may hear of it later.
+    // Two nodes are enough to elect a leader, so the third may log the election later.
     let before = cluster
         .wait_until("all to tell of their start and of the leader", async || {
             let told = cluster.dsctl(&["events", "-o", "json"]).await.ok();
             let by_all = |event| {
-                names.iter().all(|name| items(&told).iter().any(|line| is(line, name, event)))
+                names.iter().all(|name| items(&told).iter().any(|line| is_event_from(line, name, event)))
             };
             (by_all(NodeEvent::NodeStarted) && by_all(NodeEvent::LeaderChanged)).then_some(told)
         })
@@ -61,7 +61,7 @@ async fn the_death_of_a_leader_is_an_event_at_the_others() {
             let after = run.expect(0).json();
             let heard = |name: &&String| {
                 items(&after).iter().any(|line| {
-                    is(line, name, NodeEvent::LeaderChanged)
+                    is_event_from(line, name, NodeEvent::LeaderChanged)
                         && line["fields"]["leader"] == names[next.at].as_str()
                         && line["fields"]["term"] == term.as_str()
                 })
@@ -71,7 +71,7 @@ async fn the_death_of_a_leader_is_an_event_at_the_others() {
         .await;
     assert!(run.stderr.contains(&format!("{dead} does not answer")), "{run}");
 
-    // One node by its name, in words; a dead one alone is a failure, an unknown one another.
+    // Select one node by name, with plain output. A dead node exits 69, and an unknown one 66.
     let alive = names[next.at].as_str();
     let run = cluster.dsctl(&["logs", alive, "-n", "3", "-o", "plain"]).await;
     let lines: Vec<&str> = run.expect(0).stdout.lines().collect();
@@ -82,10 +82,10 @@ async fn the_death_of_a_leader_is_an_event_at_the_others() {
     cluster.dsctl(&["logs"]).await.expect(69);
 }
 
-/// A `dsctl` that goes on, and what it prints.
-struct Following(Child);
+/// A `dsctl` process that follows logs or events, and is killed on drop.
+struct FollowProcess(Child);
 
-impl Following {
+impl FollowProcess {
     fn start(endpoints: &str, arguments: &[&str], stdout: impl Into<Stdio>) -> Self {
         let mut command = dsctl::command(endpoints, arguments);
         Self(command.stdout(stdout).stderr(Stdio::null()).spawn().expect("dsctl can be started"))
@@ -103,38 +103,38 @@ impl Following {
     }
 }
 
-impl Drop for Following {
+impl Drop for FollowProcess {
     fn drop(&mut self) {
-        // One that has ended already is as good.
+        // Errors are ignored because the process may have exited already.
         drop(self.0.kill());
         drop(self.0.wait());
     }
 }
 
-/// What was printed so far. Whatever is half written is read with the next look.
-fn seen(file: &Path) -> Vec<Value> {
+/// Returns the JSON lines printed so far. A partially written line is left for the next call.
+fn printed_lines(file: &Path) -> Vec<Value> {
     let text = fs::read_to_string(file).unwrap_or_default();
     text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }
 
 #[tokio::test]
-async fn a_follow_takes_up_nodes_that_come_later() {
+async fn logs_follow_includes_nodes_that_start_later() {
     let cluster = Cluster::start(1).await;
     let file = cluster.folder().join("followed");
     let out = File::create(&file).expect("the test's folder is writable");
-    let _following = Following::start(&cluster.endpoints(), &["logs", "-f", "-o", "jsonl"], out);
-    let begun = async || (!seen(&file).is_empty()).then_some(());
+    let _following = FollowProcess::start(&cluster.endpoints(), &["logs", "-f", "-o", "jsonl"], out);
+    let begun = async || (!printed_lines(&file).is_empty()).then_some(());
     cluster.wait_until("the first lines", begun).await;
     let lines = format!("CLUSTER_ADDRESSES={}\n", cluster.endpoints());
     let later = Plan { role: Some(Role::Queue), size: 1, lines, ..Plan::default() };
     let later = Cluster::start_plan(later).await;
     let name = later.nodes[0].name.as_str();
-    let told = async || seen(&file).iter().any(|line| line["node"] == name).then_some(());
+    let told = async || printed_lines(&file).iter().any(|line| line["node"] == name).then_some(());
     cluster.wait_until("lines of the one that came later", told).await;
 }
 
 #[tokio::test]
-async fn a_follow_goes_on_when_its_node_is_restarted() {
+async fn events_follow_resumes_after_a_node_restarts() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.wait_for_leader().await;
     let at = (leader.at + 1) % 3;
@@ -142,8 +142,8 @@ async fn a_follow_goes_on_when_its_node_is_restarted() {
     let file = cluster.folder().join("followed");
     let out = File::create(&file).expect("the test's folder is writable");
     let arguments = ["events", "--follow", "-n", "0", "-o", "jsonl"];
-    let mut following = Following::start(&cluster.endpoints(), &arguments, out);
-    // It follows once it shows something that happens now.
+    let mut following = FollowProcess::start(&cluster.endpoints(), &arguments, out);
+    // Cause events until one is printed, which proves that `dsctl` has started to follow.
     let mut locks = 0..;
     cluster
         .wait_until("something to be followed", async || {
@@ -152,7 +152,7 @@ async fn a_follow_goes_on_when_its_node_is_restarted() {
             let token = held["token"].as_str()?;
             let force = ["lock", "force-release", &lock, "--token", token, "--reason", "test"];
             cluster.dsctl(&force).await.expect(0);
-            seen(&file).iter().any(|l| l["event"] == NodeEvent::LockForced.as_str()).then_some(())
+            printed_lines(&file).iter().any(|l| l["event"] == NodeEvent::LockForced.as_str()).then_some(())
         })
         .await;
     for round in 1..=2 {
@@ -165,8 +165,8 @@ async fn a_follow_goes_on_when_its_node_is_restarted() {
         cluster.node(at).spawn();
         cluster
             .wait_until("the restarted node to be followed", async || {
-                let lines = seen(&file);
-                let count = |event| lines.iter().filter(|line| is(line, &name, event)).count();
+                let lines = printed_lines(&file);
+                let count = |event| lines.iter().filter(|line| is_event_from(line, &name, event)).count();
                 let ends = count(NodeEvent::NodeStopping);
                 let begins = count(NodeEvent::NodeStarted);
                 assert!(ends <= round && begins <= round, "told twice: {lines:#?}");
@@ -179,9 +179,9 @@ async fn a_follow_goes_on_when_its_node_is_restarted() {
 }
 
 #[tokio::test]
-async fn a_follow_ends_quietly_when_its_reader_goes() {
+async fn logs_follow_exits_0_when_its_stdout_is_closed() {
     let cluster = Cluster::start(1).await;
-    let mut following = Following::start(&cluster.endpoints(), &["logs", "-f"], Stdio::piped());
+    let mut following = FollowProcess::start(&cluster.endpoints(), &["logs", "-f"], Stdio::piped());
     let mut first = String::new();
     let mut reader = BufReader::new(following.0.stdout.take().expect("it is piped"));
     reader.read_line(&mut first).expect("the first line");
@@ -190,8 +190,8 @@ async fn a_follow_ends_quietly_when_its_reader_goes() {
     assert_eq!(following.code(Duration::from_secs(3)).await, 0);
 }
 
-/// Unpacks a bundle; gives the names and contents of its files, without their common folder.
-fn unpacked(bundle: &Path) -> Vec<(String, Vec<u8>)> {
+/// Unpacks a bundle, and returns the contents of its files with paths relative to its top folder.
+fn unpack_bundle(bundle: &Path) -> Vec<(String, Vec<u8>)> {
     let folder = TempDir::new().expect("a temporary folder can be made");
     let mut tar = Command::new("tar");
     tar.arg("-xzf").arg(bundle).arg("-C").arg(folder.path());
@@ -213,12 +213,12 @@ fn unpacked(bundle: &Path) -> Vec<(String, Vec<u8>)> {
     found
 }
 
-fn holds(bytes: &[u8], text: &str) -> bool {
+fn contains_text(bytes: &[u8], text: &str) -> bool {
     bytes.windows(text.len()).any(|window| window == text.as_bytes())
 }
 
 #[tokio::test]
-async fn a_bundle_has_everything_but_secrets() {
+async fn a_debug_bundle_is_complete_and_contains_no_secrets() {
     let plan = RedisPlan {
         append_only: true,
         password: Some(PASSWORD.to_owned()),
@@ -242,7 +242,7 @@ async fn a_bundle_has_everything_but_secrets() {
     for node in &cluster.nodes {
         dsctl::run(&node.listen, &wait).await.expect(0);
     }
-    // Somebody pastes it where it does not belong, and the node that is asked logs it.
+    // Put the password into a request by mistake, so that the receiving node logs it.
     let to = format!("redis://default:{PASSWORD}@db");
     let options = CallOptions { target: Some("node-queue-2".to_owned()), ..CallOptions::default() };
     drop(cluster.client("careless").admin(AdminRequest::RaftTransfer { to }, options).await);
@@ -255,10 +255,10 @@ async fn a_bundle_has_everything_but_secrets() {
     let report = cluster.dsctl(&bundle).await.ok();
     assert_eq!(report["missing"], Value::Array(vec![]), "{report:#}");
     assert_eq!(file.metadata().expect("it is there").permissions().mode() & 0o777, 0o600);
-    let files = unpacked(&file);
+    let files = unpack_bundle(&file);
     for (name, bytes) in &files {
         let text = String::from_utf8_lossy(bytes);
-        assert!(!holds(bytes, PASSWORD) && !holds(bytes, "the-payload"), "{name}: {text}");
+        assert!(!contains_text(bytes, PASSWORD) && !contains_text(bytes, "the-payload"), "{name}: {text}");
     }
     let names: Vec<&str> = files.iter().map(|(name, _)| name.as_str()).collect();
     let wanted = ["README.txt", "doctor.json", "versions.json", "queues.json", "ring.json"];
@@ -270,19 +270,19 @@ async fn a_bundle_has_everything_but_secrets() {
         assert!(names.contains(&name.as_str()), "no {name} in {names:?}");
     }
     let of = |name: &str| &files.iter().find(|(known, _)| known == name).expect("a file").1;
-    assert!(holds(of("queues.json"), "password-mails"), "names stay");
+    assert!(contains_text(of("queues.json"), "password-mails"), "names stay");
     let logs = ["node-queue-1", "node-queue-2"].map(|node| of(&format!("nodes/{node}/log.jsonl")));
-    assert!(logs.iter().any(|log| holds(log, "redis://****@db")));
-    assert!(holds(of("nodes/node-queue-1/info.json"), "REDIS_PASSWORD"));
+    assert!(logs.iter().any(|log| contains_text(log, "redis://****@db")));
+    assert!(contains_text(of("nodes/node-queue-1/info.json"), "REDIS_PASSWORD"));
 
-    // What is there is left alone.
+    // An existing bundle is not overwritten.
     let before = fs::read(&file).expect("it is there");
     shape::error(&cluster.dsctl(&bundle).await.expect(73).json(), 73);
     assert_eq!(fs::read(&file).expect("it is there"), before);
 }
 
 #[tokio::test]
-async fn a_node_that_hangs_is_named_in_the_bundle_and_holds_it_up_for_a_moment() {
+async fn a_hung_node_is_listed_as_missing_and_delays_the_bundle_only_briefly() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.wait_for_leader().await;
     let folder = cluster.folder().to_owned();
@@ -300,15 +300,15 @@ async fn a_node_that_hangs_is_named_in_the_bundle_and_holds_it_up_for_a_moment()
     cluster.node(at).signal(Signal::CONT);
     assert_eq!(report["nodes"].as_array().map(Vec::len), Some(2), "{report:#}");
     assert_eq!(report["missing"][0]["what"], name.as_str(), "{report:#}");
-    let files = unpacked(Path::new(&file));
+    let files = unpack_bundle(Path::new(&file));
     let readme = files.iter().find(|(name, _)| name == "README.txt").expect("a README");
-    assert!(holds(&readme.1, &format!("- {name}: ")), "{}", String::from_utf8_lossy(&readme.1));
+    assert!(contains_text(&readme.1, &format!("- {name}: ")), "{}", String::from_utf8_lossy(&readme.1));
     assert_within(slow, quick + Duration::from_secs(5));
 }
 
-/// A line has the time of its node, which may be wrong.
+/// Log lines carry their node's time, so `--since` must allow for a wrong clock on that node.
 #[tokio::test]
-async fn a_line_is_as_old_as_the_clock_of_its_node_says() {
+async fn a_line_is_as_old_as_its_node_reports_despite_clock_skew() {
     let mut cluster = Cluster::prepare(Plan { size: 1, ..Plan::default() });
     let file = cluster.folder().join("clock");
     fs::write(&file, "-3600").expect("the folder is writable");
@@ -318,7 +318,7 @@ async fn a_line_is_as_old_as_the_clock_of_its_node_says() {
     let run = cluster.dsctl(&["events", "--since", "5m", "-o", "json"]).await;
     let events = run.expect(0).json();
     let name = &cluster.nodes[0].name;
-    assert!(items(&events).iter().any(|line| is(line, name, NodeEvent::NodeStarted)), "{run}");
+    assert!(items(&events).iter().any(|line| is_event_from(line, name, NodeEvent::NodeStarted)), "{run}");
     assert!(run.stderr.contains("behind this machine"), "{run}");
 }
 

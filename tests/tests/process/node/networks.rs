@@ -1,4 +1,4 @@
-//! Real networks: packets that are dropped, new connections that fail, name servers that are slow or down.
+//! Network faults: dropped packets, failing new connections, and slow or unavailable DNS servers.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::Ipv4Addr;
@@ -19,12 +19,12 @@ use dsync_tests::source::root;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Generous for a busy machine, and less than TCP needs to give up a connection. The simulation checks
-/// the five seconds.
-const PATIENCE: Duration = Duration::from_secs(18);
+/// Timeout for recovery: generous for a busy machine, but shorter than TCP takes to give up on a
+/// connection. The simulation checks the real bound of five seconds.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(18);
 
-/// Repeats a write at a node until it is served.
-async fn serves(node: &Node) {
+/// Retries a write at `node` until it succeeds.
+async fn wait_until_serving(node: &Node) {
     static LOCKS: AtomicU32 = AtomicU32::new(0);
     let served = async {
         loop {
@@ -40,21 +40,21 @@ async fn serves(node: &Node) {
             sleep(Duration::from_millis(100)).await;
         }
     };
-    assert!(timeout(PATIENCE, served).await.is_ok(), "{} does not serve", node.name);
+    assert!(timeout(RECOVERY_TIMEOUT, served).await.is_ok(), "{} does not serve", node.name);
 }
 
-async fn others_serve(cluster: &Cluster, but: usize) {
+async fn wait_until_others_serve(cluster: &Cluster, but: usize) {
     let others = cluster.nodes.iter().enumerate().filter(|(at, _)| *at != but);
-    join_all(others.map(|(_, node)| serves(node))).await;
+    join_all(others.map(|(_, node)| wait_until_serving(node))).await;
 }
 
-async fn all_serve(cluster: &Cluster) {
-    join_all(cluster.nodes.iter().map(serves)).await;
+async fn wait_until_all_serve(cluster: &Cluster) {
+    join_all(cluster.nodes.iter().map(wait_until_serving)).await;
 }
 
-/// Waits for a diagnosis with that root cause.
-async fn diagnosed(cluster: &Cluster, id: &str) -> Diagnosis {
-    let until = Instant::now() + PATIENCE;
+/// Waits until the doctor reports the check `id` as the root cause.
+async fn wait_for_root_cause(cluster: &Cluster, id: &str) -> Diagnosis {
+    let until = Instant::now() + RECOVERY_TIMEOUT;
     loop {
         let diagnosis = Diagnosis::of(&cluster.endpoints()).await;
         if diagnosis.root().0 == id {
@@ -70,12 +70,12 @@ async fn a_leader_whose_packets_are_dropped_is_replaced() {
     let Some(network) = Namespace::enter(test) else { return };
     for role in [Role::Lock, Role::Queue, Role::Cache] {
         let cluster = Cluster::start_plan(Plan { role: Some(role), ..Plan::default() }).await;
-        all_serve(&cluster).await;
+        wait_until_all_serve(&cluster).await;
         let leader = cluster.wait_for_leader().await.at;
         network.filter(&cluster.nodes[leader].listen, "-j DROP");
-        others_serve(&cluster, leader).await;
+        wait_until_others_serve(&cluster, leader).await;
         network.heal();
-        all_serve(&cluster).await;
+        wait_until_all_serve(&cluster).await;
     }
 }
 
@@ -87,38 +87,38 @@ async fn followers_serve_while_new_connections_to_the_leader_fail() {
     cluster.wait_for_convergence().await;
     let leader = cluster.wait_for_leader().await.at;
     let [one, other] = [1, 2].map(|step| (leader + step) % 3);
-    // One follower has forwarded a request, though none that waits; the other has forwarded nothing.
-    serves(&cluster.nodes[one]).await;
+    // One follower has already forwarded a non-blocking request. The other has forwarded nothing.
+    wait_until_serving(&cluster.nodes[one]).await;
     sleep(Duration::from_secs(1)).await;
     network.filter(&cluster.nodes[leader].listen, "--syn -j REJECT");
-    others_serve(&cluster, leader).await;
+    wait_until_others_serve(&cluster, leader).await;
     let at = cluster.nodes[one].listen.clone();
     dsctl::run(&at, &["lock", "acquire", "w", "--ttl", "2s", "--owner", "a"]).await.expect(0);
     dsctl::run(&at, &["lock", "acquire", "w", "--wait", "20s", "--owner", "b"]).await.expect(0);
-    let diagnosis = diagnosed(&cluster, "DS-NET-009").await;
+    let diagnosis = wait_for_root_cause(&cluster, "DS-NET-009").await;
     diagnosis.expect("failed", "DS-NET-009", &cluster.nodes[leader].name);
-    // Without its old connections, a follower has no way of its own; then neither has one.
+    // A restarted follower loses its connection to the leader. Restart one, and then the other too.
     for at in [one, other] {
         cluster.node(at).kill();
         cluster.node(at).spawn();
-        others_serve(&cluster, leader).await;
+        wait_until_others_serve(&cluster, leader).await;
     }
 }
 
 #[tokio::test]
-async fn a_leader_whose_large_packets_are_dropped_is_replaced_and_named() {
-    let test = "node::networks::a_leader_whose_large_packets_are_dropped_is_replaced_and_named";
+async fn a_leader_whose_large_packets_are_dropped_is_replaced_and_reported() {
+    let test = "node::networks::a_leader_whose_large_packets_are_dropped_is_replaced_and_reported";
     let Some(network) = Namespace::enter(test) else { return };
     let cluster = Cluster::start_plan(Plan { role: Some(Role::Queue), ..Plan::default() }).await;
-    all_serve(&cluster).await;
+    wait_until_all_serve(&cluster).await;
     let leader = cluster.wait_for_leader().await.at;
     for follower in [1, 2].map(|step| &cluster.nodes[(leader + step) % 3]) {
         network.filter(&follower.listen, "-m length --length 1401:65535 -j DROP");
     }
     let large = ["queue", "push", "q", &"x".repeat(3_000), "--timeout", "1s"];
     dsctl::run(&cluster.nodes[leader].listen, &large).await.expect(75);
-    others_serve(&cluster, leader).await;
-    let diagnosis = diagnosed(&cluster, "DS-NET-009").await;
+    wait_until_others_serve(&cluster, leader).await;
+    let diagnosis = wait_for_root_cause(&cluster, "DS-NET-009").await;
     diagnosis.expect("failed", "DS-NET-009", &cluster.nodes[leader].name);
     assert!(diagnosis.run.stdout.contains("check the MTU"), "{}", diagnosis.run);
     network.heal();
@@ -129,21 +129,21 @@ async fn a_leader_whose_large_packets_are_dropped_is_replaced_and_named() {
 }
 
 #[tokio::test]
-async fn a_follower_that_is_cut_off_from_the_leader_serves_through_the_other() {
+async fn a_follower_cut_off_from_the_leader_serves_through_another_follower() {
     for role in [Role::Lock, Role::Queue] {
         let plan = Plan { role: Some(role), proxied: true, ..Plan::default() };
         let mut cluster = Cluster::start_plan(plan).await;
-        all_serve(&cluster).await;
+        wait_until_all_serve(&cluster).await;
         let leader = cluster.wait_for_leader().await.at;
         let cut = (leader + 1) % 3;
         let [one, other] = [leader, cut].map(|at| cluster.nodes[at].name.clone());
         cluster.faults.set_both(&one, &other, Rule { hold: true, ..Rule::default() });
-        // By now it has missed the heartbeats.
+        // Give the follower time to notice the missing heartbeats.
         sleep(Duration::from_millis(1_500)).await;
-        serves(&cluster.nodes[cut]).await;
+        wait_until_serving(&cluster.nodes[cut]).await;
         cluster.node(cut).kill();
         cluster.node(cut).spawn();
-        serves(&cluster.nodes[cut]).await;
+        wait_until_serving(&cluster.nodes[cut]).await;
     }
 }
 
@@ -162,19 +162,19 @@ async fn a_leader_is_elected_while_all_new_connections_between_nodes_fail() {
             network.filter(&node.advertise, &format!("--syn -j {how}"));
         }
         cluster.node(leader).kill();
-        others_serve(&cluster, leader).await;
+        wait_until_others_serve(&cluster, leader).await;
         network.heal();
     }
 }
 
 #[tokio::test]
-async fn a_dead_leader_is_not_said_to_reach_anybody() {
+async fn a_dead_leader_is_not_logged_as_a_one_way_link_failure() {
     let mut cluster = Cluster::start(3).await;
     for _ in 0..2 {
-        all_serve(&cluster).await;
+        wait_until_all_serve(&cluster).await;
         let leader = cluster.wait_for_leader().await.at;
         cluster.node(leader).kill();
-        others_serve(&cluster, leader).await;
+        wait_until_others_serve(&cluster, leader).await;
         cluster.node(leader).spawn();
     }
     for node in &cluster.nodes {
@@ -186,8 +186,8 @@ fn host(at: usize) -> String {
     format!("n{at}.dsync.test")
 }
 
-/// Three lock nodes that know each other by names, each followed by `dot`.
-async fn named(names: &NameServer, dot: &str) -> Cluster {
+/// Starts three lock nodes that address each other by DNS names, with `dot` appended to each name.
+async fn start_with_dns_names(names: &NameServer, dot: &str) -> Cluster {
     let mut cluster = Cluster::prepare(Plan::default());
     let listen: Vec<String> = cluster.nodes.iter().map(|node| node.listen.clone()).collect();
     for (at, address) in listen.iter().enumerate() {
@@ -196,7 +196,7 @@ async fn named(names: &NameServer, dot: &str) -> Cluster {
         for node in &cluster.nodes {
             node.edit(address, &name);
         }
-        // Where the tests run in a container, the doctor objects to names that lead to loopback alone.
+        // In a container, the doctor would complain about names that resolve only to loopback.
         cluster.node(at).edit("NODE_HOST=127.0.0.1", "DSYNC_INSECURE=true\nNODE_HOST=0.0.0.0");
     }
     cluster.spawn_all().await;
@@ -209,7 +209,7 @@ async fn a_leader_is_elected_while_dns_is_slow_or_down() {
     let test = "node::networks::a_leader_is_elected_while_dns_is_slow_or_down";
     let Some(network) = Namespace::enter(test) else { return };
     let names = network.name_server(1);
-    let mut cluster = named(&names, "").await;
+    let mut cluster = start_with_dns_names(&names, "").await;
     for (answers, said) in [
         (Answers::After(Duration::from_millis(350)), "the look-up of the name"),
         (Answers::Failure, "the look-up of the name failed after"),
@@ -219,16 +219,16 @@ async fn a_leader_is_elected_while_dns_is_slow_or_down() {
         names.answers(answers);
         let leader = cluster.wait_for_leader().await.at;
         cluster.node(leader).kill();
-        others_serve(&cluster, leader).await;
+        wait_until_others_serve(&cluster, leader).await;
         names.answers(Answers::Well);
         cluster.node(leader).spawn();
-        all_serve(&cluster).await;
-        diagnosed_names(&cluster).await;
+        wait_until_all_serve(&cluster).await;
+        wait_for_healthy_dns(&cluster).await;
         names.answers(answers);
-        let diagnosis = diagnosed(&cluster, "DS-NET-013").await;
+        let diagnosis = wait_for_root_cause(&cluster, "DS-NET-013").await;
         assert!(diagnosis.run.stdout.contains(said), "{}", diagnosis.run);
     }
-    // A node that starts now knows no address.
+    // A node that starts while DNS is down has no cached addresses.
     names.answers(Answers::Failure);
     cluster.node(0).kill();
     cluster.node(0).spawn();
@@ -240,25 +240,25 @@ async fn a_leader_is_elected_while_dns_is_slow_or_down() {
     cluster.wait_until("the doctor to blame DNS", blind).await;
 }
 
-/// As with a stopped container.
+/// A stopped container loses its DNS name, which must not be blamed on DNS.
 #[tokio::test]
-async fn a_node_whose_name_is_gone_with_it_is_said_to_be_down() {
-    let test = "node::networks::a_node_whose_name_is_gone_with_it_is_said_to_be_down";
+async fn a_stopped_node_whose_dns_name_disappears_is_reported_as_down() {
+    let test = "node::networks::a_stopped_node_whose_dns_name_disappears_is_reported_as_down";
     let Some(network) = Namespace::enter(test) else { return };
     let names = network.name_server(1);
-    let mut cluster = named(&names, ".").await;
-    diagnosed_names(&cluster).await;
+    let mut cluster = start_with_dns_names(&names, ".").await;
+    wait_for_healthy_dns(&cluster).await;
     cluster.node(0).kill();
     names.remove(&host(0));
     network.filter(&cluster.nodes[0].listen, "-j DROP");
-    others_serve(&cluster, 0).await;
+    wait_until_others_serve(&cluster, 0).await;
     let diagnosis = Diagnosis::of(&cluster.nodes[1].listen).await;
     diagnosis.expect("failed", "DS-NET-002", &cluster.nodes[0].name);
     assert!(diagnosis.run.stdout.contains("does not resolve"), "{}", diagnosis.run);
 }
 
-/// Waits until the doctor tells the time of healthy look-ups: every node has then resolved every name.
-async fn diagnosed_names(cluster: &Cluster) {
+/// Waits until the doctor reports healthy lookup times, so every node has resolved every name.
+async fn wait_for_healthy_dns(cluster: &Cluster) {
     let told = async || {
         let said = Diagnosis::of(&cluster.endpoints()).await.run.stdout;
         (said.contains("the slowest look-up took") && said.contains("6 connections")).then_some(())
@@ -267,15 +267,15 @@ async fn diagnosed_names(cluster: &Cluster) {
 }
 
 #[tokio::test]
-async fn a_client_keeps_a_name_while_dns_is_down_and_follows_it_when_it_moves() {
+async fn a_client_caches_addresses_during_dns_outages_and_follows_changes() {
     let test =
-        "node::networks::a_client_keeps_a_name_while_dns_is_down_and_follows_it_when_it_moves";
+        "node::networks::a_client_caches_addresses_during_dns_outages_and_follows_changes";
     let Some(network) = Namespace::enter(test) else { return };
     let names = network.name_server(1);
     let mut cluster = Cluster::start(1).await;
     names.set(&host(0), Ipv4Addr::LOCALHOST);
     let endpoint = cluster.nodes[0].listen.replace("127.0.0.1", &host(0));
-    // Each has a new connection.
+    // Each ping uses a new client, and so a new connection.
     let ping = async || {
         let client = client_of(vec![endpoint.clone()], "client");
         client.admin(AdminRequest::Ping, CallOptions::default()).await.map(drop)
@@ -298,8 +298,8 @@ async fn a_client_keeps_a_name_while_dns_is_down_and_follows_it_when_it_moves() 
 }
 
 #[tokio::test]
-async fn the_name_of_redis_keeps_its_dot_and_outlasts_dns() {
-    let test = "node::networks::the_name_of_redis_keeps_its_dot_and_outlasts_dns";
+async fn the_name_of_redis_keeps_its_trailing_dot_and_survives_dns_outages() {
+    let test = "node::networks::the_name_of_redis_keeps_its_trailing_dot_and_survives_dns_outages";
     let Some(network) = Namespace::enter(test) else { return };
     let names = network.name_server(5);
     names.set(&host(0), Ipv4Addr::LOCALHOST);
@@ -308,16 +308,16 @@ async fn the_name_of_redis_keeps_its_dot_and_outlasts_dns() {
     let plan = Plan { size: 1, role: Some(Role::Queue), lines, ..Plan::default() };
     let mut cluster = Cluster::prepare(plan);
     cluster.node(0).spawn();
-    serves(&cluster.nodes[0]).await;
+    wait_until_serving(&cluster.nodes[0]).await;
     for answers in [Answers::Failure, Answers::Never] {
         names.answers(answers);
         redis.kill9();
         redis.restart().await;
-        serves(&cluster.nodes[0]).await;
+        wait_until_serving(&cluster.nodes[0]).await;
     }
 }
 
-/// Takes a lock on a new connection for each line of its input.
+/// A Python script that takes a lock on a new connection for each line of its input.
 const PYTHON: &str = "import sys
 from dsync_client import Client
 for name in sys.stdin:
@@ -325,8 +325,8 @@ for name in sys.stdin:
         print('held', flush=True)";
 
 #[tokio::test]
-async fn the_python_client_keeps_a_name_while_dns_is_down() {
-    let test = "node::networks::the_python_client_keeps_a_name_while_dns_is_down";
+async fn the_python_client_uses_its_cached_address_while_dns_is_down() {
+    let test = "node::networks::the_python_client_uses_its_cached_address_while_dns_is_down";
     let Some(network) = Namespace::enter(test) else { return };
     let names = network.name_server(1);
     let cluster = Cluster::start(1).await;
@@ -351,20 +351,20 @@ async fn the_python_client_keeps_a_name_while_dns_is_down() {
 }
 
 #[tokio::test]
-async fn a_final_dot_keeps_search_domains_out_and_is_not_compared() {
-    let test = "node::networks::a_final_dot_keeps_search_domains_out_and_is_not_compared";
+async fn a_trailing_dot_skips_search_domains_and_is_ignored_in_comparisons() {
+    let test = "node::networks::a_trailing_dot_skips_search_domains_and_is_ignored_in_comparisons";
     let Some(network) = Namespace::enter(test) else { return };
-    let cluster = named(&network.name_server(5), ".").await;
-    all_serve(&cluster).await;
-    // As nodes of earlier versions have them.
+    let cluster = start_with_dns_names(&network.name_server(5), ".").await;
+    wait_until_all_serve(&cluster).await;
+    // Members' addresses are stored without the trailing dot, as earlier versions store them.
     for status in cluster.raft().await.into_iter().flatten() {
         assert!(status.voters.iter().all(|(_, at, _)| at.contains(".test:")), "{status:?}");
     }
-    diagnosed_names(&cluster).await;
+    wait_for_healthy_dns(&cluster).await;
 }
 
 #[tokio::test]
-async fn an_open_node_answers_to_the_names_of_kubernetes_and_consul() {
+async fn a_node_without_a_secret_accepts_kubernetes_and_consul_host_headers() {
     let cluster = Cluster::start(1).await;
     for (host, status) in
         [("dsync.default.svc", 200), ("dsync.service.consul", 200), ("dsync.example.org", 421)]
@@ -376,7 +376,7 @@ async fn an_open_node_answers_to_the_names_of_kubernetes_and_consul() {
 }
 
 #[tokio::test]
-async fn a_second_process_with_the_name_of_a_node_is_shown_beside_it() {
+async fn cluster_status_reports_a_second_process_with_the_same_node_id() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.wait_for_leader().await.at;
     let others = [1, 2].map(|step| cluster.nodes[(leader + step) % 3].listen.clone());
@@ -396,7 +396,7 @@ async fn a_second_process_with_the_name_of_a_node_is_shown_beside_it() {
 }
 
 #[tokio::test]
-async fn an_ipv6_address_that_ends_like_a_port_is_warned_of() {
+async fn an_unbracketed_ipv6_address_that_seems_to_have_a_port_warns() {
     let folder = tempfile::tempdir().unwrap();
     for (advertise, warns) in
         [("fd00::1:8001", true), ("[fd00::1]:8001", false), ("fd00::1:2", false)]

@@ -1,4 +1,5 @@
-//! What the alert rules and the dashboard ask for is what nodes have, and what the documentation sets.
+//! The alert rules and the dashboard use only metrics that nodes export, and labels that the
+//! documented Prometheus configuration sets.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -8,8 +9,8 @@ use dsync_tests::process::node::http_get;
 use dsync_tests::process::{Cluster, Plan};
 use dsync_tests::source::root;
 
-/// Names of our metrics in a text, without what a histogram or a counter adds to them.
-fn metrics(text: &str) -> BTreeSet<String> {
+/// Returns the `dsync_*` metric names in `text`, without suffixes such as `_total` or `_bucket`.
+fn metric_names(text: &str) -> BTreeSet<String> {
     let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
     let ours = words.filter(|word| word.starts_with("dsync_"));
     let stem = |word: &str| {
@@ -21,9 +22,9 @@ fn metrics(text: &str) -> BTreeSet<String> {
 }
 
 #[tokio::test]
-async fn alerts_and_the_dashboard_ask_for_metrics_that_there_are() {
-    // An idle node has no series of these. The tests of alerts and of the doctor give them some.
-    let mut known = metrics(
+async fn alerts_and_the_dashboard_query_only_existing_metrics() {
+    // An idle node does not export these metrics. The alert and doctor tests cover them.
+    let mut known = metric_names(
         "dsync_certificate_left_seconds dsync_refusals dsync_queue_warning dsync_queue_depth \
          dsync_queue_oldest_job_seconds dsync_last_backup_timestamp_seconds",
     );
@@ -32,14 +33,14 @@ async fn alerts_and_the_dashboard_ask_for_metrics_that_there_are() {
         let plan = Plan { size: 1, role: Some(role), lines: lines.to_owned(), ..Plan::default() };
         let cluster = Cluster::start_plan(plan).await;
         let node = cluster.nodes.first().expect("one node");
-        known.extend(metrics(&http_get(&node.metrics, "/metrics").await));
+        known.extend(metric_names(&http_get(&node.metrics, "/metrics").await));
     }
     let folder = root().join("docker/observability");
     for file in ["alerts.yml", "grafana/dsync.json"] {
         let text = std::fs::read_to_string(folder.join(file)).expect("the file is there");
-        let asked = metrics(&text);
+        let asked = metric_names(&text);
         assert!(asked.len() > 5, "{file} asks for {asked:?}");
-        // Names of jobs of Prometheus are no metrics.
+        // `dsync_scaled` is the name of a Prometheus job, not of a metric.
         let missing: Vec<&String> =
             asked.difference(&known).filter(|name| *name != "dsync_scaled").collect();
         assert!(missing.is_empty(), "{file}: no node has {missing:?}; they have {known:?}");
@@ -47,7 +48,7 @@ async fn alerts_and_the_dashboard_ask_for_metrics_that_there_are() {
 }
 
 #[test]
-fn the_documentation_configures_prometheus_as_the_rules_need_it() {
+fn the_documentation_has_a_prometheus_config_that_fits_the_alert_rules() {
     let page = std::fs::read_to_string(root().join("docs/reference/metrics.md"))
         .expect("the page is there");
     let config = page.split("```yaml\n").nth(1).and_then(|rest| rest.split("```").next());

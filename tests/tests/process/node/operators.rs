@@ -1,4 +1,5 @@
-//! The doctor names the cause that it has observed, on three closed nodes with all roles.
+//! The doctor and other commands report the real cause of a problem, mostly on three nodes with all
+//! roles and a cluster secret.
 #![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::fs;
@@ -9,10 +10,10 @@ use dsync_tests::process::namespace::Namespace;
 use dsync_tests::process::{Background, Cluster, Dev, Run, dsctl, machines, web};
 use rustix::process::Signal;
 
-use super::three_machines::{at_terminal, shell};
+use super::three_machines::{run_at_terminal, run_script};
 use crate::security::cluster_tokens::closed;
 
-async fn create_writer(cluster: &Cluster, name: &str) -> String {
+async fn create_writer_token(cluster: &Cluster, name: &str) -> String {
     let run = cluster.dsctl(&["token", "create", name, "--role", "writer", "-o", "name"]).await;
     run.expect(0).stdout.trim().to_owned()
 }
@@ -24,9 +25,9 @@ async fn run_with_token(cluster: &Cluster, token: &str, arguments: &[&str]) -> R
 }
 
 #[tokio::test]
-async fn an_admin_gets_into_a_full_node_and_learns_who_fills_it() {
+async fn an_admin_can_connect_at_the_client_limit_and_sees_who_uses_it_up() {
     let cluster = machines::start(3, &(closed() + "MAX_CLIENTS=12")).await;
-    let token = create_writer(&cluster, "leaky").await;
+    let token = create_writer_token(&cluster, "leaky").await;
     let waiters: Vec<_> = (0..14)
         .map(|_| {
             let mut command =
@@ -53,9 +54,9 @@ async fn an_admin_gets_into_a_full_node_and_learns_who_fills_it() {
 }
 
 #[tokio::test]
-async fn one_full_node_still_leads_and_a_full_cluster_fails() {
+async fn doctor_finds_a_leader_at_its_client_limit_and_fails_if_all_are_full() {
     let cluster = machines::start(3, &(closed() + "MAX_CLIENTS=24")).await;
-    let token = create_writer(&cluster, "leaky").await;
+    let token = create_writer_token(&cluster, "leaky").await;
     let leader = cluster.dsctl(&["raft", "leader", "--role", "lock", "-o", "json"]).await.ok();
     let (leaders, followers): (Vec<_>, Vec<_>) =
         cluster.nodes.iter().partition(|node| leader["leader"] == node.name);
@@ -95,7 +96,7 @@ async fn one_full_node_still_leads_and_a_full_cluster_fails() {
 }
 
 #[tokio::test]
-async fn a_cluster_that_waits_for_init_has_one_cause() {
+async fn doctor_shows_only_the_root_cause_when_a_cluster_waits_for_init() {
     let mut cluster = machines::prepare(3, 3, &closed());
     cluster.spawn_all().await;
     for node in &cluster.nodes {
@@ -103,13 +104,13 @@ async fn a_cluster_that_waits_for_init_has_one_cause() {
     }
     let (_, fix) = Diagnosis::finding(&cluster, "have not formed a cluster yet").await;
     assert!(fix.contains("dsctl cluster init"), "{fix}");
-    let shown = at_terminal(&cluster, "doctor cluster health || :").await;
+    let shown = run_at_terminal(&cluster, "doctor cluster health || :").await;
     assert!(shown.contains("DS-RAFT-004"), "{shown}");
     assert!(!shown.contains("DS-RAFT-001") && !shown.contains("DS-WRITE-001"), "{shown}");
 }
 
 #[tokio::test]
-async fn an_init_that_times_out_names_the_silent_address() {
+async fn an_init_that_times_out_reports_the_unresponsive_address() {
     let mut cluster = machines::prepare(3, 3, &closed());
     cluster.spawn_all().await;
     cluster.node(2).signal(Signal::STOP);
@@ -119,27 +120,27 @@ async fn an_init_that_times_out_names_the_silent_address() {
 }
 
 #[tokio::test]
-async fn a_running_node_is_never_to_be_started() {
+async fn doctor_does_not_advise_starting_a_node_that_is_only_paused() {
     let mut cluster = machines::start(3, &closed()).await;
     cluster.node(2).signal(Signal::STOP);
     let (_, fix) = Diagnosis::finding(&cluster, "2 of 3 voting").await;
     assert!(fix.contains("check the process of m3") && !fix.contains("start m3"), "{fix}");
-    let status = at_terminal(&cluster, "cluster status").await;
+    let status = run_at_terminal(&cluster, "cluster status").await;
     assert!(status.contains("hint for m3: "), "{status}");
 }
 
 #[tokio::test]
-async fn the_status_of_nodes_with_one_role_has_advice_only_at_a_terminal() {
+async fn status_of_single_role_nodes_shows_hints_only_at_a_terminal() {
     let mut cluster = Cluster::start(3).await;
     cluster.node(2).signal(Signal::STOP);
-    let status = at_terminal(&cluster, "cluster status").await;
+    let status = run_at_terminal(&cluster, "cluster status").await;
     assert!(status.contains("hint for node-lock-3: "), "{status}");
     let for_scripts = cluster.dsctl(&["cluster", "status"]).await;
     assert!(!for_scripts.expect(0).stdout.contains("hint for"), "{for_scripts}");
 }
 
 #[tokio::test]
-async fn hints_work_for_a_name_that_begins_with_a_dash_and_name_every_role() {
+async fn token_hints_handle_a_leading_dash_and_list_every_role() {
     let cluster = machines::start(1, &closed()).await;
     let create = ["token", "create", "--role", "writer", "-o", "name", "--", "-ci"];
     let token = cluster.dsctl(&create).await.expect(0).stdout.trim().to_owned();
@@ -155,7 +156,7 @@ async fn hints_work_for_a_name_that_begins_with_a_dash_and_name_every_role() {
 }
 
 #[tokio::test]
-async fn the_worker_that_fails_every_job_is_named() {
+async fn doctor_reports_a_worker_that_fails_every_job() {
     let cluster = machines::start(3, &closed()).await;
     let endpoints = cluster.endpoints();
     let _workers = [("good", "true"), ("bad", "false")].map(|(name, command)| {
@@ -180,7 +181,7 @@ async fn the_worker_that_fails_every_job_is_named() {
 }
 
 #[tokio::test]
-async fn the_http_route_skips_checks_as_dsctl_does() {
+async fn the_http_doctor_route_supports_skipping_checks() {
     let dev = Dev::start();
     let health = async |query: &str| {
         web::ask(&dev.lock, &format!("GET /v1/doctor/cluster/health{query}"), b"").await
@@ -192,16 +193,16 @@ async fn the_http_route_skips_checks_as_dsctl_does() {
 }
 
 #[tokio::test]
-async fn the_doctor_checks_the_file_of_the_installed_node() {
-    let test = "node::operators::the_doctor_checks_the_file_of_the_installed_node";
+async fn doctor_checks_the_env_file_of_the_installed_node() {
+    let test = "node::operators::doctor_checks_the_env_file_of_the_installed_node";
     let Some(_network) = Namespace::enter(test) else { return };
     let cluster = machines::start(3, "").await;
-    shell(cluster.folder(), "mkdir -p etc/dsync; mount --bind etc /etc").await.expect(0);
+    run_script(cluster.folder(), "mkdir -p etc/dsync; mount --bind etc /etc").await.expect(0);
     let (_, port) = cluster.nodes[0].listen.split_once(':').unwrap();
     let report_with = async |lines: String| {
         let file = format!("NODE_TYPE=all\nNODE_HOST=127.0.0.1\nNODE_PORT={port}\n{lines}\n");
         fs::write("/etc/dsync/node.env", file).unwrap();
-        shell(cluster.folder(), "dsctl doctor cluster health -o json").await.stdout
+        run_script(cluster.folder(), "dsctl doctor cluster health -o json").await.stdout
     };
     let join = format!("JOIN={}", cluster.endpoints());
     let good = report_with(join.clone()).await;
@@ -217,7 +218,7 @@ async fn a_read_only_disk_is_not_blamed_on_the_stored_tokens() {
     let test = "node::operators::a_read_only_disk_is_not_blamed_on_the_stored_tokens";
     let Some(_network) = Namespace::enter(test) else { return };
     let mut cluster = machines::start(1, &closed()).await;
-    create_writer(&cluster, "app").await;
+    create_writer_token(&cluster, "app").await;
     let node = cluster.node(0);
     node.kill();
     let mounted = Command::new("mount")
@@ -232,7 +233,7 @@ async fn a_read_only_disk_is_not_blamed_on_the_stored_tokens() {
 }
 
 #[tokio::test]
-async fn a_queue_points_to_the_similar_name_that_its_worker_polls() {
+async fn queue_show_points_out_a_worker_that_polls_a_similar_queue_name() {
     let cluster = machines::start(1, &closed()).await;
     let _typo = Background::start(&cluster.endpoints(), &["queue", "work", "mails", "--", "true"]);
     for queue in ["emails", "orders"] {

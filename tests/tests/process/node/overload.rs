@@ -1,4 +1,4 @@
-//! A live worker keeps its job while patient callers push more than the store takes.
+//! A running worker keeps its lease while producers push faster than the store can write.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use dsync_tests::process::{Cluster, Plan};
 use futures::future::join_all;
 use tokio::time::sleep;
 
-/// Their pushes need about ten seconds of the store.
+/// Number of producers. The store needs about ten seconds for one push from each.
 const CALLERS: usize = 500;
 const LEASE_MS: u64 = 5_000;
 
-async fn a_worker_keeps_its_job(address: &str, slow_down: impl FnOnce()) {
+async fn assert_lease_survives_overload(address: &str, slow_down: impl FnOnce()) {
     let user =
         |queue: &str| QueueTestClient::new(client_of(vec![address.to_owned()], "caller"), queue);
     let worker = user("mails");
@@ -49,8 +49,8 @@ async fn a_worker_keeps_its_job(address: &str, slow_down: impl FnOnce()) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn on_raft() {
-    // The slow links must not cost the leader its office, also on a busy machine.
+async fn a_worker_keeps_its_lease_under_overload_on_raft() {
+    // Long election timeouts keep the slow links from causing an election, even on a busy machine.
     let lines =
         "STORE=raft\nRAFT_HEARTBEAT_MS=500\nRAFT_ELECTION_MIN_MS=3000\nRAFT_ELECTION_MAX_MS=4000\n"
             .to_owned();
@@ -66,16 +66,16 @@ async fn on_raft() {
     let slow_down = || {
         cluster.nodes.iter().for_each(|other| cluster.faults.set(&leader.name, &other.name, far));
     };
-    a_worker_keeps_its_job(&leader.listen, slow_down).await;
+    assert_lease_survives_overload(&leader.listen, slow_down).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn on_redis() {
+async fn a_worker_keeps_its_lease_under_overload_on_redis() {
     let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
     let link = SlowLink::start(redis.port(), 2_500_000).await.unwrap();
     let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", link.port);
     let mut cluster =
         Cluster::prepare(Plan { size: 1, role: Some(Role::Queue), lines, ..Plan::default() });
     cluster.spawn_all().await;
-    a_worker_keeps_its_job(&cluster.nodes[0].listen, || ()).await;
+    assert_lease_survives_overload(&cluster.nodes[0].listen, || ()).await;
 }

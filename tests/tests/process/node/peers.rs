@@ -1,4 +1,4 @@
-//! What other nodes, or those that pretend to be one, may say to a node of a real cluster.
+//! How a node in a real cluster handles valid and invalid messages from peers and impostors.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -22,15 +22,15 @@ use tokio::task::unconstrained;
 
 const WITHIN: Duration = Duration::from_secs(10);
 
-/// A connection as a node called `stranger` opens it.
-async fn dial(address: &str) -> PeerConnection {
+/// Opens a peer connection as a node called `stranger`.
+async fn connect_as_peer(address: &str) -> PeerConnection {
     let id = "stranger".to_owned();
     let version = "0.1.0".to_owned();
     let client_hello = ClientHello { plane: Plane::Peer, id, version, auth: None };
     PeerConnection::open(&net(), address, &client_hello, WITHIN).await.unwrap()
 }
 
-/// Cluster and raft id of a node.
+/// Returns the cluster id and the Raft id of a node.
 async fn identity(cluster: &Cluster, at: usize) -> (ClusterId, RaftId) {
     // The other nodes can elect a leader before this one has learned the cluster id.
     let ids = async || {
@@ -40,26 +40,26 @@ async fn identity(cluster: &Cluster, at: usize) -> (ClusterId, RaftId) {
     cluster.wait_until(&format!("node {at} to report its cluster id"), ids).await
 }
 
-/// One call over a connection of its own: what a node does not take may end the connection.
-async fn call(
+/// Sends one Raft call on a new connection, because a rejected call may close the connection.
+async fn send_raft_call(
     cluster: &Cluster,
     at: usize,
     to: Destination,
     call: RaftCall,
 ) -> Result<RaftReply, CausedFault> {
     let address = cluster.nodes.get(at).map(|node| node.listen.clone()).unwrap();
-    dial(&address).await.raft(to, call, WITHIN).await.unwrap()
+    connect_as_peer(&address).await.raft(to, call, WITHIN).await.unwrap()
 }
 
 fn vote(term: u64, committed: bool) -> Vote {
     Vote { term, node: Some(7), committed }
 }
 
-fn elect(term: u64, last: LogId) -> RaftCall {
+fn vote_request(term: u64, last: LogId) -> RaftCall {
     RaftCall::Vote { vote: vote(term, false), last: Some(last), pre: false, transfer: true }
 }
 
-fn snapshot(term: u64, last: LogId, at: LogId) -> RaftCall {
+fn snapshot_request(term: u64, last: LogId, at: LogId) -> RaftCall {
     let member = Member { node: "stranger".to_owned(), address: "127.0.0.1:1".to_owned() };
     RaftCall::Snapshot {
         vote: vote(term, true),
@@ -73,7 +73,7 @@ fn snapshot(term: u64, last: LogId, at: LogId) -> RaftCall {
     }
 }
 
-fn append(
+fn append_request(
     term: u64,
     prev: Option<LogId>,
     commit: Option<LogId>,
@@ -88,44 +88,44 @@ fn append(
     RaftCall::Append { vote: vote(term, true), prev, commit, entries, t_ms }
 }
 
-/// Calls with a number that would end a node which takes it.
-fn hostile(term: u64) -> Vec<RaftCall> {
+/// Returns Raft calls with terms, indexes or times that would crash a node that accepted them.
+fn invalid_raft_calls(term: u64) -> Vec<RaftCall> {
     let id = |term, index| LogId { term, index };
     let mut calls = Vec::new();
     for huge in [u64::MAX / 2 + 1, u64::MAX - 1, u64::MAX] {
         calls.extend([
-            elect(huge, id(1, 1 << 40)),
-            elect(term, id(huge, 1)),
-            elect(term, id(1, huge)),
-            append(huge, None, None, Vec::new(), 0),
-            append(term, Some(id(1, huge)), None, Vec::new(), 0),
-            append(term, Some(id(huge, 1)), None, Vec::new(), 0),
-            append(term, None, Some(id(1, huge)), Vec::new(), 0),
-            append(term, None, None, vec![(id(1, huge), 0)], 0),
-            append(term, None, None, vec![(id(huge, 0), 0)], 0),
-            append(term, None, None, vec![(id(1, 0), huge)], 0),
-            append(term, None, None, Vec::new(), huge),
-            snapshot(huge, id(1, 1 << 40), id(1, 0)),
-            snapshot(term, id(1, huge), id(1, 0)),
-            snapshot(term, id(huge, 1 << 40), id(1, 0)),
-            snapshot(term, id(1, 1 << 40), id(1, huge)),
+            vote_request(huge, id(1, 1 << 40)),
+            vote_request(term, id(huge, 1)),
+            vote_request(term, id(1, huge)),
+            append_request(huge, None, None, Vec::new(), 0),
+            append_request(term, Some(id(1, huge)), None, Vec::new(), 0),
+            append_request(term, Some(id(huge, 1)), None, Vec::new(), 0),
+            append_request(term, None, Some(id(1, huge)), Vec::new(), 0),
+            append_request(term, None, None, vec![(id(1, huge), 0)], 0),
+            append_request(term, None, None, vec![(id(huge, 0), 0)], 0),
+            append_request(term, None, None, vec![(id(1, 0), huge)], 0),
+            append_request(term, None, None, Vec::new(), huge),
+            snapshot_request(huge, id(1, 1 << 40), id(1, 0)),
+            snapshot_request(term, id(1, huge), id(1, 0)),
+            snapshot_request(term, id(huge, 1 << 40), id(1, 0)),
+            snapshot_request(term, id(1, 1 << 40), id(1, huge)),
             RaftCall::Transfer { from: vote(huge, true), to: 7, last: None },
             RaftCall::Transfer { from: vote(term, true), to: 7, last: Some(id(1, huge)) },
         ]);
     }
     calls.extend([
-        // A hole in the log, an entry of a term that its leader has not reached, a snapshot of one,
-        // and a snapshot that contradicts what is committed.
-        append(term, None, None, vec![(id(1, 1 << 40), 0)], 0),
-        append(term, None, None, vec![(id(term + 1, 0), 0)], 0),
-        snapshot(term, id(term + 1, 1 << 40), id(1, 0)),
-        snapshot(term, id(term, 0), id(1, 0)),
+        // A gap in the log, an entry and a snapshot from a term later than their leader's, and a
+        // snapshot that contradicts committed entries.
+        append_request(term, None, None, vec![(id(1, 1 << 40), 0)], 0),
+        append_request(term, None, None, vec![(id(term + 1, 0), 0)], 0),
+        snapshot_request(term, id(term + 1, 1 << 40), id(1, 0)),
+        snapshot_request(term, id(term, 0), id(1, 0)),
     ]);
     calls
 }
 
 #[tokio::test]
-async fn numbers_at_the_end_of_their_range_end_no_node() {
+async fn raft_calls_with_extreme_numbers_do_not_crash_a_node() {
     let mut cluster = Cluster::start(3).await;
     let acquire = ["lock", "acquire", "kept", "--ttl", "1h", "-o", "json"];
     let held = cluster.dsctl(&acquire).await.ok();
@@ -134,22 +134,22 @@ async fn numbers_at_the_end_of_their_range_end_no_node() {
     for at in 0..3 {
         let (id, to) = identity(&cluster, at).await;
         let to = Destination { cluster: id, to, from: 7 };
-        for hostile in hostile(leader.term + 1) {
+        for hostile in invalid_raft_calls(leader.term + 1) {
             let what = format!("{hostile:?}");
-            let refused = call(&cluster, at, to, hostile).await;
+            let refused = send_raft_call(&cluster, at, to, hostile).await;
             let refused = refused.expect_err(&what);
             assert_eq!(refused.code, Code::InvalidArgument, "{what}: {refused}");
         }
     }
     let unmoved = cluster.wait_for_leader().await;
     assert_eq!(unmoved, leader, "what is refused changes nothing");
-    // Far off, and legal: the terms go on from there.
+    // Very large but valid terms are accepted, and later elections continue from them.
     let follower = (leader.at + 1) % 3;
     let (id, to) = identity(&cluster, follower).await;
     for term in [u64::MAX / 4, u64::MAX / 2] {
         let to = Destination { cluster: id, to, from: 7 };
-        let far = append(term, None, None, Vec::new(), 0);
-        assert_eq!(call(&cluster, follower, to, far).await.unwrap(), RaftReply::Appended);
+        let far = append_request(term, None, None, Vec::new(), 0);
+        assert_eq!(send_raft_call(&cluster, follower, to, far).await.unwrap(), RaftReply::Appended);
         let leader = cluster.wait_for_leader().await;
         assert!(leader.term > term, "{leader:?}");
     }
@@ -164,7 +164,7 @@ async fn numbers_at_the_end_of_their_range_end_no_node() {
     assert_eq!(show.pointer("/holders/0/token"), held.get("token"), "{show:#}");
 }
 
-/// What a node of that name says that belongs to nothing.
+/// Returns the hello of a node called `node` that belongs to no cluster.
 fn hello(node: &str) -> Hello {
     Hello {
         node: Name::parse("node", node).unwrap(),
@@ -187,7 +187,7 @@ fn entry(node: &str) -> DirectoryEntry {
     DirectoryEntry { node, role, address, incarnation, version, heard_ms_ago: 0 }
 }
 
-/// Whom a node knows.
+/// Returns the nodes that the node with index `at` has discovered.
 async fn directory(cluster: &Cluster, at: usize) -> Vec<DirectoryEntry> {
     let address = cluster.nodes.get(at).map(|node| node.listen.clone()).unwrap();
     let client = client_of(vec![address], "directory");
@@ -197,10 +197,10 @@ async fn directory(cluster: &Cluster, at: usize) -> Vec<DirectoryEntry> {
 }
 
 #[tokio::test]
-async fn a_greeting_that_is_too_large_is_refused_and_not_handed_on() {
+async fn an_oversized_hello_is_refused_and_not_propagated() {
     let cluster = Cluster::start(3).await;
     let first = cluster.nodes.first().map(|node| node.listen.clone()).unwrap();
-    let peer = dial(&first).await;
+    let peer = connect_as_peer(&first).await;
     let large = "x".repeat(3 << 20);
     let entries = (0..=DIRECTORY_MAX).map(|number| entry(&format!("s-{number}"))).collect();
     for greeting in [
@@ -214,7 +214,7 @@ async fn a_greeting_that_is_too_large_is_refused_and_not_handed_on() {
         let refused = peer.hello(greeting, WITHIN).await.unwrap().unwrap_err();
         assert_eq!(refused.code, Code::InvalidArgument, "{refused}");
     }
-    // What others are said to be is left out, and the good rest is taken in and spreads.
+    // An oversized directory entry is dropped, while the valid entries are accepted and propagated.
     let large = DirectoryEntry { version: large, ..entry("large") };
     let greeting = Hello { directory: vec![large, entry("small")], ..hello("guest") };
     peer.hello(greeting, WITHIN).await.unwrap().unwrap();
@@ -231,10 +231,10 @@ async fn a_greeting_that_is_too_large_is_refused_and_not_handed_on() {
     }
 }
 
-/// The directory takes the news of a node's last start for what counts, so a start must look newer
-/// than the one before even where the clock says that it was earlier.
+/// The directory keeps the entry from a node's latest start, so each start must look newer than the
+/// previous one, even if the clock was set back.
 #[tokio::test]
-async fn a_node_that_moves_while_its_clock_is_set_back_is_found() {
+async fn a_node_that_moves_while_its_clock_is_set_back_is_discovered() {
     let mut cluster = Cluster::start(3).await;
     let port = cluster.spare_port();
     let moved = (cluster.wait_for_leader().await.at + 1) % 3;
@@ -263,7 +263,7 @@ async fn a_node_that_moves_while_its_clock_is_set_back_is_found() {
             })
             .await;
     }
-    // Its vote counts: with one of the others down it is what keeps the cluster going.
+    // With another node down, the quorum depends on the vote of the moved node.
     let other = (moved + 1) % 3;
     cluster.node(other).kill();
     cluster.wait_for_leader().await;
@@ -272,7 +272,7 @@ async fn a_node_that_moves_while_its_clock_is_set_back_is_found() {
 }
 
 #[tokio::test]
-async fn a_node_of_another_cluster_does_not_take_a_members_place() {
+async fn a_node_of_another_cluster_cannot_replace_a_member() {
     let mut cluster = Cluster::start(3).await;
     let away = (cluster.wait_for_leader().await.at + 1) % 3;
     cluster.node(away).kill();
@@ -281,7 +281,7 @@ async fn a_node_of_another_cluster_does_not_take_a_members_place() {
         let port = |address: &str| address.rsplit_once(':').unwrap().1.parse::<u16>().unwrap();
         (node.name.clone(), port(&node.listen), port(&node.metrics))
     };
-    // It has the name of the member, a cluster of one node, and then the member's place.
+    // A node with the member's name forms its own cluster, then restarts on the member's port.
     let folder = tempfile::TempDir::new().unwrap();
     let first = cluster.spare_port();
     let mut other = Node::prepare(folder.path(), &name, first, metrics, "PEER_ADDRESSES=\n");
@@ -312,23 +312,23 @@ async fn a_node_of_another_cluster_does_not_take_a_members_place() {
     let views = cluster.raft().await;
     let view = views.get(leader.at).and_then(Option::as_ref).unwrap();
     assert!(view.learners.is_empty() && view.voters.len() == 3 && !view.joint, "{view:?}");
-    // The member itself comes back as if nothing had been.
+    // The real member rejoins normally.
     other.kill();
     cluster.node(away).spawn();
     cluster.wait_for_convergence().await;
 }
 
-/// A heartbeat of no leader's: whom it is meant for is looked at before anything else.
-async fn heartbeat(
+/// Sends a heartbeat with term 0. The receiver checks the destination before the term.
+async fn send_stale_heartbeat(
     cluster: &Cluster,
     at: usize,
     to: Destination,
 ) -> Result<RaftReply, CausedFault> {
-    call(cluster, at, to, append(0, None, None, Vec::new(), 0)).await
+    send_raft_call(cluster, at, to, append_request(0, None, None, Vec::new(), 0)).await
 }
 
 #[tokio::test]
-async fn a_call_that_is_meant_for_someone_else_is_refused() {
+async fn a_raft_call_for_another_node_or_cluster_is_refused() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.wait_for_leader().await;
     let at = (leader.at + 1) % 3;
@@ -336,7 +336,7 @@ async fn a_call_that_is_meant_for_someone_else_is_refused() {
     let (id, me) = identity(&cluster, at).await;
     let (_, neighbour) = identity(&cluster, other).await;
     let to = Destination { cluster: id, to: me, from: 7 };
-    let reply = heartbeat(&cluster, at, to).await.unwrap();
+    let reply = send_stale_heartbeat(&cluster, at, to).await.unwrap();
     assert!(matches!(reply, RaftReply::HigherVote(_)), "{reply:?}");
     let stranger = ClusterId(id.0 ^ 2);
     for (wrong, says) in [
@@ -344,11 +344,11 @@ async fn a_call_that_is_meant_for_someone_else_is_refused() {
         (Destination { to: neighbour, ..to }, "this node is"),
         (Destination { to: me + 1, ..to }, "this node is"),
     ] {
-        let refused = heartbeat(&cluster, at, wrong).await.unwrap_err();
+        let refused = send_stale_heartbeat(&cluster, at, wrong).await.unwrap_err();
         assert_eq!(refused.code, Code::WrongCluster, "{refused}");
         assert!(refused.message.contains(says), "{refused}");
     }
-    // Wiped, it has another raft id: what is meant for its former self is not for it.
+    // A wiped node gets a new Raft id, and must refuse calls for its old id.
     cluster.node(at).kill();
     cluster.node(at).wipe();
     cluster.node(at).spawn();
@@ -361,16 +361,16 @@ async fn a_call_that_is_meant_for_someone_else_is_refused() {
             (voters.len() == 3 && !voters.contains(&me)).then_some(())
         })
         .await;
-    let refused = heartbeat(&cluster, at, to).await.unwrap_err();
+    let refused = send_stale_heartbeat(&cluster, at, to).await.unwrap_err();
     assert_eq!(refused.code, Code::WrongCluster, "{refused}");
     assert!(refused.message.contains(&format!("raft call for {me:016x}")), "{refused}");
     let (id, new) = identity(&cluster, at).await;
-    heartbeat(&cluster, at, Destination { cluster: id, to: new, from: 7 }).await.unwrap();
+    send_stale_heartbeat(&cluster, at, Destination { cluster: id, to: new, from: 7 }).await.unwrap();
 }
 
-/// A guest greets one node of the cluster; the others hear of it from that one.
+/// A new node sends its hello to one member only. The others discover it through that member.
 #[tokio::test]
-async fn a_node_that_is_known_through_another_one_is_a_target() {
+async fn requests_can_target_a_node_that_was_discovered_indirectly() {
     let mut cluster = Cluster::start(3).await;
     let [first, second, third] =
         [0, 1, 2].map(|at| cluster.nodes.get(at).map(|node| node.listen.clone()).unwrap());
@@ -392,7 +392,7 @@ async fn a_node_that_is_known_through_another_one_is_a_target() {
 }
 
 #[tokio::test]
-async fn a_request_is_not_handed_on_for_ever() {
+async fn forwarding_stops_at_the_hop_limit() {
     let cluster = Cluster::start(3).await;
     let leader = cluster.wait_for_leader().await;
     let follower = cluster.nodes.get((leader.at + 1) % 3).map(|node| node.listen.clone()).unwrap();
@@ -425,20 +425,20 @@ async fn a_request_is_not_handed_on_for_ever() {
     assert!(refused.message.contains("the request was forwarded 3 times"), "{refused}");
 }
 
-/// A leader sends its next appends before the last ones are answered. Hundreds of them in one go use up
-/// the turn of the task that answers them, which must not go on with the last.
+/// A leader pipelines its appends. Hundreds at once exhaust the scheduling budget of the receiving
+/// task, which must still process them in order after it yields.
 #[tokio::test]
-async fn appends_of_one_connection_keep_their_order() {
+async fn pipelined_appends_on_one_connection_are_processed_in_order() {
     let mut cluster = Cluster::start(3).await;
     cluster.wait_for_leader().await;
     let (id, to) = identity(&cluster, 0).await;
     let to = Destination { cluster: id, to, from: 7 };
-    // Alone it is elected by nobody.
+    // Kill the other nodes, so that no election interferes.
     cluster.node(1).kill();
     cluster.node(2).kill();
     let view = cluster.raft().await.into_iter().next().flatten().unwrap();
     let mut before = LogId { term: view.term, index: view.last_log_index };
-    let connection = dial(&cluster.nodes.first().unwrap().listen).await;
+    let connection = connect_as_peer(&cluster.nodes.first().unwrap().listen).await;
     let appends = (0..1_000).map(|_| {
         let next = LogId { term: view.term + 9, index: before.index + 1 };
         let call = RaftCall::Append {

@@ -1,5 +1,5 @@
-//! Callers that do not read, and callers that hardly write, at a real node: it lives, grows little,
-//! and serves the others.
+//! Clients that never read, or that write very slowly. The node must keep running, limit its memory
+//! and serve other clients.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -12,13 +12,13 @@ use dsync_tests::wire::{Raw, request_frame};
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
-/// What a node may grow by.
+/// Maximum allowed growth of a node's resident memory.
 const GROWTH_KIB: u64 = 50 * 1024;
 const LONG: Duration = Duration::from_secs(120);
 
-/// Replies of about 200 KB each, 2 GB in all.
+/// The unread replies are about 200 KB each, or 2 GB in total.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ten_thousand_requests_whose_replies_nobody_reads() {
+async fn a_client_that_reads_no_replies_is_disconnected_with_bounded_memory() {
     let cluster = Cluster::start(1).await;
     let address = cluster.endpoints();
     let pid = cluster.nodes[0].pid().unwrap();
@@ -36,7 +36,7 @@ async fn ten_thousand_requests_whose_replies_nobody_reads() {
     let mut raw = Raw::greeted(&address).await;
     let flood = tokio::spawn(async move {
         for id in 0..10_000 {
-            // The node may hang up in the middle of it.
+            // The node may close the connection during the flood.
             if raw.send(&request_frame(id, (60, 0), &message)).await.is_err() {
                 break;
             }
@@ -60,8 +60,8 @@ async fn ten_thousand_requests_whose_replies_nobody_reads() {
     cluster.nodes[0].assert_no_panic();
 }
 
-/// Sends the bytes one a second; false when the node has hung up.
-async fn drip(raw: &mut Raw, bytes: &[u8]) -> bool {
+/// Sends one byte per second. Returns `false` if the node closes the connection.
+async fn send_slowly(raw: &mut Raw, bytes: &[u8]) -> bool {
     for byte in bytes {
         if raw.send(&[*byte]).await.is_err() {
             return false;
@@ -71,33 +71,33 @@ async fn drip(raw: &mut Raw, bytes: &[u8]) -> bool {
     true
 }
 
-/// Greets too slowly for the 2 s that a greeting may take.
-async fn greets_slowly(address: String) {
+/// Sends a handshake too slowly for the 2 s timeout, and checks that the node disconnects.
+async fn assert_slow_handshake_is_dropped(address: String) {
     let mut raw = Raw::silent(&address).await.unwrap();
-    drip(&mut raw, b"DSYNC/1 ").await;
+    send_slowly(&mut raw, b"DSYNC/1 ").await;
     assert_eq!(String::from_utf8_lossy(&raw.until_closed().await), "");
 }
 
-/// Asks slowly: that is its own matter, and at last it is answered.
-async fn asks_slowly(address: String) {
+/// Sends a request slowly, which is allowed, and checks that the node answers it.
+async fn assert_slow_request_is_answered(address: String) {
     let mut raw = Raw::greeted(&address).await;
     let ping = NodeRequest::Admin { head: RequestHeader::default(), request: AdminRequest::Ping };
     let frame = request_frame(1, (60, 0), &postcard::to_stdvec(&ping).unwrap());
-    // Through the header and into the body.
-    assert!(drip(&mut raw, &frame[..10]).await);
+    // The first ten bytes cover the frame header and the start of the body.
+    assert!(send_slowly(&mut raw, &frame[..10]).await);
     raw.send(&frame[10..]).await.unwrap();
     assert_eq!(timeout(LONG, raw.reply()).await.unwrap().unwrap().request_id, 1);
 }
 
 #[tokio::test]
-async fn one_byte_per_second() {
+async fn clients_that_send_one_byte_per_second_do_not_block_others() {
     let cluster = Cluster::start(1).await;
     let address = cluster.endpoints();
     let pid = cluster.nodes[0].pid().unwrap();
     cluster.dsctl(&["lock", "acquire", "before", "-o", "json"]).await.ok();
     let before = Usage::of(pid);
-    let greeting = join_all((0..100).map(|_| greets_slowly(address.clone())));
-    let asking = join_all((0..100).map(|_| asks_slowly(address.clone())));
+    let greeting = join_all((0..100).map(|_| assert_slow_handshake_is_dropped(address.clone())));
+    let asking = join_all((0..100).map(|_| assert_slow_request_is_answered(address.clone())));
     let good = async {
         for i in 0..5 {
             sleep(Duration::from_secs(1)).await;

@@ -1,4 +1,4 @@
-//! What an operator meets on the three machines of the deployment guide.
+//! Operator scenarios on the three-machine setup of the deployment guide.
 
 use std::fs;
 use std::path::Path;
@@ -12,10 +12,10 @@ use dsync_tests::process::namespace::Namespace;
 use dsync_tests::process::{Cluster, Redis, RedisPlan, binaries, web};
 use tempfile::TempDir;
 
-use crate::security::cluster_tokens::{closed, create};
+use crate::security::cluster_tokens::{closed, create_admin_token};
 
-/// Runs a script in that folder, without any setting for `dsctl`.
-pub(super) async fn shell(folder: &Path, script: &str) -> Run {
+/// Runs a Bash script in `folder`, with no `dsctl` settings in its environment.
+pub(super) async fn run_script(folder: &Path, script: &str) -> Run {
     let mut command = Command::new("bash");
     // Nodes in the background must not outlive a script that fails.
     command.args(["-ec", &format!("trap 'kill $(jobs -p) 2>/dev/null || :' EXIT\n{script}")]);
@@ -29,7 +29,7 @@ pub(super) async fn shell(folder: &Path, script: &str) -> Run {
 }
 
 /// Returns what `dsctl` prints at a terminal.
-pub(super) async fn at_terminal(cluster: &Cluster, arguments: &str) -> String {
+pub(super) async fn run_at_terminal(cluster: &Cluster, arguments: &str) -> String {
     let access = dsync_tests::process::access::used().into_iter().flat_map(|it| it.variables());
     let variables: Vec<_> = access.map(|(key, value)| format!("{key}={value} ")).collect();
     let line = format!(
@@ -37,7 +37,7 @@ pub(super) async fn at_terminal(cluster: &Cluster, arguments: &str) -> String {
         variables.concat(),
         cluster.endpoints()
     );
-    shell(cluster.folder(), &format!("script -qec '{line}' /dev/null </dev/null"))
+    run_script(cluster.folder(), &format!("script -qec '{line}' /dev/null </dev/null"))
         .await
         .expect(0)
         .stdout
@@ -51,7 +51,7 @@ async fn plain_dsctl_finds_the_cluster_while_the_local_node_is_down() {
     let secret = closed();
     let mut cluster = machines::start(3, &secret).await;
     cluster.node(0).kill();
-    let run = async |script: &str| shell(cluster.folder(), script).await;
+    let run = async |script: &str| run_script(cluster.folder(), script).await;
     run("mkdir -p etc/dsync; mount --bind etc /etc").await.expect(0);
     fs::write("/etc/dsync/cluster.secret", secret.split_once('=').unwrap().1).unwrap();
 
@@ -87,7 +87,7 @@ async fn plain_dsctl_says_which_of_two_clusters_it_uses() {
     let test = "node::three_machines::plain_dsctl_says_which_of_two_clusters_it_uses";
     let Some(_network) = Namespace::enter(test) else { return };
     let cluster = machines::start(1, "").await;
-    let run = async |script: &str| shell(cluster.folder(), script).await;
+    let run = async |script: &str| run_script(cluster.folder(), script).await;
     run("mkdir -p etc/dsync; mount --bind etc /etc").await.expect(0);
     let (_, port) = cluster.nodes[0].listen.split_once(':').unwrap();
     fs::write("/etc/dsync/node.env", format!("NODE_TYPE=all\nNODE_PORT={port}\n")).unwrap();
@@ -96,7 +96,7 @@ async fn plain_dsctl_says_which_of_two_clusters_it_uses() {
     assert_eq!(run("dsctl cache set k v --timeout 30s >/dev/null").await.expect(0).stderr, "");
     drop(other_program);
 
-    // A busy node may greet too late to be noticed, so the command is repeated.
+    // A busy node may finish its handshake too late to be noticed, so the command is retried.
     let noted = async |start: &str, note: &str| {
         let script = format!(
             "{start} >log 2>&1 & dsctl -e 127.0.0.1:8001 cluster wait --for leader --timeout 60s
@@ -120,7 +120,7 @@ async fn a_replacement_that_started_under_a_wrong_name_leaves_no_trace() {
     node.spawn();
     Diagnosis::finding(&cluster, "new3 is not a member").await;
     let lists_the_voter =
-        async || at_terminal(&cluster, "cluster status || :").await.contains("m3: ").then_some(());
+        async || run_at_terminal(&cluster, "cluster status || :").await.contains("m3: ").then_some(());
     cluster.wait_until("a row for the lost member", lists_the_voter).await;
     let node = cluster.node(2);
     node.kill();
@@ -143,7 +143,7 @@ async fn a_member_keeps_its_name_and_data_when_its_defaults_change() {
         let script = format!(
             "{start} dsctl cluster wait --for all-up --timeout 60s; {command}; kill $!; wait"
         );
-        shell(folder.path(), &script).await.expect(0).stdout.clone()
+        run_script(folder.path(), &script).await.expect(0).stdout.clone()
     };
     for settings in ["", "DATA_DIR=explicit"] {
         on_host("before", settings, "dsctl cache set k kept").await;
@@ -151,25 +151,25 @@ async fn a_member_keeps_its_name_and_data_when_its_defaults_change() {
         assert!(shown.contains("kept") && shown.contains("before"), "{shown}");
     }
     let cloned = "NODE_TYPE=all DATA_DIR=explicit NODE_HOST=127.0.0.2 unshare --uts sh -c 'hostname clone; timeout 20 dsd'";
-    let cloned = shell(folder.path(), cloned).await;
+    let cloned = run_script(folder.path(), cloned).await;
     assert!(cloned.expect(78).stderr.contains("belongs to node"), "{cloned}");
     let in_other_folder = async |settings: &str| {
         let start = format!("NODE_TYPE=all NODE_ID=before {settings} timeout 20 dsd");
-        shell(folder.path(), &format!("mkdir -p other; cd other; {start}")).await
+        run_script(folder.path(), &format!("mkdir -p other; cd other; {start}")).await
     };
     for settings in ["JOIN=127.0.0.1:8001", closed().trim()] {
         let moved = in_other_folder(settings).await;
         assert!(moved.expect(78).stderr.contains("this node has data in"), "{moved}");
     }
-    // Without other members or a secret, it may be the node of a test script.
+    // Without peers or a secret, the node may belong to a test script, so it starts with a warning.
     let scratch = "cd other; NODE_TYPE=all NODE_ID=before dsd &
          dsctl cluster wait --for all-up --timeout 60s; kill $!; wait";
-    let scratch = shell(folder.path(), scratch).await;
+    let scratch = run_script(folder.path(), scratch).await;
     assert!(scratch.expect(0).stderr.contains("started with an empty DATA_DIR"), "{scratch}");
 }
 
 #[tokio::test]
-async fn a_node_that_has_grown_into_a_cluster_does_not_start_empty_in_another_folder() {
+async fn a_cluster_member_refuses_to_start_empty_from_another_directory() {
     let mut cluster = machines::prepare(2, 1, "");
     let first = cluster.nodes[0].listen.clone();
     let (_, port) = first.split_once(':').unwrap();
@@ -181,12 +181,12 @@ async fn a_node_that_has_grown_into_a_cluster_does_not_start_empty_in_another_fo
          kill $!; wait; mkdir other; cd other; {dsd}",
         cluster.nodes[1].listen
     );
-    let moved = shell(cluster.folder(), &script).await;
+    let moved = run_script(cluster.folder(), &script).await;
     assert!(moved.expect(78).stderr.contains("and JOIN with the other members"), "{moved}");
 }
 
 #[tokio::test]
-async fn a_node_on_another_store_accepts_no_job() {
+async fn a_node_configured_for_a_different_store_refuses_jobs() {
     let mut cluster = machines::start(3, "LOG_FORMAT=text").await;
     put(&cluster, "before").await;
     let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
@@ -199,7 +199,7 @@ async fn a_node_on_another_store_accepts_no_job() {
         assert_ne!(push.code, 0, "{push}");
         push.stderr.contains("m3 serves no jobs").then_some(())
     };
-    // It must keep refusing after rounds of greetings that nobody answers.
+    // The node must keep refusing after several discovery rounds in which no peer answers.
     tokio::time::sleep(Duration::from_secs(3)).await;
     cluster.wait_until("the refusal", is_refused).await;
     cluster.spawn_all().await;
@@ -207,7 +207,7 @@ async fn a_node_on_another_store_accepts_no_job() {
 }
 
 #[tokio::test]
-async fn hints_lead_to_named_tokens_whose_creators_are_listed() {
+async fn denials_suggest_named_tokens_and_token_list_shows_their_creators() {
     let cluster = machines::start(3, &closed()).await;
     let endpoints = cluster.endpoints();
     let with_token = async |token: &str, line: &str| {
@@ -215,7 +215,7 @@ async fn hints_lead_to_named_tokens_whose_creators_are_listed() {
         command.env("DSCTL_TOKEN", token);
         dsctl::run_command(command).await
     };
-    let parent = create(&endpoints, "parent", &[]).await;
+    let parent = create_admin_token(&endpoints, "parent", &[]).await;
     let child =
         with_token(parent.expose(), "token create child --role reader --prefix web/ -o name").await;
     let bearer = format!("Bearer {}", child.expect(0).stdout.trim());
@@ -227,7 +227,7 @@ async fn hints_lead_to_named_tokens_whose_creators_are_listed() {
         "{too_weak}"
     );
 
-    let list = at_terminal(&cluster, "token list").await;
+    let list = run_at_terminal(&cluster, "token list").await;
     assert!(
         list.lines().any(|row| ["child", "parent", "web/"].iter().all(|it| row.contains(it))),
         "{list}"
@@ -239,13 +239,13 @@ async fn hints_lead_to_named_tokens_whose_creators_are_listed() {
 
     let revoked = cluster.dsctl(&["token", "revoke", "parent"]).await;
     assert!(revoked.expect(0).stderr.contains("until you revoke them: child"), "{revoked}");
-    let events = at_terminal(&cluster, "events").await;
+    let events = run_at_terminal(&cluster, "events").await;
     assert_eq!(events.matches("token revoke parent").count(), 1, "{events}");
 
     for denied in [
         with_token(parent.expose(), "lock list").await,
         with_token(parent.expose(), "doctor cluster health").await,
-        shell(cluster.folder(), &format!("dsctl -e {endpoints} lock list")).await,
+        run_script(cluster.folder(), &format!("dsctl -e {endpoints} lock list")).await,
     ] {
         let text = denied.to_string();
         assert!(
@@ -256,7 +256,7 @@ async fn hints_lead_to_named_tokens_whose_creators_are_listed() {
 }
 
 #[tokio::test]
-async fn a_process_is_one_row_with_the_roles_that_it_leads() {
+async fn status_shows_one_row_per_process_with_the_roles_it_leads() {
     let cluster = machines::start(3, "MAX_MEMORY_BYTES=460MiB").await;
     let leaders = [("m1", "lock"), ("m2", "queue"), ("m3", "cache")];
     let is_shown = async || {
@@ -264,7 +264,7 @@ async fn a_process_is_one_row_with_the_roles_that_it_leads() {
             cluster.dsctl(&["raft", "transfer", node, "--role", role]).await;
         }
         for command in ["cluster status", "top --once"] {
-            let shown = at_terminal(&cluster, command).await;
+            let shown = run_at_terminal(&cluster, command).await;
             let rows = shown
                 .lines()
                 .filter(|row| row.contains("/460 MiB"))
@@ -283,12 +283,12 @@ async fn a_process_is_one_row_with_the_roles_that_it_leads() {
 }
 
 #[tokio::test]
-async fn a_forgotten_init_is_one_finding() {
+async fn doctor_merges_repeated_findings_of_a_missing_init_at_a_terminal() {
     let mut cluster = machines::prepare(3, 3, "");
     cluster.spawn_all().await;
     Diagnosis::finding(&cluster, "have not formed a cluster yet").await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let shown = at_terminal(&cluster, "doctor cluster health || :").await;
+    let shown = run_at_terminal(&cluster, "doctor cluster health || :").await;
     assert!(shown.contains("likewise") && shown.matches("DS-RAFT-001").count() < 3, "{shown}");
     let for_scripts = Diagnosis::of(&cluster.endpoints()).await.findings();
     assert_eq!(for_scripts.iter().filter(|(id, ..)| id == "DS-RAFT-001").count(), 3);
@@ -318,6 +318,6 @@ async fn the_end_of_the_tutorial_runs_as_printed() {
     let page = include_str!("../../../../docs/start/tutorial.md");
     let blocks = page.split_once("## 8.").unwrap().1.split("```sh\n").skip(1);
     let script: String = blocks.map(|block| block.split_once("```").unwrap().0).collect();
-    let ran = shell(TempDir::new().unwrap().path(), &script).await;
+    let ran = run_script(TempDir::new().unwrap().path(), &script).await;
     assert!(ran.expect(0).stdout.contains("2 of 3 nodes answer"), "{ran}");
 }

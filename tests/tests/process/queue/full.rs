@@ -1,4 +1,4 @@
-//! A cluster whose memory is full works its way out, on both stores.
+//! Queues recover from full memory, both on Raft and on Redis.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -15,12 +15,12 @@ use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, binaries, dsctl, mac
 use futures::future::join_all;
 use serde_json::Value;
 
-use crate::raft::memory::fill;
+use crate::raft::memory::fill_backlog;
 use crate::security::cluster_tokens::closed;
 
 const LEASE: Duration = Duration::from_secs(600);
 
-/// Runs a scenario on three closed nodes, and on Redis. The queues get about `$mib` MiB.
+/// Runs each scenario on Raft and on Redis, with about `$mib` MiB of memory for the queues.
 macro_rules! on_both_stores {
     ($($scenario:ident: $mib:literal),* $(,)?) => {$(
         mod $scenario {
@@ -39,21 +39,21 @@ macro_rules! on_both_stores {
 }
 
 on_both_stores! {
-    results_yield_to_work_and_awaited_ones_stay: 8,
-    errors_yield_to_work: 8,
-    a_refusal_names_the_backlog_and_spares_other_queues: 8,
-    follow_ups_of_a_rust_worker_are_accepted: 8,
-    follow_ups_of_a_command_are_accepted: 8,
-    a_backlog_of_small_chains_drains_after_an_outage: 4,
-    a_failing_backlog_is_delivered_and_closes_no_other_queue: 8,
-    dropped_jobs_yield_to_new_work: 8,
-    expired_jobs_close_only_their_queue_until_it_may_delete_them: 8,
+    results_are_trimmed_for_new_jobs_unless_awaited: 8,
+    error_texts_are_trimmed_to_make_room_for_jobs: 8,
+    a_refused_push_names_the_full_queue_and_other_queues_still_work: 8,
+    a_rust_worker_can_push_follow_up_jobs_when_memory_is_full: 8,
+    a_worker_command_can_push_follow_up_jobs_when_memory_is_full: 8,
+    a_backlog_of_jobs_with_follow_ups_drains_after_mass_failures: 4,
+    a_failing_backlog_is_delivered_and_blocks_no_other_queue: 8,
+    jobs_dropped_on_overflow_are_deleted_to_make_room: 8,
+    expired_jobs_block_only_their_queue_until_deletion_is_allowed: 8,
     a_trimmed_error_is_found_by_its_summary: 8,
     dead_letters_are_not_deleted_silently: 200,
 }
 
 async fn start_raft(mib: u64) -> Cluster {
-    // Large data sets are slow to replicate, and prove nothing more.
+    // Use one node for large data sets, because replicating them is slow and tests nothing extra.
     let (size, access) = if mib > 100 { (1, String::new()) } else { (3, closed()) };
     machines::start(size, &format!("{access}MAX_MEMORY_BYTES={}MiB", mib * 6)).await
 }
@@ -70,11 +70,11 @@ async fn start_redis(mib: u64) -> (Cluster, Redis) {
     (cluster, redis)
 }
 
-async fn memory_of(cluster: &Cluster, queue: &str) -> Value {
+async fn queue_memory_stats(cluster: &Cluster, queue: &str) -> Value {
     cluster.dsctl(&["queue", "stats", queue, "-o", "json"]).await.ok()["memory"].take()
 }
 
-async fn results_yield_to_work_and_awaited_ones_stay(cluster: &Cluster) {
+async fn results_are_trimmed_for_new_jobs_unless_awaited(cluster: &Cluster) {
     let queue = QueueTestClient::new(cluster.client("worker"), "tasks");
     let finish = async || {
         let receipt = queue.take(LEASE, Duration::ZERO).await.receipt;
@@ -98,7 +98,7 @@ async fn results_yield_to_work_and_awaited_ones_stay(cluster: &Cluster) {
             ran.stderr
         );
     }
-    let memory = memory_of(cluster, "tasks").await;
+    let memory = queue_memory_stats(cluster, "tasks").await;
     assert!(memory["trimmed_results"].as_u64() > Some(150), "{memory}");
     assert!(memory["history_bytes"].as_u64() > Some(2 << 20), "no more than necessary: {memory}");
 }
@@ -125,7 +125,7 @@ async fn redis_is_trimmed_when_it_fills_soon_after_the_last_trim() {
     }
 }
 
-async fn errors_yield_to_work(cluster: &Cluster) {
+async fn error_texts_are_trimmed_to_make_room_for_jobs(cluster: &Cluster) {
     let queue = QueueTestClient::new(cluster.client("worker"), "failing");
     for round in 0..30 {
         queue.create((0..100).map(|number| job(&format!("{round}-{number}"), "x"))).await;
@@ -136,7 +136,7 @@ async fn errors_yield_to_work(cluster: &Cluster) {
         }
     }
     assert_eq!(queue.counts().await, [0, 0, 0, 3_000]);
-    assert!(memory_of(cluster, "failing").await["trimmed_errors"].as_u64() > Some(0));
+    assert!(queue_memory_stats(cluster, "failing").await["trimmed_errors"].as_u64() > Some(0));
     let (oldest, _) = queue.peek(State::Dead, 0, 100).await;
     assert!(
         oldest
@@ -145,8 +145,8 @@ async fn errors_yield_to_work(cluster: &Cluster) {
     );
 }
 
-async fn a_refusal_names_the_backlog_and_spares_other_queues(cluster: &Cluster) {
-    let (_, refused) = fill(cluster).await;
+async fn a_refused_push_names_the_full_queue_and_other_queues_still_work(cluster: &Cluster) {
+    let (_, refused) = fill_backlog(cluster).await;
     assert_eq!(
         (refused.code, refused.effect, refused.retryable),
         (Code::LimitReached, Effect::None, false)
@@ -155,13 +155,13 @@ async fn a_refusal_names_the_backlog_and_spares_other_queues(cluster: &Cluster) 
     let hint = refused.hint.unwrap();
     let fix: Vec<&str> = hint.split('`').nth(1).unwrap().split(' ').skip(1).collect();
     cluster.dsctl(&["queue", "push", "urgent", &"x".repeat(100_000)]).await.expect(0);
-    assert!(memory_of(cluster, "backlog").await["job_bytes"].as_u64() > Some(5 << 20));
+    assert!(queue_memory_stats(cluster, "backlog").await["job_bytes"].as_u64() > Some(5 << 20));
     cluster.dsctl(&fix).await.expect(0);
     cluster.dsctl(&["queue", "push", "backlog", "x"]).await.expect(0);
 }
 
-async fn follow_ups_of_a_rust_worker_are_accepted(cluster: &Cluster) {
-    let (count, _) = fill(cluster).await;
+async fn a_rust_worker_can_push_follow_up_jobs_when_memory_is_full(cluster: &Cluster) {
+    let (count, _) = fill_backlog(cluster).await;
     let client = cluster.client("worker");
     let next = Producer::new(&client, "next").unwrap();
     let worker = Consumer::new(&client, "backlog", ConsumerOptions::new("worker")).unwrap();
@@ -170,25 +170,25 @@ async fn follow_ups_of_a_rust_worker_are_accepted(cluster: &Cluster) {
         async move { next.push(Job::new(vec![7; 100_000])).await.map(drop).map_err(Into::into) }
     };
     worker.drain(handler).await.unwrap();
-    all_followed_up(cluster, count).await;
+    assert_all_follow_ups_pushed(cluster, count).await;
 }
 
-async fn follow_ups_of_a_command_are_accepted(cluster: &Cluster) {
-    let (count, _) = fill(cluster).await;
+async fn a_worker_command_can_push_follow_up_jobs_when_memory_is_full(cluster: &Cluster) {
+    let (count, _) = fill_backlog(cluster).await;
     let program = binaries::dsctl().display().to_string();
     let work =
         ["queue", "work", "backlog", "--drain", "--", &program, "queue", "push", "next", "-"];
     cluster.dsctl(&work).await.expect(0);
-    all_followed_up(cluster, count).await;
+    assert_all_follow_ups_pushed(cluster, count).await;
 }
 
-async fn all_followed_up(cluster: &Cluster, count: u64) {
+async fn assert_all_follow_ups_pushed(cluster: &Cluster, count: u64) {
     let queue = QueueTestClient::new(cluster.client("checker"), "backlog");
     assert_eq!(queue.stats().await.totals.failed, 0);
     assert_eq!(queue.at("next").counts().await, [count, 0, 0, 0]);
 }
 
-async fn a_failing_backlog_is_delivered_and_closes_no_other_queue(cluster: &Cluster) {
+async fn a_failing_backlog_is_delivered_and_blocks_no_other_queue(cluster: &Cluster) {
     let queue = QueueTestClient::new(cluster.client("worker"), "failing");
     let small = |_| job(&format!("{:026}", rand::random::<u64>()), vec![7; 120]);
     let mut left = 0;
@@ -234,31 +234,31 @@ async fn reject_one(queue: &QueueTestClient, id: &str) {
     queue.settle(Command::Reject { receipts, error: "bad".to_owned() }).await;
 }
 
-async fn dropped_jobs_yield_to_new_work(cluster: &Cluster) {
+async fn jobs_dropped_on_overflow_are_deleted_to_make_room(cluster: &Cluster) {
     let queue = QueueTestClient::new(cluster.client("producer"), "latest");
     reject_one(&queue, "rejected").await;
     let limit = ["queue", "limit", "latest", "--max-jobs", "10", "--overflow", "drop-oldest"];
     cluster.dsctl(&limit).await.expect(0);
     assert_eq!(push_twice_the_memory(&queue, 0).await, None);
-    let (count, _) = fill(cluster).await;
+    let (count, _) = fill_backlog(cluster).await;
     assert!(count > 50, "another queue got only {count} jobs");
     cluster.dsctl(&["queue", "peek", "latest", "--id", "rejected"]).await.expect(0);
-    assert!(memory_of(cluster, "latest").await["deleted_dead_letters"].as_u64() > Some(500));
+    assert!(queue_memory_stats(cluster, "latest").await["deleted_dead_letters"].as_u64() > Some(500));
 }
 
-async fn expired_jobs_close_only_their_queue_until_it_may_delete_them(cluster: &Cluster) {
+async fn expired_jobs_block_only_their_queue_until_deletion_is_allowed(cluster: &Cluster) {
     let queue = QueueTestClient::new(cluster.client("producer"), "brief");
     reject_one(&queue, "rejected").await;
     let refusal = push_twice_the_memory(&queue, 1).await.unwrap();
     cluster.dsctl(&["queue", "push", "urgent", &"x".repeat(100_000)]).await.expect(0);
-    assert_eq!(memory_of(cluster, "brief").await["deleted_dead_letters"], 0);
+    assert_eq!(queue_memory_stats(cluster, "brief").await["deleted_dead_letters"], 0);
     let hint = refusal.hint.unwrap();
     let fix = hint.split('`').find(|command| command.contains("--dead-letters")).unwrap();
     let set = cluster.dsctl(&fix.split(' ').skip(1).collect::<Vec<_>>()).await;
     assert!(set.expect(0).stdout.contains("delete-oldest"), "{set}");
     assert_eq!(push_twice_the_memory(&queue, 1).await, None);
     cluster.dsctl(&["queue", "peek", "brief", "--id", "rejected"]).await.expect(0);
-    assert!(memory_of(cluster, "brief").await["deleted_dead_letters"].as_u64() > Some(500));
+    assert!(queue_memory_stats(cluster, "brief").await["deleted_dead_letters"].as_u64() > Some(500));
     cluster.dsctl(&["queue", "limit", "brief", "--dead-letters", "keep"]).await.expect(0);
     assert!(push_twice_the_memory(&queue, 1).await.is_some());
 }
@@ -272,9 +272,9 @@ async fn a_trimmed_error_is_found_by_its_summary(cluster: &Cluster) {
         let error = format!("{summary}\n\n{}", "frame\n".repeat(130));
         queue.settle(Command::Reject { receipts, error }).await;
     }
-    fill(cluster).await;
+    fill_backlog(cluster).await;
     let is_trimmed = async || {
-        (memory_of(cluster, "failing").await["trimmed_errors"].as_u64() > Some(0)).then_some(())
+        (queue_memory_stats(cluster, "failing").await["trimmed_errors"].as_u64() > Some(0)).then_some(())
     };
     cluster.wait_until("the errors to be trimmed", is_trimmed).await;
     cluster
@@ -300,14 +300,14 @@ async fn dead_letters_are_not_deleted_silently(cluster: &Cluster) {
     Diagnosis::finding(cluster, "its oldest dead letters will be deleted").await;
     kill(90..DEAD_MAX / 1_000 + 2).await;
     Diagnosis::finding(cluster, "the queue has lost 2000 dead letters").await;
-    assert_eq!(memory_of(cluster, "dying").await["dropped_dead_letters"], 2_000);
+    assert_eq!(queue_memory_stats(cluster, "dying").await["dropped_dead_letters"], 2_000);
     let metrics = http_get(&cluster.nodes[0].metrics, "/metrics").await;
     let is_count =
         |line: &str| line.starts_with("dsync_queue_discarded_total") && line.ends_with(" 2000");
     assert!(metrics.lines().any(is_count), "{metrics}");
 }
 
-async fn a_backlog_of_small_chains_drains_after_an_outage(cluster: &Cluster) {
+async fn a_backlog_of_jobs_with_follow_ups_drains_after_mass_failures(cluster: &Cluster) {
     let queue = QueueTestClient::new(cluster.client("worker"), "chains");
     let push = |payload: u8, count: usize| {
         let new = |_| job(&format!("{:026}", rand::random::<u64>()), vec![payload; 135]);
@@ -344,7 +344,7 @@ async fn a_backlog_of_small_chains_drains_after_an_outage(cluster: &Cluster) {
 }
 
 #[tokio::test]
-async fn heartbeats_and_announcements_pass_a_full_redis() {
+async fn heartbeats_and_format_announcements_are_written_to_a_full_redis() {
     let (cluster, redis) = start_redis(8).await;
     let mut raw = redis.connection();
     redis::cmd("CONFIG").arg(&["SET", "maxmemory", "1"]).exec(&mut raw).unwrap();
@@ -357,7 +357,7 @@ async fn heartbeats_and_announcements_pass_a_full_redis() {
 }
 
 #[tokio::test]
-async fn a_queue_notes_groups_that_have_no_limit() {
+async fn queue_show_flags_job_groups_without_a_concurrency_limit() {
     let (on_raft, (on_redis, _redis)) = tokio::join!(start_raft(200), start_redis(8));
     for cluster in [on_raft, on_redis] {
         let has_note = async || {

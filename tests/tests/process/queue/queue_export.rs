@@ -16,52 +16,52 @@ use dsync_tests::released::data::Opened;
 use dsync_tests::released::releases;
 use serde_json::{Value, json};
 
-async fn on_raft() -> Cluster {
+async fn start_on_raft() -> Cluster {
     Cluster::start_plan(Plan { size: 1, role: Some(Role::Queue), ..Plan::default() }).await
 }
 
-async fn on_redis(redis: &Redis) -> Cluster {
+async fn start_on_redis(redis: &Redis) -> Cluster {
     let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
     let plan = Plan { size: 1, role: Some(Role::Queue), lines, ..Plan::default() };
     let mut cluster = Cluster::prepare(plan);
     cluster.spawn_all().await;
-    let answers = async || (queue(&cluster, "list").await.code == 0).then_some(());
+    let answers = async || (run_queue(&cluster, "list").await.code == 0).then_some(());
     cluster.wait_until("the first answer", answers).await;
     cluster
 }
 
-/// Runs `dsctl queue … -o json`. In a word, `~` stands for a blank.
-async fn queue(cluster: &Cluster, line: &str) -> Run {
+/// Runs `dsctl queue … -o json`. Within an argument, `~` stands for a space.
+async fn run_queue(cluster: &Cluster, line: &str) -> Run {
     let words: Vec<_> = line.split(' ').map(|word| word.replace('~', " ")).collect();
     let words: Vec<_> = words.iter().map(String::as_str).collect();
     cluster.dsctl(&[&["queue"], &words[..], &["-o", "json"]].concat()).await
 }
 
-fn file(cluster: &Cluster, name: &str) -> String {
+fn file_path(cluster: &Cluster, name: &str) -> String {
     cluster.folder().join(name).to_str().unwrap().to_owned()
 }
 
-fn written(cluster: &Cluster, name: &str, lines: &[Value]) -> String {
-    let path = file(cluster, name);
+fn write_jsonl(cluster: &Cluster, name: &str, lines: &[Value]) -> String {
+    let path = file_path(cluster, name);
     let lines = lines.iter().map(|line| format!("{line}\n"));
     fs::write(&path, lines.collect::<Vec<_>>().concat()).unwrap();
     path
 }
 
-fn lines_in(text: &str) -> Vec<Value> {
+fn parse_jsonl(text: &str) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// Pops the next job, which must be this one, and gives its receipt.
+/// Pops the next job, checks that its id is `id`, and returns its receipt.
 async fn pop(cluster: &Cluster, id: &str) -> String {
-    let job = queue(cluster, "pop q --lease 1h").await.ok()["items"][0].clone();
+    let job = run_queue(cluster, "pop q --lease 1h").await.ok()["items"][0].clone();
     assert_eq!(job["id"], id);
     job["receipt"].as_str().unwrap().to_owned()
 }
 
-/// Gives the queue `q` jobs that have been delivered.
-async fn deliver_some(cluster: &Cluster) {
-    let run = async |line: &str| queue(cluster, line).await.ok();
+/// Adds jobs to `q` that were already delivered: rejected, retried, cancelled and still running.
+async fn add_delivered_jobs(cluster: &Cluster) {
+    let run = async |line: &str| run_queue(cluster, line).await.ok();
     run("push q x --id dead --ttl 9h").await;
     run(&format!("reject q {} --error broken", pop(cluster, "dead").await)).await;
     run("push q x --id retried --group g").await;
@@ -74,12 +74,12 @@ async fn deliver_some(cluster: &Cluster) {
     run("push q next --id running --if-exists again --delay 1m").await;
 }
 
-/// Fills the queue `q` with all that a queue can have.
-async fn fill(cluster: &Cluster) {
-    let run = async |line: &str| queue(cluster, line).await.ok();
+/// Fills the queue `q` with every kind of job, setting, limit and schedule.
+async fn populate_queue(cluster: &Cluster) {
+    let run = async |line: &str| run_queue(cluster, line).await.ok();
     run("create q --lease 2m --max-attempts 7 --backoff 3s --retention 2h").await;
     run("limit q --max-per-group 1 --dedup 5m --max-in-flight 50").await;
-    deliver_some(cluster).await;
+    add_delivered_jobs(cluster).await;
     let mut jobs = vec![
         json!({"id": "large", "payload": "ü".repeat(256 * 1024)}),
         json!({"id": "bytes", "payload_base64": "AP8=", "priority": 9, "headers": {"k": "v"}}),
@@ -93,7 +93,7 @@ async fn fill(cluster: &Cluster) {
     jobs.extend(
         (0..1_200).map(|at| json!({"id": format!("d{at}"), "payload": "", "delay": "400d"})),
     );
-    run(&format!("push q @{} --jsonl", written(cluster, "jobs", &jobs))).await;
+    run(&format!("push q @{} --jsonl", write_jsonl(cluster, "jobs", &jobs))).await;
     run("cron add q yearly 0~3~1~1~* --tz Europe/Berlin --missed all --group g report").await;
     run("cron add q idle --every 300d --max-attempts 2 --header k=v tick").await;
     run("cron pause q idle").await;
@@ -101,13 +101,14 @@ async fn fill(cluster: &Cluster) {
     run("pause q --reason moving").await;
 }
 
-/// Exports `q`, and gives the file and its lines. Times that run are rounded up to hours.
+/// Exports `q`, and returns the file's path and lines. Remaining delays and TTLs are rounded up to
+/// hours, so that exports made at different times compare equal.
 async fn export(cluster: &Cluster, name: &str) -> (String, Vec<Value>) {
-    let path = file(cluster, name);
-    let summary = queue(cluster, &format!("export q {path} --dead")).await.ok();
+    let path = file_path(cluster, name);
+    let summary = run_queue(cluster, &format!("export q {path} --dead")).await.ok();
     let told = ["jobs", "schedules", "changed"].map(|field| summary[field].clone());
     assert_eq!(told, [json!(2_411), json!(2), json!(false)]);
-    let mut lines = lines_in(&fs::read_to_string(&path).unwrap());
+    let mut lines = parse_jsonl(&fs::read_to_string(&path).unwrap());
     for (name, value) in lines.iter_mut().flat_map(|line| line.as_object_mut().unwrap()) {
         if name == "delay_ms" || name == "ttl_ms" {
             *value = format!("{}h", value.as_u64().unwrap().div_ceil(3_600_000)).into();
@@ -116,8 +117,8 @@ async fn export(cluster: &Cluster, name: &str) -> (String, Vec<Value>) {
     (path, lines)
 }
 
-/// Checks the lines against what `fill` did, so that equal exports are not equally empty.
-fn has_all(lines: &[Value]) {
+/// Checks the lines against `populate_queue`, so that two incomplete exports cannot pass as equal.
+fn assert_export_is_complete(lines: &[Value]) {
     let expected = [
         ("running", json!({"attempts": 0, "group": "h", "time_limit_ms": 3_600_000})),
         ("running", json!({"retention_ms": 86_400_000, "max_attempts": 7, "backoff_ms": 3_000})),
@@ -145,47 +146,48 @@ fn has_all(lines: &[Value]) {
     assert!(yearly["next_ms"].is_u64() && yearly["job"]["max_attempts"].is_null(), "{yearly}");
 }
 
-/// The lines in their order. The job that was leased comes back as ready, and is then behind the
-/// one of a higher priority; so that one is put first.
-fn comparable(lines: &[Value]) -> Vec<String> {
+/// Returns the lines in an order that is stable across imports. The leased job is imported as ready
+/// and then sorts after the higher-priority job `bytes`, so `bytes` is moved to the front.
+fn normalize_order(lines: &[Value]) -> Vec<String> {
     let (mut moved, others): (Vec<_>, Vec<_>) =
         lines.iter().partition(|line| line["id"] == "bytes");
     moved.extend(others);
     moved.into_iter().map(Value::to_string).collect()
 }
 
-async fn comes_back(from: &Cluster, to: &Cluster) {
-    fill(from).await;
+async fn assert_export_round_trips(from: &Cluster, to: &Cluster) {
+    populate_queue(from).await;
     let (path, lines) = export(from, "first").await;
-    has_all(&lines);
-    // The job that follows another one takes its own place each time.
+    assert_export_is_complete(&lines);
+    // The follow-up job (`--if-exists again`) replaces itself, so each import counts it as created.
     for (name, created) in [("second", 2_411), ("third", 1)] {
-        let summary = queue(to, &format!("import q {path}")).await.ok();
+        let summary = run_queue(to, &format!("import q {path}")).await.ok();
         assert_eq!(summary["created"], created, "{summary}");
         let again = export(to, name).await.1;
-        for (one, other) in comparable(&lines).iter().zip(comparable(&again)) {
+        for (one, other) in normalize_order(&lines).iter().zip(normalize_order(&again)) {
             assert!(*one == other, "{one:.400} became {other:.400}");
         }
     }
-    let shown = queue(to, "show q").await.ok();
+    let shown = run_queue(to, "show q").await.ok();
     assert_eq!((&shown["waiting_for_group"], &shown["dead"]), (&json!(3), &json!(1)));
-    queue(to, "audit q").await.ok();
+    run_queue(to, "audit q").await.ok();
 }
 
 #[tokio::test]
 async fn a_queue_moves_from_raft_to_redis() {
     let redis = Redis::start(RedisPlan::default()).await;
-    comes_back(&on_raft().await, &on_redis(&redis).await).await;
+    assert_export_round_trips(&start_on_raft().await, &start_on_redis(&redis).await).await;
 }
 
 #[tokio::test]
 async fn a_queue_moves_from_redis_to_raft() {
     let redis = Redis::start(RedisPlan::default()).await;
-    comes_back(&on_redis(&redis).await, &on_raft().await).await;
+    assert_export_round_trips(&start_on_redis(&redis).await, &start_on_raft().await).await;
 }
 
-/// The exit code of dsctl in a terminal of util-linux `script`, at which the answer is typed.
-fn at_a_terminal(cluster: &Cluster, words: &str, answer: &str) -> Option<i32> {
+/// Runs `dsctl` in a terminal provided by util-linux `script`, types `answer`, and returns the exit
+/// code.
+fn run_at_terminal(cluster: &Cluster, words: &str, answer: &str) -> Option<i32> {
     let program = binaries::dsctl();
     let endpoints = cluster.endpoints();
     let inner = format!("{} -e {endpoints} --timeout 60s {words}", program.display());
@@ -193,69 +195,69 @@ fn at_a_terminal(cluster: &Cluster, words: &str, answer: &str) -> Option<i32> {
     script.args(["-qec", &inner, "/dev/null"]).env_clear();
     script.env("PATH", binaries::path()).env("SHELL", "/bin/sh").env("HOME", cluster.folder());
     let mut script = script.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
-    // Open until the end, or `script` would end the input before the question.
+    // Keep stdin open until the end, or `script` would send EOF before the prompt appears.
     let mut keys = script.stdin.take().unwrap();
     writeln!(keys, "{answer}").unwrap();
     script.wait().unwrap().code()
 }
 
 #[tokio::test]
-async fn files_are_neither_lost_nor_taken_for_whole() {
-    let cluster = on_raft().await;
-    let run = async |line: String| queue(&cluster, &line).await;
+async fn export_asks_before_overwriting_and_import_detects_truncation() {
+    let cluster = start_on_raft().await;
+    let run = async |line: String| run_queue(&cluster, &line).await;
     let old = [json!({"id": "a", "payload": "x", "priority": 0, "max_attempts": 5})];
-    let path = written(&cluster, "old", &old);
+    let path = write_jsonl(&cluster, "old", &old);
     assert_eq!(run(format!("import q {path}")).await.ok()["created"], 1);
     run("limit q --max-jobs 1".to_owned()).await.ok();
     run(format!("export none {path}")).await.expect(66);
-    assert_eq!(at_a_terminal(&cluster, &format!("queue export q {path}"), "n"), Some(64));
-    assert_eq!(lines_in(&fs::read_to_string(&path).unwrap()), old);
+    assert_eq!(run_at_terminal(&cluster, &format!("queue export q {path}"), "n"), Some(64));
+    assert_eq!(parse_jsonl(&fs::read_to_string(&path).unwrap()), old);
     run(format!("export q {path}")).await.ok();
-    assert_ne!(lines_in(&fs::read_to_string(&path).unwrap()), old, "a script is not asked");
+    assert_ne!(parse_jsonl(&fs::read_to_string(&path).unwrap()), old, "a script is not asked");
     run(format!("export q {path} --yes")).await.ok();
     assert_eq!(run(format!("push jobs @{path} --jsonl")).await.ok()["created"], 1);
 
-    let mut lines = lines_in(&fs::read_to_string(&path).unwrap());
-    let cut = run(format!("import cut {}", written(&cluster, "cut", &lines[..2]))).await;
+    let mut lines = parse_jsonl(&fs::read_to_string(&path).unwrap());
+    let cut = run(format!("import cut {}", write_jsonl(&cluster, "cut", &lines[..2]))).await;
     assert!(cut.expect(65).stderr.contains("is truncated"), "{cut}");
     let shown = run("show cut".to_owned()).await.ok();
     assert_eq!((&shown["ready"], &shown["limits"]["max_jobs"]), (&json!(1), &json!(1)));
     lines[0]["export"]["version"] = 2.into();
-    let later = run(format!("import later {}", written(&cluster, "later", &lines))).await;
+    let later = run(format!("import later {}", write_jsonl(&cluster, "later", &lines))).await;
     assert!(later.expect(65).stdout.contains("version 2"), "{later}");
 }
 
 #[tokio::test]
-async fn a_change_during_an_export_is_told() {
-    let cluster = on_raft().await;
+async fn export_warns_if_the_queue_changes_while_it_runs() {
+    let cluster = start_on_raft().await;
     let job = [json!({"payload": "x".repeat(400_000)})];
-    queue(&cluster, &format!("push q @{} --jsonl", written(&cluster, "job", &job))).await.ok();
+    run_queue(&cluster, &format!("push q @{} --jsonl", write_jsonl(&cluster, "job", &job))).await.ok();
     let words = ["queue", "export", "q"];
     let mut export = dsctl::command(&cluster.endpoints(), &words);
     let mut export = export.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    // It has begun, and cannot end before its job is read from the pipe.
+    // After its first byte the export has started, and it cannot finish until the pipe is drained.
     export.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
-    queue(&cluster, "push q late").await.ok();
+    run_queue(&cluster, "push q late").await.ok();
     let ended = export.wait_with_output().unwrap();
     let said = String::from_utf8_lossy(&ended.stderr);
     assert!(ended.status.success() && said.contains("has changed during the export"), "{said}");
 }
 
 #[tokio::test]
-async fn an_export_has_all_jobs_that_stay_while_others_are_popped() {
+async fn export_includes_every_job_despite_concurrent_pops_and_releases() {
     let redis = Redis::start(RedisPlan::default()).await;
-    for cluster in [on_raft().await, on_redis(&redis).await] {
+    for cluster in [start_on_raft().await, start_on_redis(&redis).await] {
         let user = QueueTestClient::new(cluster.client("user"), "q");
         for thousand in 0..10 {
             user.create((0..1_000).map(|at| job(&(thousand * 1_000 + at).to_string(), ""))).await;
         }
-        let path = file(&cluster, "all");
+        let path = file_path(&cluster, "all");
         let is_over = Cell::new(false);
         let export = async {
-            queue(&cluster, &format!("export q {path}")).await.ok();
+            run_queue(&cluster, &format!("export q {path}")).await.ok();
             is_over.set(true);
         };
-        // The jobs change their states and places, and all of them stay.
+        // The jobs keep changing state and position, but none leaves the queue.
         let work = async {
             while !is_over.get() {
                 let receipts =
@@ -264,7 +266,7 @@ async fn an_export_has_all_jobs_that_stay_while_others_are_popped() {
             }
         };
         tokio::join!(export, work);
-        let lines = lines_in(&fs::read_to_string(path).unwrap());
+        let lines = parse_jsonl(&fs::read_to_string(path).unwrap());
         let mut ids: Vec<u32> =
             lines.iter().filter_map(|line| line["id"].as_str()?.parse().ok()).collect();
         ids.sort_unstable();
@@ -273,38 +275,38 @@ async fn an_export_has_all_jobs_that_stay_while_others_are_popped() {
 }
 
 #[tokio::test]
-async fn a_redrive_after_an_import_gives_a_job_its_whole_time_to_live() {
-    let cluster = on_raft().await;
+async fn redrive_after_an_import_restores_the_full_ttl() {
+    let cluster = start_on_raft().await;
     let line = [json!({"id": "a", "payload": "", "ttl_ms": 1, "redrive_ttl_ms": 3_600_000})];
-    queue(&cluster, &format!("import q {}", written(&cluster, "job", &line))).await.ok();
-    let is_dead = async || (queue(&cluster, "show q").await.ok()["dead"] == 1).then_some(());
+    run_queue(&cluster, &format!("import q {}", write_jsonl(&cluster, "job", &line))).await.ok();
+    let is_dead = async || (run_queue(&cluster, "show q").await.ok()["dead"] == 1).then_some(());
     cluster.wait_until("its death", is_dead).await;
-    queue(&cluster, "dlq redrive q a").await.ok();
+    run_queue(&cluster, "dlq redrive q a").await.ok();
     pop(&cluster, "a").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn before_the_upgrade_is_finished_they_say_what_is_left_out() {
-    let new = on_raft().await;
-    fill(&new).await;
+async fn export_and_import_report_omissions_before_an_upgrade_is_finished() {
+    let new = start_on_raft().await;
+    populate_queue(&new).await;
     let (path, _) = export(&new, "all").await;
-    let lines = lines_in(&fs::read_to_string(path).unwrap());
-    // Those nodes know no delay of more than 30 days.
+    let lines = parse_jsonl(&fs::read_to_string(path).unwrap());
+    // A cluster on the older format does not support delays of more than 30 days.
     let is_soon =
         |line: &Value| line["at_ms"].is_null() && line["delay_ms"].as_u64() < Some(1 << 31);
     let lines: Vec<_> = lines.into_iter().filter(is_soon).collect();
-    // That release has format 2.
+    // Release d86bcff uses format 2.
     let release = releases().into_iter().find(|folder| folder.ends_with("d86bcff")).unwrap();
     let old = Opened::start(&release, Role::Queue, false).await;
     let import =
-        queue(&old.cluster, &format!("import moved {}", written(&new, "soon", &lines))).await;
+        run_queue(&old.cluster, &format!("import moved {}", write_jsonl(&new, "soon", &lines))).await;
     assert_eq!(import.ok()["created"], 1_208);
     assert!(import.stderr.contains("left out: defaults, schedules"), "{import}");
 
-    let export = queue(&old.cluster, "export moved").await;
+    let export = run_queue(&old.cluster, "export moved").await;
     assert!(export.expect(65).stderr.contains("large was left out"), "{:.400}", export.stderr);
     assert!(export.stderr.contains("backoff and the time to live"), "{:.400}", export.stderr);
-    let again = lines_in(&export.stdout);
+    let again = parse_jsonl(&export.stdout);
     assert_eq!(again[0]["export"]["limits"], lines[0]["export"]["limits"]);
     assert_eq!(again.last().unwrap()["end"]["jobs"], 1_207);
 

@@ -1,4 +1,4 @@
-//! `dsctl queue work` and the client library's consumer: leases that are kept, graceful ends.
+//! `dsctl queue work` and the client library's consumer: lease renewal and graceful shutdown.
 
 use std::fs::File;
 use std::path::Path;
@@ -28,13 +28,13 @@ async fn stats(cluster: &Cluster) -> Value {
     cluster.dsctl(&["queue", "stats", "q", "-o", "json"]).await.ok()
 }
 
-fn background(cluster: &Cluster, options: &[&str], child: &[&str]) -> Background {
+fn spawn_worker(cluster: &Cluster, options: &[&str], child: &[&str]) -> Background {
     let arguments = [&["queue", "work", "q"], options, &["--"], child].concat();
     Background::start(&cluster.endpoints(), &arguments)
 }
 
-/// The process id that a command wrote.
-async fn pid_in(cluster: &Cluster, file: &Path) -> Pid {
+/// Waits until a command has written its process id to `file`, and returns the id.
+async fn wait_for_pid(cluster: &Cluster, file: &Path) -> Pid {
     cluster
         .wait_until("the command to start", async || {
             let text = std::fs::read_to_string(file).ok()?;
@@ -43,7 +43,7 @@ async fn pid_in(cluster: &Cluster, file: &Path) -> Pid {
         .await
 }
 
-async fn gone(cluster: &Cluster, pid: Pid) {
+async fn wait_for_exit(cluster: &Cluster, pid: Pid) {
     let dead = async || test_kill_process(pid).is_err().then_some(());
     cluster.wait_until("the command to die", dead).await;
 }
@@ -60,7 +60,7 @@ async fn wait_for_sigterm_handler(cluster: &Cluster, worker: &Background) {
 }
 
 #[tokio::test]
-async fn exit_codes_say_what_becomes_of_the_job() {
+async fn the_exit_code_of_the_command_decides_the_outcome_of_the_job() {
     let cluster = start().await;
     for (id, code) in [("good", "0"), ("again", "75"), ("bad", "3")] {
         push(&cluster, id, &["--header", &format!("code={code}"), "--max-attempts", "1"]).await;
@@ -85,13 +85,13 @@ async fn exit_codes_say_what_becomes_of_the_job() {
 }
 
 #[tokio::test]
-async fn a_drain_runs_commands_side_by_side_under_a_rate_limit() {
+async fn drain_runs_commands_concurrently_under_a_rate_limit() {
     let cluster = start().await;
     cluster.dsctl(&["queue", "limit", "q", "--rate", "2"]).await.expect(0);
     for id in ["a", "b", "c"] {
         push(&cluster, id, &["--max-attempts", "1"]).await;
     }
-    // Each waits until all have begun.
+    // Each command waits until all three have started.
     let script = "cd \"$0\"; touch \"$DSYNC_JOB_ID\"; for _ in $(seq 150); do \
                   [ -e a ] && [ -e b ] && [ -e c ] && exit; sleep 0.1; done; exit 1";
     let folder = cluster.folder().to_str().unwrap();
@@ -110,7 +110,7 @@ async fn a_command_that_cannot_start_costs_no_attempt() {
 }
 
 #[tokio::test]
-async fn the_lease_is_kept_up_as_long_as_the_command_runs() {
+async fn the_lease_is_renewed_while_the_command_runs() {
     let cluster = start().await;
     push(&cluster, "a", &[]).await;
     let options = ["--lease", "3s", "--max-jobs", "1", "--", "sleep", "5"];
@@ -121,21 +121,22 @@ async fn the_lease_is_kept_up_as_long_as_the_command_runs() {
     assert_eq!(totals["acked"], 1);
 }
 
-/// A worker that is suspended while it waits gets a job, and another worker does it meanwhile.
+/// A worker is suspended while it polls, and is assigned a job. The lease expires, and another
+/// worker runs the job.
 #[tokio::test]
-async fn a_worker_that_slept_does_not_start_a_job_that_went_on() {
+async fn a_resumed_worker_does_not_run_a_job_that_another_worker_finished() {
     let cluster = start().await;
     push(&cluster, "first", &[]).await;
     let file = |name: &str| cluster.folder().join(name).display().to_string();
     let note = "echo \"$DSYNC_JOB_ID\" >> \"$0\"";
-    let mut slow = background(&cluster, &["--lease", "2s"], &["sh", "-c", note, &file("slow")]);
+    let mut slow = spawn_worker(&cluster, &["--lease", "2s"], &["sh", "-c", note, &file("slow")]);
     let is = async |field: &str, count: u64| (stats(&cluster).await[field] == count).then_some(());
     let is_idle = async || {
         let left = stats(&cluster).await;
         (left["totals"]["acked"] == 1).then_some(())
     };
     cluster.wait_until("it to work", is_idle).await;
-    // It waits for the next one, which a node gives to it.
+    // Let the worker start its next poll, so that the node assigns the next job to it.
     sleep(Duration::from_secs(1)).await;
     send(slow.id(), Signal::STOP);
     push(&cluster, "second", &[]).await;
@@ -151,7 +152,7 @@ async fn a_worker_that_slept_does_not_start_a_job_that_went_on() {
 }
 
 #[tokio::test]
-async fn the_first_signal_lets_commands_end_and_the_second_ends_them() {
+async fn the_first_signal_waits_for_commands_and_the_second_kills_them() {
     let cluster = start().await;
     for id in ["a", "b"] {
         push(&cluster, id, &[]).await;
@@ -178,7 +179,7 @@ async fn the_first_signal_lets_commands_end_and_the_second_ends_them() {
     };
     // If the command ended before the signal is handled, the worker would take the second job.
     let work = start_worker("echo $$ > \"$0\"; sleep 2; while [ -e \"$0\" ]; do sleep 0.1; done");
-    pid_in(&cluster, &file).await;
+    wait_for_pid(&cluster, &file).await;
     signal_and_wait(&work, Signal::TERM).await;
     std::fs::remove_file(&file).unwrap();
     assert_eq!(exit_code(work).await, 0);
@@ -186,35 +187,35 @@ async fn the_first_signal_lets_commands_end_and_the_second_ends_them() {
     assert_eq!((&left["ready"], &left["totals"]["acked"]), (&1.into(), &1.into()), "{left:#}");
 
     let work = start_worker("echo $$ > \"$0\"; sleep 600; true");
-    let pid = pid_in(&cluster, &file).await;
+    let pid = wait_for_pid(&cluster, &file).await;
     // A second SIGINT would be merged with one that is still pending.
     signal_and_wait(&work, Signal::INT).await;
     sleep(Duration::from_millis(300)).await;
     assert!(test_kill_process(pid).is_ok(), "the first signal ends no command");
     send(work.id().unwrap(), Signal::INT);
     assert_eq!(exit_code(work).await, 130);
-    gone(&cluster, pid).await;
+    wait_for_exit(&cluster, pid).await;
     let peeked = cluster.dsctl(&["queue", "peek", "q", "-o", "json"]).await.ok();
     assert_eq!(peeked.pointer("/items/0/attempts"), Some(&0.into()), "given back, uncounted");
 }
 
 #[tokio::test]
-async fn a_lost_lease_ends_the_command() {
+async fn a_lost_lease_kills_the_command() {
     let cluster = start().await;
     push(&cluster, "a", &[]).await;
     let file = cluster.folder().join("pid");
     let child =
         ["sh", "-c", "trap '' TERM; echo $$ > \"$0\"; sleep 600; true", file.to_str().unwrap()];
-    let mut work = background(&cluster, &["--lease", "2s"], &child);
-    let pid = pid_in(&cluster, &file).await;
+    let mut work = spawn_worker(&cluster, &["--lease", "2s"], &child);
+    let pid = wait_for_pid(&cluster, &file).await;
     cluster.dsctl(&["queue", "purge", "q", "--confirm", "q"]).await.expect(0);
-    gone(&cluster, pid).await;
+    wait_for_exit(&cluster, pid).await;
     send(work.id(), Signal::TERM);
     assert_eq!(work.code().await, 0);
 }
 
 #[tokio::test]
-async fn the_library_pushes_once_and_keeps_what_it_takes() {
+async fn the_library_deduplicates_pushes_and_renews_leases() {
     let cluster = start().await;
     let client = cluster.client("library");
     let producer = Producer::new(&client, "q").unwrap();
@@ -250,7 +251,7 @@ async fn the_library_pushes_once_and_keeps_what_it_takes() {
 }
 
 #[tokio::test]
-async fn a_worker_of_the_library_settles_every_job_and_ends_gracefully() {
+async fn a_library_worker_settles_every_job_and_shuts_down_gracefully() {
     let cluster = start().await;
     let client = cluster.client("worker");
     let producer = Producer::new(&client, "q").unwrap();
@@ -300,23 +301,25 @@ async fn a_worker_of_the_library_settles_every_job_and_ends_gracefully() {
     working.await.unwrap().unwrap();
     let left = stats(&cluster).await;
     assert_eq!((&left["leased"], &left["totals"]["acked"]), (&0.into(), &4.into()), "{left:#}");
-    // ack, ack, retry twice, reject, panic twice, slow: none more than that.
+    // The handler ran exactly 8 times: ack twice, retry twice, reject, panic twice, and slow.
     assert_eq!(calls.load(Ordering::SeqCst), 8);
     let shown = cluster.dsctl(&["queue", "dlq", "show", "q", "panic", "-o", "json"]).await.ok();
     let said = shown.pointer("/errors/0").and_then(Value::as_str).unwrap();
     assert_eq!(said, "the handler panicked: of the handler");
 }
 
-/// Jobs come while the worker is told to end: each ran, or is there for the next worker as if never taken.
+/// A job arrives while the worker gets SIGTERM. It must either run, or remain available with no
+/// attempt used.
 #[tokio::test]
-async fn a_worker_that_is_told_to_end_leaves_nothing_leased() {
+async fn a_terminated_worker_leaves_no_job_leased() {
     let cluster = start().await;
     push(&cluster, "first", &[]).await;
     cluster.dsctl(&["queue", "pop", "q", "--ack"]).await.expect(0);
     for round in 0..12 {
-        // After a tenth of a short lease it begins anew before the job does.
+        // Also test a short lease, which is renewed before the job starts if a tenth of it has
+        // passed.
         let lease = if round % 2 == 0 { "10m" } else { "1s" };
-        let mut worker = background(&cluster, &["--lease", lease], &["true"]);
+        let mut worker = spawn_worker(&cluster, &["--lease", lease], &["true"]);
         wait_for_sigterm_handler(&cluster, &worker).await;
         sleep(Duration::from_millis(150)).await;
         let id = format!("job-{round}");
@@ -332,15 +335,15 @@ async fn a_worker_that_is_told_to_end_leaves_nothing_leased() {
     }
 }
 
-/// As systemd and a terminal do it: the signal is for the worker, and its command hears it too.
+/// Both the worker and its command receive the signal, as they do from systemd or a terminal.
 #[tokio::test]
-async fn a_command_that_is_ended_with_its_worker_has_not_failed() {
+async fn a_command_terminated_with_its_worker_costs_no_attempt() {
     let cluster = start().await;
     push(&cluster, "a", &["--max-attempts", "1"]).await;
     let file = cluster.folder().join("pid");
     let script = format!("echo $$ > {0}.new; mv {0}.new {0}; exec sleep 60", file.display());
-    let mut worker = background(&cluster, &[], &["sh", "-c", &script]);
-    let command = pid_in(&cluster, &file).await;
+    let mut worker = spawn_worker(&cluster, &[], &["sh", "-c", &script]);
+    let command = wait_for_pid(&cluster, &file).await;
     rustix::process::kill_process(command, Signal::TERM).unwrap();
     send(worker.id(), Signal::TERM);
     worker.code().await;
@@ -350,14 +353,14 @@ async fn a_command_that_is_ended_with_its_worker_has_not_failed() {
     assert_eq!(peeked.pointer("/items/0/attempts"), Some(&0.into()), "it does not count");
 }
 
-/// A worker is paused while it waits. The job that came meanwhile is another's by the time it goes on.
+/// A worker is paused while it polls. When it resumes, another client holds the job that arrived.
 #[tokio::test]
-async fn a_worker_that_was_frozen_starts_nothing_on_a_lease_that_is_over() {
+async fn a_resumed_worker_does_not_start_a_job_whose_lease_expired() {
     let cluster = start().await;
     push(&cluster, "first", &[]).await;
     cluster.dsctl(&["queue", "pop", "q", "--ack"]).await.expect(0);
     let ran = cluster.folder().join("ran");
-    let mut frozen = background(&cluster, &["--lease", "1s"], &["touch", ran.to_str().unwrap()]);
+    let mut frozen = spawn_worker(&cluster, &["--lease", "1s"], &["touch", ran.to_str().unwrap()]);
     sleep(Duration::from_millis(500)).await;
     send(frozen.id(), Signal::STOP);
     push(&cluster, "a", &[]).await;

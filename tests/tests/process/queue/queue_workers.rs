@@ -21,8 +21,8 @@ fn job(id: &str) -> Job {
     Job::new(id).id(id).unwrap()
 }
 
-/// The arguments of a worker whose command is this script, with the test's folder in `$0`.
-fn worker<'a>(cluster: &'a Cluster, options: &'a str, script: &'a str) -> Vec<&'a str> {
+/// Returns the arguments for a worker that runs `script`, with the test's folder as `$0`.
+fn worker_arguments<'a>(cluster: &'a Cluster, options: &'a str, script: &'a str) -> Vec<&'a str> {
     let words = ["queue", "work"].into_iter().chain(options.split(' '));
     words.chain(["--", "sh", "-c", script, cluster.folder().to_str().unwrap()]).collect()
 }
@@ -38,7 +38,7 @@ async fn several_queues_share_a_worker_by_their_weights() {
         let producer = Producer::new(&cluster.client("test"), queue).unwrap();
         producer.push_many(&(0..8).map(|_| Job::new("")).collect::<Vec<_>>()).await.unwrap();
     }
-    let work = async |options| cluster.dsctl(&worker(&cluster, options, "echo $DSYNC_QUEUE")).await;
+    let work = async |options| cluster.dsctl(&worker_arguments(&cluster, options, "echo $DSYNC_QUEUE")).await;
     let run = work("empty q a:b,c=d --weight a:b,c=d=3 --max-jobs 8").await;
     assert_eq!(run.expect(0).stdout.lines().filter(|line| *line == "q").count(), 2, "{run}");
     let run = work("empty q a:b,c=d --drain -c 3").await;
@@ -54,12 +54,12 @@ async fn several_queues_share_a_worker_by_their_weights() {
 }
 
 #[tokio::test]
-async fn a_worker_with_a_prefetch_keeps_the_order_and_takes_no_more_than_it_runs() {
+async fn prefetch_preserves_order_and_does_not_exceed_max_jobs() {
     let (cluster, producer, queue) = start().await;
     let ids: Vec<_> = (0..40).map(|n| n.to_string()).collect();
     producer.push_many(&ids.iter().map(|id| job(id)).collect::<Vec<_>>()).await.unwrap();
     let work =
-        async |options| cluster.dsctl(&worker(&cluster, options, "echo $DSYNC_JOB_ID")).await;
+        async |options| cluster.dsctl(&worker_arguments(&cluster, options, "echo $DSYNC_JOB_ID")).await;
     let run = work("q --prefetch 10 --max-jobs 25").await;
     assert_eq!(run.expect(0).stdout.lines().collect::<Vec<_>>(), ids[..25], "{run}");
     let next = queue.lookup("25").await.unwrap();
@@ -70,20 +70,20 @@ async fn a_worker_with_a_prefetch_keeps_the_order_and_takes_no_more_than_it_runs
 }
 
 #[tokio::test]
-async fn jobs_that_were_taken_ahead_lose_no_attempt_in_an_outage() {
+async fn prefetched_jobs_lose_no_attempt_in_an_outage() {
     let (mut cluster, producer, _) = start().await;
     let jobs: Vec<_> = (0..40).map(|n| job(&n.to_string()).max_attempts(1)).collect();
     producer.push_many(&jobs).await.unwrap();
     let script = "[ $DSYNC_JOB_ID = 20 ] || exit 0; touch \"$0/slow\"; \
                   until [ -e \"$0/go-on\" ]; do sleep 0.1; done";
     let log = cluster.folder().join("stderr");
-    let arguments = worker(&cluster, "q --drain --prefetch 10 --lease 10m", script);
+    let arguments = worker_arguments(&cluster, "q --drain --prefetch 10 --lease 10m", script);
     let mut work = command(&cluster.endpoints(), &arguments);
     work.stderr(File::create(&log).unwrap());
     let mut work = tokio::process::Command::from(work).kill_on_drop(true).spawn().unwrap();
     wait_for_file(&cluster, "slow").await;
     cluster.kill_all();
-    // Longer than the wait of a job and the time limit of one call together.
+    // The outage outlasts a prefetched job's maximum wait plus the timeout of one call.
     tokio::time::sleep(Duration::from_secs(12)).await;
     cluster.spawn_all().await;
     File::create(cluster.folder().join("go-on")).unwrap();
@@ -93,14 +93,14 @@ async fn jobs_that_were_taken_ahead_lose_no_attempt_in_an_outage() {
 }
 
 #[tokio::test]
-async fn a_command_knows_its_job_and_leaves_a_result() {
+async fn a_command_gets_job_variables_and_its_stdout_becomes_the_result() {
     let (cluster, producer, queue) = start().await;
     queue.configure(Settings { lease_ms: Some(90_000), ..Settings::default() }).await.unwrap();
     let known = job("known").group("ada").unwrap().header("dsync-schedule", "night\0ly");
     producer.push_many(&[known.header("dsync-scheduled-at", "3"), job("huge")]).await.unwrap();
     let script = "[ $DSYNC_JOB_ID = huge ] && exec head -c 500000 /dev/zero; \
                   echo $DSYNC_GROUP $DSYNC_SCHEDULE $DSYNC_SCHEDULED_AT $DSYNC_LEASE_MS";
-    let run = cluster.dsctl(&worker(&cluster, "q --drain --result", script)).await;
+    let run = cluster.dsctl(&worker_arguments(&cluster, "q --drain --result", script)).await;
     assert_eq!(run.expect(0).stdout, "");
     assert!(run.stderr.contains("job huge: done, but without a result"), "{run}");
     assert!(run.stderr.contains("2 jobs: 1 done, 1 done without a result"), "{run}");
@@ -120,7 +120,7 @@ async fn a_cancellation_and_a_time_limit_stop_the_command() {
         wait_for_file(&cluster, "endless").await;
         queue.cancel("endless").await.unwrap();
     };
-    let arguments = worker(&cluster, "q --drain --lease 4s", script);
+    let arguments = worker_arguments(&cluster, "q --drain --lease 4s", script);
     let (run, ()) = tokio::join!(cluster.dsctl(&arguments), cancelling);
     let summary = "2 jobs: 1 cancelled, 1 over the time limit, moved to dead letters";
     assert!(run.expect(0).stderr.contains(summary), "{run}");
@@ -132,10 +132,10 @@ async fn a_cancellation_and_a_time_limit_stop_the_command() {
 }
 
 #[tokio::test]
-async fn after_the_stop_timeout_a_job_is_returned() {
+async fn a_running_job_is_released_after_the_stop_timeout() {
     let (cluster, producer, queue) = start().await;
     producer.push(job("a")).await.unwrap();
-    let arguments = worker(&cluster, "q --stop-timeout 300ms", "touch \"$0/a\"; sleep 600");
+    let arguments = worker_arguments(&cluster, "q --stop-timeout 300ms", "touch \"$0/a\"; sleep 600");
     let mut work = Background::start(&cluster.endpoints(), &arguments);
     wait_for_file(&cluster, "a").await;
     send(work.id(), Signal::TERM);
@@ -145,7 +145,7 @@ async fn after_the_stop_timeout_a_job_is_returned() {
 }
 
 #[tokio::test]
-async fn a_worker_says_when_the_cluster_is_gone_and_when_it_is_back() {
+async fn a_worker_reports_a_cluster_outage_and_the_recovery() {
     let (mut cluster, producer, queue) = start().await;
     producer.push(job("first")).await.unwrap();
     let log = cluster.folder().join("stderr");

@@ -1,4 +1,4 @@
-//! `docker/redis-data` on this host, also when the step before it has failed: nothing that was there is lost.
+//! Runs the `docker/redis-data` script on this host. Existing data must survive every failed step.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
@@ -13,30 +13,30 @@ use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
 use dsync_tests::source::root;
 use tempfile::TempDir;
 
-/// The script, run in a folder.
-fn script(folder: &Path, arguments: &[&str]) -> Command {
+/// Returns a command that runs `docker/redis-data` in `folder`.
+fn redis_data_command(folder: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(root().join("docker/redis-data"));
     command.args(arguments).current_dir(folder).stdin(Stdio::null());
     command
 }
 
 #[track_caller]
-fn ends(command: &mut Command, code: i32, says: &str) {
+fn assert_exits(command: &mut Command, code: i32, says: &str) {
     let output = command.output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.code() == Some(code) && said.contains(says), "{command:?}\n{said}");
 }
 
-fn save(folder: &Path, redis: &Redis) -> Command {
-    script(folder, &["save", "redis.rdb", "-p", &redis.port().to_string()])
+fn save_command(folder: &Path, redis: &Redis) -> Command {
+    redis_data_command(folder, &["save", "redis.rdb", "-p", &redis.port().to_string()])
 }
 
-fn restore(folder: &Path, file: &str, redis: &Redis) -> Command {
-    script(folder, &["restore", file, redis.folder().to_str().unwrap()])
+fn restore_command(folder: &Path, file: &str, redis: &Redis) -> Command {
+    redis_data_command(folder, &["restore", file, redis.folder().to_str().unwrap()])
 }
 
-/// A server with an append-only file, which sends a snapshot at once.
-async fn server(more: &[&str]) -> Redis {
+/// Starts a Redis server that has an append-only file and sends snapshots without delay.
+async fn start_redis(more: &[&str]) -> Redis {
     let args = [&["--repl-diskless-sync-delay", "0"], more].concat();
     let args = args.into_iter().map(str::to_owned).collect();
     Redis::start(RedisPlan { append_only: true, args, ..RedisPlan::default() }).await
@@ -50,7 +50,7 @@ fn get(redis: &Redis) -> Option<String> {
     redis::cmd("GET").arg("dsync:k").query(&mut redis.connection()).unwrap()
 }
 
-async fn nodes(redis: &Redis) -> Cluster {
+async fn start_queue_node(redis: &Redis) -> Cluster {
     let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
     let role = Some(Role::Queue);
     let mut nodes = Cluster::prepare(Plan { role, size: 1, lines, ..Plan::default() });
@@ -58,7 +58,7 @@ async fn nodes(redis: &Redis) -> Cluster {
     nodes
 }
 
-async fn has_done(nodes: &Cluster, command: &[&str], shows: &str) {
+async fn retry_until_output(nodes: &Cluster, command: &[&str], shows: &str) {
     let done = async || {
         let run = nodes.dsctl(command).await;
         (run.code == 0 && run.stdout.contains(shows)).then_some(())
@@ -66,7 +66,7 @@ async fn has_done(nodes: &Cluster, command: &[&str], shows: &str) {
     nodes.wait_until("Redis to serve", done).await;
 }
 
-/// All that is in a folder.
+/// Returns the contents of every file below `folder`, by path.
 fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut all = BTreeMap::new();
     for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
@@ -79,41 +79,41 @@ fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[tokio::test]
-async fn a_backup_that_fails_leaves_the_last_one() {
-    let mut redis = server(&[]).await;
+async fn a_failed_backup_keeps_the_previous_backup() {
+    let mut redis = start_redis(&[]).await;
     let folder = TempDir::new().unwrap();
     let here = folder.path();
     set(&redis, "kept");
-    ends(&mut save(here, &redis), 0, "saved redis.rdb");
+    assert_exits(&mut save_command(here, &redis), 0, "saved redis.rdb");
     let mode = fs::metadata(here.join("redis.rdb")).unwrap().permissions().mode();
     assert_eq!(mode & 0o077, 0, "it has all payloads");
     let before = contents(here);
     let fails = |command: &mut Command, says: &str| {
-        ends(command, 1, says);
+        assert_exits(command, 1, says);
         assert_eq!(contents(here), before, "{says}");
     };
     let user = ["SETUSER", "old", "on", ">word", "~*", "+@all", "-@admin", "-@dangerous"];
     redis::cmd("ACL").arg(&user).exec(&mut redis.connection()).unwrap();
-    let mut refused = save(here, &redis);
+    let mut refused = save_command(here, &redis);
     fails(refused.args(["--user", "old"]).env("REDISCLI_AUTH", "word"), "+sync +psync +replconf");
     redis.stop();
-    fails(save(here, &redis).env("TIMEOUT", "1"), "took longer than 1 s");
+    fails(save_command(here, &redis).env("TIMEOUT", "1"), "took longer than 1 s");
     redis.cont();
     redis::cmd("FLUSHALL").exec(&mut redis.connection()).unwrap();
-    fails(&mut save(here, &redis), "has no keys");
+    fails(&mut save_command(here, &redis), "has no keys");
     redis.kill9();
-    fails(&mut save(here, &redis), "no snapshot was fetched");
+    fails(&mut save_command(here, &redis), "no snapshot was fetched");
 }
 
 #[tokio::test]
 async fn a_restore_that_fails_changes_nothing() {
-    let mut redis = server(&[]).await;
+    let mut redis = start_redis(&[]).await;
     let folder = TempDir::new().unwrap();
     let here = folder.path();
     set(&redis, "saved");
-    ends(&mut save(here, &redis), 0, "saved");
+    assert_exits(&mut save_command(here, &redis), 0, "saved");
     set(&redis, "live");
-    ends(&mut restore(here, "redis.rdb", &redis), 1, "stop it first");
+    assert_exits(&mut restore_command(here, "redis.rdb", &redis), 1, "stop it first");
     redis.kill9();
     let before = contents(redis.folder());
     let good = fs::read(here.join("redis.rdb")).unwrap();
@@ -127,16 +127,16 @@ async fn a_restore_that_fails_changes_nothing() {
         (b"NOPERM this user has no permissions\n", "damaged"),
     ] {
         fs::write(here.join("bad.rdb"), bytes).unwrap();
-        ends(&mut restore(here, "bad.rdb", &redis), 1, says);
+        assert_exits(&mut restore_command(here, "bad.rdb", &redis), 1, says);
         assert_eq!(contents(redis.folder()), before, "{says}");
     }
-    ends(&mut restore(here, "none.rdb", &redis), 1, "missing or empty");
+    assert_exits(&mut restore_command(here, "none.rdb", &redis), 1, "missing or empty");
     for (options, timeout, says) in [
         (["--no-such-option", "1"], "60", "ended before it could load"),
         (["--key-load-delay", "60000000"], "1", "did not load the snapshot within 1 s"),
         (["--rdb-key-save-delay", "8000000"], "3", "did not write its append-only file"),
     ] {
-        ends(restore(here, "redis.rdb", &redis).args(options).env("TIMEOUT", timeout), 1, says);
+        assert_exits(restore_command(here, "redis.rdb", &redis).args(options).env("TIMEOUT", timeout), 1, says);
         assert_eq!(contents(redis.folder()), before, "{says}");
     }
     redis.restart().await;
@@ -144,26 +144,26 @@ async fn a_restore_that_fails_changes_nothing() {
 }
 
 #[tokio::test]
-async fn the_wrong_backup_is_undone() {
-    let mut redis = server(&[]).await;
+async fn restoring_the_wrong_backup_can_be_undone() {
+    let mut redis = start_redis(&[]).await;
     let folder = TempDir::new().unwrap();
     set(&redis, "saved");
-    ends(&mut save(folder.path(), &redis), 0, "saved");
+    assert_exits(&mut save_command(folder.path(), &redis), 0, "saved");
     set(&redis, "live");
     redis.kill9();
-    ends(&mut restore(folder.path(), "redis.rdb", &redis), 0, "the old data is in");
+    assert_exits(&mut restore_command(folder.path(), "redis.rdb", &redis), 0, "the old data is in");
     redis.restart().await;
     assert_eq!(get(&redis).as_deref(), Some("saved"));
     redis.kill9();
     let mut undo = Command::new("sh");
     undo.args(["-ec", "rm -r appendonlydir dump.rdb; mv before-restore-*/* ."]);
-    ends(undo.current_dir(redis.folder()), 0, "");
+    assert_exits(undo.current_dir(redis.folder()), 0, "");
     redis.restart().await;
     assert_eq!(get(&redis).as_deref(), Some("live"));
 }
 
 #[tokio::test]
-async fn init_adds_the_rights_for_a_backup_to_the_users_of_the_first_release() {
+async fn init_adds_backup_permissions_to_an_acl_file_of_the_first_release() {
     let folder = TempDir::new().unwrap();
     let file = |name: &str| folder.path().join(name).display().to_string();
     let secret = file("cluster.secret");
@@ -180,68 +180,69 @@ async fn init_adds_the_rights_for_a_backup_to_the_users_of_the_first_release() {
     assert!(dsctl::run("", &init).await.expect(0).stderr.contains("restart Redis"));
     assert!(!dsctl::run("", &init).await.expect(0).stderr.contains("restart Redis"));
 
-    let redis = server(&["--aclfile", &acl]).await;
+    let redis = start_redis(&["--aclfile", &acl]).await;
     let password = fs::read_to_string(file("redis.password")).unwrap();
     let mut connection = redis.connection();
     redis::cmd("AUTH").arg("dsync").arg(password.trim()).exec(&mut connection).unwrap();
     redis::cmd("SET").arg("dsync:k").arg("kept").exec(&mut connection).unwrap();
-    let mut save = save(folder.path(), &redis);
-    ends(save.args(["--user", "dsync"]).env("REDISCLI_AUTH", password.trim()), 0, "saved");
+    let mut save = save_command(folder.path(), &redis);
+    assert_exits(save.args(["--user", "dsync"]).env("REDISCLI_AUTH", password.trim()), 0, "saved");
 }
 
-/// Nodes and Redis begin with empty disks, as after `down --volumes`, and then get the backup. Whoever is told now
-/// that all data is lost restores it again, and loses what came since.
+/// The nodes and Redis start with empty disks, as after `down --volumes`, and the backup is then
+/// restored. A false report of data loss would make the operator restore again and lose newer data.
 #[tokio::test]
-async fn a_backup_that_is_restored_into_a_new_deployment_is_no_loss() {
-    let lost = server(&[]).await;
+async fn restoring_into_a_new_deployment_is_not_reported_as_data_loss() {
+    let lost = start_redis(&[]).await;
     let folder = TempDir::new().unwrap();
-    has_done(&nodes(&lost).await, &["queue", "push", "q", "kept", "--id", "kept"], "").await;
-    ends(&mut save(folder.path(), &lost), 0, "saved");
+    retry_until_output(&start_queue_node(&lost).await, &["queue", "push", "q", "kept", "--id", "kept"], "").await;
+    assert_exits(&mut save_command(folder.path(), &lost), 0, "saved");
 
-    let mut redis = server(&[]).await;
-    let new = nodes(&redis).await;
-    has_done(&new, &["queue", "list"], "").await;
+    let mut redis = start_redis(&[]).await;
+    let new = start_queue_node(&redis).await;
+    retry_until_output(&new, &["queue", "list"], "").await;
     redis.kill9();
-    ends(&mut restore(folder.path(), "redis.rdb", &redis), 0, "restored");
+    assert_exits(&mut restore_command(folder.path(), "redis.rdb", &redis), 0, "restored");
     redis.restart().await;
-    has_done(&new, &["queue", "peek", "q", "-o", "json"], "kept").await;
+    retry_until_output(&new, &["queue", "peek", "q", "-o", "json"], "kept").await;
     let status = new.dsctl(&["cluster", "status", "-o", "json"]).await;
     assert!(!status.stdout.contains("has lost"), "{status}");
     let logged = new.nodes.first().unwrap().logged();
     assert!(!logged.contains("redis-emptied"), "{logged}");
 }
 
-/// Starts a node, and empties the server that `choose` returns. The backup of that server stays.
-async fn a_loss_is_not_saved<'a>(lines: String, choose: impl Fn() -> Option<&'a Redis>) {
+/// Starts a node, flushes the server that `choose` returns, and checks that `save` keeps the
+/// previous backup.
+async fn assert_save_refuses_flushed_server<'a>(lines: String, choose: impl Fn() -> Option<&'a Redis>) {
     let role = Some(Role::Queue);
     let mut nodes = Cluster::prepare(Plan { role, size: 1, lines, ..Plan::default() });
     nodes.spawn_all().await;
-    has_done(&nodes, &["queue", "push", "q", "kept"], "").await;
+    retry_until_output(&nodes, &["queue", "push", "q", "kept"], "").await;
     let redis = nodes.wait_until("the keys of the node", async || choose()).await;
     let folder = TempDir::new().unwrap();
     let here = folder.path();
-    ends(&mut save(here, redis), 0, "saved");
+    assert_exits(&mut save_command(here, redis), 0, "saved");
     let before = contents(here);
     let good = fs::read(here.join("redis.rdb")).unwrap();
-    run(redis, "FLUSHALL");
-    has_done(&nodes, &["cluster", "status", "-o", "json"], "has lost all its data").await;
-    ends(&mut save(here, redis), 1, "has lost all its data");
+    run_redis_command(redis, "FLUSHALL");
+    retry_until_output(&nodes, &["cluster", "status", "-o", "json"], "has lost all its data").await;
+    assert_exits(&mut save_command(here, redis), 1, "has lost all its data");
     assert_eq!(contents(here), before);
-    ends(save(here, redis).env("FORCE", "1"), 0, "saved");
+    assert_exits(save_command(here, redis).env("FORCE", "1"), 0, "saved");
     assert_eq!(fs::read(here.join("redis.rdb.previous")).unwrap(), good);
     assert_ne!(fs::read(here.join("redis.rdb")).unwrap(), good);
 }
 
 #[tokio::test]
-async fn a_server_that_has_lost_its_data_is_not_saved() {
-    let redis = server(&[]).await;
+async fn save_refuses_a_server_that_lost_its_data() {
+    let redis = start_redis(&[]).await;
     let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\nREDIS_DB=3\n", redis.port());
-    a_loss_is_not_saved(lines, || Some(&redis)).await;
+    assert_save_refuses_flushed_server(lines, || Some(&redis)).await;
 }
 
-/// Another master has the list of losses.
+/// The record of data losses is stored on a different master than the flushed one.
 #[tokio::test]
-async fn a_master_of_a_cluster_that_has_lost_its_data_is_not_saved() {
+async fn save_refuses_a_cluster_master_that_lost_its_data() {
     let shards = Shards::start().await;
     let is_marked = |redis: &Redis| {
         let mut exists = redis::cmd("EXISTS");
@@ -249,10 +250,10 @@ async fn a_master_of_a_cluster_that_has_lost_its_data_is_not_saved() {
     };
     let other = (shards.master_of("dsync:lost").unwrap() + 1) % 3;
     let choose = || shards.servers.get(other).filter(|_| shards.servers.iter().any(is_marked));
-    a_loss_is_not_saved(shards.lines(), choose).await;
+    assert_save_refuses_flushed_server(shards.lines(), choose).await;
 }
 
-fn run(redis: &Redis, words: &str) {
+fn run_redis_command(redis: &Redis, words: &str) {
     let mut command = redis::Cmd::new();
     command.arg(words.split(' ').collect::<Vec<_>>()).exec(&mut redis.connection()).unwrap();
 }
@@ -262,60 +263,60 @@ fn is_master(redis: &Redis) -> bool {
     info.contains("role:master")
 }
 
-fn step(verb: &str, old: &Redis, new: &Redis) -> Command {
+fn migration_command(verb: &str, old: &Redis, new: &Redis) -> Command {
     let [old, new] = [old, new].map(|redis| format!("127.0.0.1:{}", redis.port()));
-    script(&root(), &[verb, &old, &new])
+    redis_data_command(&root(), &[verb, &old, &new])
 }
 
 #[tokio::test]
-async fn a_move_whose_new_server_was_restarted_changes_nothing() {
-    let (old, mut new) = (server(&[]).await, server(&[]).await);
+async fn move_is_refused_if_the_new_server_restarted_and_stopped_replicating() {
+    let (old, mut new) = (start_redis(&[]).await, start_redis(&[]).await);
     set(&old, "first");
-    ends(&mut step("follow", &new, &old), 1, "not a master with keys");
-    ends(step("follow", &old, &old).env("FORCE", "1"), 1, "are one server");
+    assert_exits(&mut migration_command("follow", &new, &old), 1, "not a master with keys");
+    assert_exits(migration_command("follow", &old, &old).env("FORCE", "1"), 1, "are one server");
     set(&new, "own");
-    ends(&mut step("follow", &old, &new), 1, "has keys");
-    ends(step("follow", &old, &new).env("FORCE", "1"), 0, "follows");
+    assert_exits(&mut migration_command("follow", &old, &new), 1, "has keys");
+    assert_exits(migration_command("follow", &old, &new).env("FORCE", "1"), 0, "follows");
     new.kill9();
     new.restart().await;
     set(&old, "last");
-    ends(&mut step("move", &old, &new), 1, "does not follow");
+    assert_exits(&mut migration_command("move", &old, &new), 1, "does not follow");
     assert!(is_master(&old));
 
-    // The old server would prefer a replica that it has had for longer.
+    // Add an older replica, which the old server would prefer in a failover without a target.
     let other = Redis::start(replica_of(old.port())).await;
-    ends(&mut step("follow", &old, &other), 0, "follows");
-    ends(step("follow", &old, &new).env("FORCE", "1"), 0, "follows");
-    ends(&mut step("move", &old, &new), 0, "is shut down");
+    assert_exits(&mut migration_command("follow", &old, &other), 0, "follows");
+    assert_exits(migration_command("follow", &old, &new).env("FORCE", "1"), 0, "follows");
+    assert_exits(&mut migration_command("move", &old, &new), 0, "is shut down");
     assert!(is_master(&new) && !is_master(&other));
     assert_eq!(get(&new).as_deref(), Some("last"));
 }
 
 #[tokio::test]
-async fn a_move_without_the_rights_or_the_password_ends() {
-    let (old, new) = (server(&[]).await, server(&[]).await);
+async fn move_fails_safely_without_permissions_or_the_right_password() {
+    let (old, new) = (start_redis(&[]).await, start_redis(&[]).await);
     set(&old, "first");
     for redis in [&old, &new] {
-        run(redis, "ACL SETUSER dsync on >word ~* +@all -@admin -@dangerous +info");
-        run(redis, "ACL SETUSER admin on >word ~* &* +@all");
-        run(redis, "CONFIG SET masteruser admin");
-        run(redis, "CONFIG SET masterauth wrong");
+        run_redis_command(redis, "ACL SETUSER dsync on >word ~* +@all -@admin -@dangerous +info");
+        run_redis_command(redis, "ACL SETUSER admin on >word ~* &* +@all");
+        run_redis_command(redis, "CONFIG SET masteruser admin");
+        run_redis_command(redis, "CONFIG SET masterauth wrong");
     }
     let step = |verb, user, timeout| {
-        let mut step = step(verb, &old, &new);
+        let mut step = migration_command(verb, &old, &new);
         step.args(["--user", user]).env("REDISCLI_AUTH", "word").env("TIMEOUT", timeout);
         step
     };
-    ends(&mut step("follow", "dsync", "60"), 1, "needs +@admin");
-    ends(&mut step("follow", "admin", "1"), 1, "masterauth");
-    run(&new, "CONFIG SET masterauth word");
-    ends(&mut step("follow", "admin", "60"), 0, "follows");
-    ends(&mut step("move", "dsync", "60"), 1, "refuses FAILOVER");
-    ends(&mut step("move", "admin", "2"), 1, "was not shut down");
+    assert_exits(&mut step("follow", "dsync", "60"), 1, "needs +@admin");
+    assert_exits(&mut step("follow", "admin", "1"), 1, "masterauth");
+    run_redis_command(&new, "CONFIG SET masterauth word");
+    assert_exits(&mut step("follow", "admin", "60"), 0, "follows");
+    assert_exits(&mut step("move", "dsync", "60"), 1, "refuses FAILOVER");
+    assert_exits(&mut step("move", "admin", "2"), 1, "was not shut down");
     assert!(is_master(&old) && !is_master(&new));
     set(&old, "last");
-    run(&old, "CONFIG SET masterauth word");
-    ends(&mut step("follow", "admin", "60"), 0, "follows");
-    ends(&mut step("move", "admin", "60"), 0, "is shut down");
+    run_redis_command(&old, "CONFIG SET masterauth word");
+    assert_exits(&mut step("follow", "admin", "60"), 0, "follows");
+    assert_exits(&mut step("move", "admin", "60"), 0, "is shut down");
     assert_eq!(get(&new).as_deref(), Some("last"));
 }

@@ -10,18 +10,18 @@ use dsync_tests::process::machines::{self, has, put};
 use dsync_tests::process::{Access, Cluster, Plan, Redis, RedisPlan, dsctl};
 use serde_json::{Value, json};
 
-use crate::security::cluster_tokens::{accepts, closed, create};
+use crate::security::cluster_tokens::{accepts_token, closed, create_admin_token};
 
-fn file_in(cluster: &Cluster) -> String {
+fn backup_path(cluster: &Cluster) -> String {
     cluster.folder().join("dsync.backup").display().to_string()
 }
 
-fn parts(document: &Value) -> Vec<&str> {
+fn part_names(document: &Value) -> Vec<&str> {
     document["parts"].as_array().unwrap().iter().map(|it| it["part"].as_str().unwrap()).collect()
 }
 
 #[tokio::test]
-async fn nine_processes_become_three() {
+async fn a_backup_of_single_role_nodes_restores_into_all_role_nodes() {
     let mut old = Vec::new();
     for role in Role::ALL {
         let lines = closed() + if role == Role::Lock { "" } else { "STORE=raft" };
@@ -36,10 +36,10 @@ async fn nine_processes_become_three() {
     let held = ask(&["lock", "acquire", "a", "--ttl", "1h"]).await;
     ask(&["queue", "push", "a", "a"]).await;
     ask(&["cache", "set", "a", "a"]).await;
-    let kept = create(&endpoints, "kept", &[]).await;
-    let gone = create(&endpoints, "gone", &[]).await;
-    let file = file_in(&old[0]);
-    assert_eq!(parts(&ask(&["backup", &file]).await), ["lock", "queue", "cache", "tokens"]);
+    let kept = create_admin_token(&endpoints, "kept", &[]).await;
+    let gone = create_admin_token(&endpoints, "gone", &[]).await;
+    let file = backup_path(&old[0]);
+    assert_eq!(part_names(&ask(&["backup", &file]).await), ["lock", "queue", "cache", "tokens"]);
     old.iter_mut().for_each(Cluster::kill_all);
 
     let new = machines::start(3, &closed()).await;
@@ -55,33 +55,33 @@ async fn nine_processes_become_three() {
     new.dsctl(&["restore", &file, "--yes"]).await.expect(0);
     for node in &new.nodes {
         assert_eq!(
-            (accepts(node, &kept).await, accepts(node, &gone).await),
+            (accepts_token(node, &kept).await, accepts_token(node, &gone).await),
             (Some(true), Some(false))
         );
     }
 }
 
 #[tokio::test]
-async fn tokens_do_not_come_to_a_cluster_with_another_secret() {
+async fn tokens_are_not_restored_into_a_cluster_with_a_different_secret() {
     let first = machines::start(1, &closed()).await;
-    let token = create(&first.endpoints(), "ops", &[]).await;
+    let token = create_admin_token(&first.endpoints(), "ops", &[]).await;
     put(&first, "a").await;
-    first.dsctl(&["backup", &file_in(&first)]).await.expect(0);
+    first.dsctl(&["backup", &backup_path(&first)]).await.expect(0);
 
     let secret = ClusterSecret::new([6; 32]);
     Access::of(std::slice::from_ref(&secret), Right::Admin).enter();
     let other = machines::start(1, &format!("CLUSTER_SECRET={}", secret.print())).await;
-    let restored = other.dsctl(&["restore", &file_in(&first), "--yes"]).await;
+    let restored = other.dsctl(&["restore", &backup_path(&first), "--yes"]).await;
     assert!(restored.expect(0).stdout.contains("another secret"), "{restored}");
     assert_eq!(has(&other, "a").await, [true; 3]);
-    assert_eq!(accepts(&other.nodes[0], &token).await, Some(false));
+    assert_eq!(accepts_token(&other.nodes[0], &token).await, Some(false));
 }
 
 #[tokio::test]
-async fn without_a_majority_it_names_the_other_way() {
+async fn backup_without_a_quorum_suggests_saving_from_a_data_directory() {
     let mut cluster = machines::start(2, "").await;
     cluster.node(1).kill();
-    let file = file_in(&cluster);
+    let file = backup_path(&cluster);
     for save in [&["backup", &file][..], &["raft", "snapshot", "save", &file]] {
         let run = cluster.dsctl(&[save, &["--timeout", "3s"]].concat()).await;
         assert!(run.expect(69).stderr.contains("--from"), "{run}");
@@ -89,29 +89,29 @@ async fn without_a_majority_it_names_the_other_way() {
 }
 
 #[tokio::test]
-async fn a_cluster_need_not_have_every_role() {
+async fn backup_succeeds_and_lists_roles_that_the_cluster_lacks() {
     let role = Some(Role::Queue);
     let lines = "STORE=raft".to_owned();
     let jobs = Cluster::start_plan(Plan { size: 1, role, lines, ..Plan::default() }).await;
     let lines = format!("CLUSTER_ADDRESSES={}", jobs.endpoints());
     let locks = Cluster::start_plan(Plan { size: 1, lines, ..Plan::default() }).await;
     locks.dsctl(&["cluster", "wait", "--for", "nodes=2", "--timeout", "30s"]).await.expect(0);
-    let saved = locks.dsctl(&["backup", &file_in(&locks), "-o", "json"]).await.ok();
-    assert_eq!((parts(&saved), &saved["absent"]), (vec!["lock", "queue"], &json!(["cache"])));
+    let saved = locks.dsctl(&["backup", &backup_path(&locks), "-o", "json"]).await.ok();
+    assert_eq!((part_names(&saved), &saved["absent"]), (vec!["lock", "queue"], &json!(["cache"])));
 }
 
 #[tokio::test]
-async fn what_is_left_to_redis_is_said() {
+async fn backup_reports_the_roles_whose_data_is_in_redis() {
     let redis = Redis::start(RedisPlan::default()).await;
     let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}", redis.port());
     let cluster = machines::start(1, &lines).await;
-    let file = file_in(&cluster);
+    let file = backup_path(&cluster);
     let saved = cluster.dsctl(&["backup", &file, "-o", "json"]).await.ok();
-    assert_eq!((parts(&saved), &saved["in_redis"]), (vec!["lock"], &json!(["queue", "cache"])));
+    assert_eq!((part_names(&saved), &saved["in_redis"]), (vec!["lock"], &json!(["queue", "cache"])));
     let told = cluster.dsctl(&["backup", &file]).await;
     assert!(told.to_string().contains("queue and cache nodes keep their data in Redis"), "{told}");
 
-    // A backup with more than this cluster can take changes nothing.
+    // Restoring changes nothing if the backup has roles that this cluster stores in Redis.
     let other = machines::start(1, "").await;
     put(&other, "a").await;
     other.dsctl(&["backup", &file]).await.expect(0);
@@ -123,11 +123,11 @@ async fn what_is_left_to_redis_is_said() {
 async fn a_damaged_file_restores_nothing() {
     let cluster = machines::start(1, "").await;
     put(&cluster, "before").await;
-    let file = file_in(&cluster);
+    let file = backup_path(&cluster);
     cluster.dsctl(&["backup", &file]).await.expect(0);
     put(&cluster, "after").await;
     let whole = fs::read(&file).unwrap();
-    // In the last role, so that the others could have been restored by then.
+    // Damage the last role's snapshot, which a restore could reach after applying the other roles.
     let last = whole.windows(10).position(|bytes| bytes == b"cache.snap").unwrap();
     let mut flipped = whole.clone();
     flipped[last + 512 + 40] ^= 1;
@@ -142,7 +142,7 @@ async fn a_damaged_file_restores_nothing() {
     assert_eq!(has(&cluster, "before").await, [true; 3]);
     assert_eq!(has(&cluster, "after").await, [true, false, false], "locks are merged");
 
-    // The snapshot of one role will do.
+    // `restore` also accepts the snapshot of a single role.
     cluster.dsctl(&["raft", "snapshot", "save", &file, "--role", "cache"]).await.expect(0);
     put(&cluster, "last").await;
     cluster.dsctl(&["restore", &file, "--yes"]).await.expect(0);
@@ -150,15 +150,15 @@ async fn a_damaged_file_restores_nothing() {
 }
 
 #[tokio::test]
-async fn a_role_that_is_down_fails_the_backup_and_the_last_one_stays() {
+async fn backup_fails_and_keeps_the_previous_file_if_a_role_is_down() {
     let locks = Cluster::start(1).await;
     let role = Some(Role::Queue);
     let lines = "STORE=raft".to_owned();
     let mut jobs = Cluster::start_plan(Plan { size: 1, role, lines, ..Plan::default() }).await;
     let endpoints = format!("{},{}", locks.endpoints(), jobs.endpoints());
-    let file = file_in(&locks);
+    let file = backup_path(&locks);
     let saved = dsctl::run(&endpoints, &["backup", &file, "-o", "json"]).await.ok();
-    assert_eq!((parts(&saved), &saved["absent"]), (vec!["lock", "queue"], &json!(["cache"])));
+    assert_eq!((part_names(&saved), &saved["absent"]), (vec!["lock", "queue"], &json!(["cache"])));
     let before = fs::read(&file).unwrap();
     jobs.kill_all();
     dsctl::run(&endpoints, &["backup", &file]).await.expect(69);

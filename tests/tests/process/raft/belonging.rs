@@ -1,4 +1,5 @@
-//! Which nodes belong to a cluster, and get its requests: founding on request, strays, newcomers and namesakes.
+//! Which nodes belong to a cluster and receive its requests: explicit `cluster init`, stray
+//! clusters, nodes waiting to be added, and duplicate names.
 #![expect(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -13,27 +14,28 @@ use dsync_tests::process::{Cluster, Plan, dsctl};
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
-use super::growing::{EXIT_REMOVED, LONG, add, change, keeps_its_lock, settled};
+use super::growing::{EXIT_REMOVED, LONG, spawn_and_add, change_members, assert_lock_still_held, wait_for_voters};
 
-const WAITS: &str = "waits for `dsctl cluster add";
-const KEEP: [&str; 7] = ["lock", "acquire", "kept", "--ttl", "1h", "--timeout", "30s"];
+const WAITING_TO_BE_ADDED: &str = "waits for `dsctl cluster add";
+const ACQUIRE_KEPT_LOCK: [&str; 7] = ["lock", "acquire", "kept", "--ttl", "1h", "--timeout", "30s"];
 
 fn addresses(cluster: &Cluster, places: &[usize]) -> String {
     places.iter().map(|at| cluster.nodes[*at].advertise.as_str()).collect::<Vec<_>>().join(",")
 }
 
-/// A further node, which is not started.
-fn outsider(cluster: &mut Cluster, name: &str, lines: &str) -> Node {
+/// Prepares an additional node outside the cluster, without starting it.
+fn prepare_extra_node(cluster: &mut Cluster, name: &str, lines: &str) -> Node {
     let (port, metrics) = (cluster.spare_port(), cluster.spare_port());
     let folder = cluster.folder().join(port.to_string());
     std::fs::create_dir(&folder).unwrap();
     Node::prepare(&folder, name, port, metrics, lines)
 }
 
-/// A running queue node that lists these lock nodes. All lock nodes list it from their next start on.
-async fn queue_node(cluster: &mut Cluster, places: &[usize]) -> Node {
+/// Starts a queue node that lists the lock nodes at `places`. All lock nodes list the queue node
+/// after their next restart.
+async fn start_queue_node(cluster: &mut Cluster, places: &[usize]) -> Node {
     let lines = format!("STORE=raft\nCLUSTER_ADDRESSES={}\n", addresses(cluster, places));
-    let mut queue = outsider(cluster, "node-queue-1", &lines);
+    let mut queue = prepare_extra_node(cluster, "node-queue-1", &lines);
     queue.role = Role::Queue;
     queue.spawn();
     for node in &cluster.nodes {
@@ -43,11 +45,11 @@ async fn queue_node(cluster: &mut Cluster, places: &[usize]) -> Node {
         );
     }
     queue.until_logged("leader elected").await;
-    dsctl::run(&queue.listen, &KEEP).await.expect(0);
+    dsctl::run(&queue.listen, &ACQUIRE_KEPT_LOCK).await.expect(0);
     queue
 }
 
-async fn until_served(cluster: &Cluster, node: &Node) {
+async fn wait_until_serving(cluster: &Cluster, node: &Node) {
     let served =
         async || (dsctl::run(&node.listen, &["lock", "list"]).await.code == 0).then_some(());
     cluster.wait_until("it to serve", served).await;
@@ -60,14 +62,14 @@ async fn restart(node: &mut Node) {
 }
 
 async fn remove(cluster: &mut Cluster, places: &[usize]) {
-    change(cluster, "remove", places, "40s").await.ok();
+    change_members(cluster, "remove", places, "40s").await.ok();
     for at in places {
         assert_eq!(cluster.node(*at).exit_code(LONG).await, EXIT_REMOVED);
     }
 }
 
-/// Waits for a diagnosis that has this finding.
-async fn finding(cluster: &Cluster, endpoints: &str, id: &str) -> Diagnosis {
+/// Waits until the doctor reports the finding `id`.
+async fn wait_for_finding(cluster: &Cluster, endpoints: &str, id: &str) -> Diagnosis {
     let found = async || {
         Some(Diagnosis::of(endpoints).await)
             .filter(|it| it.findings().iter().any(|(its, ..)| its == id))
@@ -75,7 +77,7 @@ async fn finding(cluster: &Cluster, endpoints: &str, id: &str) -> Diagnosis {
     cluster.wait_until(&format!("the doctor to find {id}"), found).await
 }
 
-fn failures(found: &Diagnosis) -> Vec<String> {
+fn failed_check_ids(found: &Diagnosis) -> Vec<String> {
     found
         .findings()
         .into_iter()
@@ -85,7 +87,7 @@ fn failures(found: &Diagnosis) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn nodes_with_join_found_one_cluster_on_request_and_never_another() {
+async fn nodes_with_join_form_one_cluster_on_init_and_never_a_second() {
     let mut cluster = Cluster::prepare(Plan { size: 6, ..Plan::default() });
     let join = format!("JOIN={}", addresses(&cluster, &[0, 1, 2]));
     cluster.nodes.iter().for_each(|node| node.replace_peers(&join));
@@ -104,19 +106,19 @@ async fn nodes_with_join_found_one_cluster_on_request_and_never_another() {
         found.run
     );
 
-    // At a node that is no founder.
+    // Send `cluster init` to a node that is not listed in `JOIN`.
     dsctl::run(&cluster.nodes[3].listen, &["cluster", "init"]).await.expect(0);
-    cluster.dsctl(&KEEP).await.expect(0);
+    cluster.dsctl(&ACQUIRE_KEPT_LOCK).await.expect(0);
     cluster.dsctl(&["cluster", "init"]).await.expect(73);
-    settled(&cluster, &[0, 1, 2]).await;
-    cluster.nodes[3].until_logged(WAITS).await;
+    wait_for_voters(&cluster, &[0, 1, 2]).await;
+    cluster.nodes[3].until_logged(WAITING_TO_BE_ADDED).await;
     cluster.spawn_all().await;
-    change(&cluster, "add", &[3, 4, 5], "40s").await.ok();
+    change_members(&cluster, "add", &[3, 4, 5], "40s").await.ok();
     remove(&mut cluster, &[0, 1, 2]).await;
     let found = Diagnosis::of(&addresses(&cluster, &[3, 4, 5])).await;
     found.expect_healthy();
 
-    // It has no address at which a node runs.
+    // None of the addresses in this node's `JOIN` list has a running node any more.
     let port = cluster.spare_port();
     let old = cluster.raft_id(5).await;
     cluster.node(5).kill();
@@ -135,40 +137,40 @@ async fn nodes_with_join_found_one_cluster_on_request_and_never_another() {
         cluster.node(at).wipe();
         cluster.node(at).spawn();
     }
-    // At once, as a script would.
+    // Run `cluster init` immediately after the start, as a script would.
     let init = async || {
         Some(dsctl::run(&cluster.nodes[0].listen, &["cluster", "init"]).await)
             .filter(|run| run.code != 69)
     };
     cluster.wait_until("an answer", init).await.expect(73);
-    change(&cluster, "add", &[0], "40s").await.ok();
-    keeps_its_lock(&cluster.nodes[0].listen).await;
+    change_members(&cluster, "add", &[0], "40s").await.ok();
+    assert_lock_still_held(&cluster.nodes[0].listen).await;
 }
 
 #[tokio::test]
-async fn a_cluster_changes_to_join_in_place_and_still_replaces_a_lost_disk() {
+async fn a_cluster_switched_to_join_still_replaces_a_wiped_node() {
     let mut cluster = Cluster::start(3).await;
-    cluster.dsctl(&KEEP).await.expect(0);
+    cluster.dsctl(&ACQUIRE_KEPT_LOCK).await.expect(0);
     let join = format!("JOIN={}", addresses(&cluster, &[0, 1, 2]));
     for at in 0..3 {
         cluster.nodes[at].replace_peers(&join);
         restart(cluster.node(at)).await;
         cluster.wait_for_convergence().await;
-        assert_eq!(failures(&Diagnosis::of(&cluster.endpoints()).await), [""; 0]);
+        assert_eq!(failed_check_ids(&Diagnosis::of(&cluster.endpoints()).await), [""; 0]);
     }
     let old = cluster.raft_id(1).await;
     cluster.node(1).kill();
     cluster.node(1).wipe();
     cluster.node(1).spawn();
     cluster.wait_for_rejoin("node-lock-2", old).await;
-    keeps_its_lock(&cluster.nodes[1].listen).await;
+    assert_lock_still_held(&cluster.nodes[1].listen).await;
 }
 
 #[tokio::test]
-async fn a_retired_machine_that_founds_a_cluster_gets_no_request_and_is_named() {
+async fn a_removed_node_that_forms_its_own_cluster_is_ignored_and_reported() {
     let mut cluster = Cluster::start_alone(Plan { size: 4, ..Plan::default() }).await;
-    add(&mut cluster, &[1, 2, 3]).await;
-    let mut queue = queue_node(&mut cluster, &[1, 2, 3]).await;
+    spawn_and_add(&mut cluster, &[1, 2, 3]).await;
+    let mut queue = start_queue_node(&mut cluster, &[1, 2, 3]).await;
     remove(&mut cluster, &[0]).await;
     let members = addresses(&cluster, &[1, 2, 3]);
     for at in 1..4 {
@@ -179,31 +181,31 @@ async fn a_retired_machine_that_founds_a_cluster_gets_no_request_and_is_named() 
     queue.kill();
     cluster.node(0).wipe();
     cluster.node(0).spawn();
-    until_served(&cluster, &cluster.nodes[0]).await;
+    wait_until_serving(&cluster, &cluster.nodes[0]).await;
     queue.spawn();
-    until_served(&cluster, &queue).await;
+    wait_until_serving(&cluster, &queue).await;
     let status = async || {
-        keeps_its_lock(&queue.listen).await;
+        assert_lock_still_held(&queue.listen).await;
         Some(dsctl::run(&queue.listen, &["cluster", "status"]).await).filter(|run| run.code == 1)
     };
     let status = cluster.wait_until("the status to fail", status).await;
     assert!(status.stdout.contains("more than one cluster of lock nodes"), "{status}");
     for _ in 0..40 {
-        keeps_its_lock(&queue.listen).await;
+        assert_lock_still_held(&queue.listen).await;
     }
-    let found = finding(&cluster, &members, "DS-NET-008").await;
+    let found = wait_for_finding(&cluster, &members, "DS-NET-008").await;
     assert!(found.run.expect(1).stdout.contains("node-lock-1"), "{}", found.run);
     dsctl::run(&queue.listen, &["cluster", "accept"]).await.expect(73);
 
-    // A new node hears of both clusters, and chooses neither.
+    // A new node discovers both lock clusters, and forwards to neither.
     let lines = format!(
         "STORE=raft\nCLUSTER_ADDRESSES={}\nJOIN={}\n",
         cluster.nodes[0].listen, queue.listen
     );
-    let mut new = outsider(&mut cluster, "node-queue-2", &lines);
+    let mut new = prepare_extra_node(&mut cluster, "node-queue-2", &lines);
     new.role = Role::Queue;
     new.spawn();
-    new.until_logged(WAITS).await;
+    new.until_logged(WAITING_TO_BE_ADDED).await;
     dsctl::run(&new.listen, &["lock", "acquire", "kept", "--timeout", "2s"]).await.expect(69);
 }
 
@@ -211,27 +213,27 @@ async fn a_retired_machine_that_founds_a_cluster_gets_no_request_and_is_named() 
 async fn a_node_that_was_down_while_all_voters_changed_finds_the_new_ones() {
     let mut cluster = Cluster::start_alone(Plan { size: 2, ..Plan::default() }).await;
     let [mut stays, mut away] = [
-        queue_node(&mut cluster, &[0]).await,
-        outsider(&mut cluster, "node-queue-2", "STORE=raft\n"),
+        start_queue_node(&mut cluster, &[0]).await,
+        prepare_extra_node(&mut cluster, "node-queue-2", "STORE=raft\n"),
     ];
     away.edit("STORE=", &format!("JOIN={}\nSTORE=", stays.listen));
     away.role = Role::Queue;
     away.spawn();
-    until_served(&cluster, &away).await;
+    wait_until_serving(&cluster, &away).await;
     away.kill();
-    add(&mut cluster, &[1]).await;
+    spawn_and_add(&mut cluster, &[1]).await;
     remove(&mut cluster, &[0]).await;
-    until_served(&cluster, &stays).await;
+    wait_until_serving(&cluster, &stays).await;
     away.spawn();
-    until_served(&cluster, &away).await;
+    wait_until_serving(&cluster, &away).await;
     stays.kill();
-    keeps_its_lock(&away.listen).await;
+    assert_lock_still_held(&away.listen).await;
 }
 
 #[tokio::test]
-async fn a_removed_voter_does_not_count_as_down_at_another_role() {
+async fn other_roles_do_not_report_a_removed_voter_as_down() {
     let mut cluster = Cluster::start(4).await;
-    let queue = queue_node(&mut cluster, &[1]).await;
+    let queue = start_queue_node(&mut cluster, &[1]).await;
     remove(&mut cluster, &[0]).await;
     dsctl::run(&queue.listen, &["cluster", "wait", "--for", "all-up", "--timeout", "30s"])
         .await
@@ -239,44 +241,44 @@ async fn a_removed_voter_does_not_count_as_down_at_another_role() {
 }
 
 #[tokio::test]
-async fn the_successor_of_a_lost_cluster_is_served_on_request() {
+async fn other_roles_use_a_replacement_cluster_only_after_cluster_accept() {
     let mut cluster = Cluster::start(1).await;
-    let mut queue = queue_node(&mut cluster, &[0]).await;
+    let mut queue = start_queue_node(&mut cluster, &[0]).await;
     cluster.node(0).kill();
     cluster.node(0).wipe();
     cluster.node(0).spawn();
     cluster.wait_for_leader().await;
-    finding(&cluster, &queue.listen, "DS-NET-008").await;
+    wait_for_finding(&cluster, &queue.listen, "DS-NET-008").await;
     let refused = dsctl::run(&queue.listen, &["lock", "acquire", "kept", "--timeout", "1s"]).await;
     assert!(refused.expect(69).stderr.contains("dsctl cluster accept --role lock"), "{refused}");
     cluster.dsctl(&["cluster", "accept", "--role", "lock"]).await.expect(0);
-    dsctl::run(&queue.listen, &KEEP).await.expect(0);
+    dsctl::run(&queue.listen, &ACQUIRE_KEPT_LOCK).await.expect(0);
     queue.kill();
     queue.spawn();
-    until_served(&cluster, &queue).await;
-    keeps_its_lock(&queue.listen).await;
+    wait_until_serving(&cluster, &queue).await;
+    assert_lock_still_held(&queue.listen).await;
 }
 
-/// Three voters, a queue node, and two nodes that wait to be added.
-async fn with_newcomers() -> (Cluster, Node, [Node; 2]) {
+/// Starts three voters, a queue node, and two nodes that wait to be added.
+async fn start_with_waiting_nodes() -> (Cluster, Node, [Node; 2]) {
     let mut cluster = Cluster::start(3).await;
-    let queue = queue_node(&mut cluster, &[0, 1, 2]).await;
+    let queue = start_queue_node(&mut cluster, &[0, 1, 2]).await;
     let lines = format!(
         "PEER_ADDRESSES={}\nCLUSTER_ADDRESSES={}\n",
         addresses(&cluster, &[0, 1, 2]),
         queue.listen
     );
-    let mut newcomers = ["new-1", "new-2"].map(|name| outsider(&mut cluster, name, &lines));
+    let mut newcomers = ["new-1", "new-2"].map(|name| prepare_extra_node(&mut cluster, name, &lines));
     for node in &mut newcomers {
         node.spawn();
-        node.until_logged(WAITS).await;
+        node.until_logged(WAITING_TO_BE_ADDED).await;
     }
     (cluster, queue, newcomers)
 }
 
 #[tokio::test]
 async fn nodes_that_wait_to_be_added_need_not_list_each_other() {
-    let (cluster, _queue, newcomers) = with_newcomers().await;
+    let (cluster, _queue, newcomers) = start_with_waiting_nodes().await;
     let endpoints =
         format!("{},{},{}", cluster.endpoints(), newcomers[0].listen, newcomers[1].listen);
     let found = Diagnosis::of(&endpoints).await;
@@ -285,7 +287,7 @@ async fn nodes_that_wait_to_be_added_need_not_list_each_other() {
 
 #[tokio::test]
 async fn nodes_that_wait_to_be_added_get_no_request() {
-    let (_cluster, queue, _newcomers) = with_newcomers().await;
+    let (_cluster, queue, _newcomers) = start_with_waiting_nodes().await;
     let client = client_of(vec![queue.listen.clone()], "lister").fail_fast();
     for _ in 0..40 {
         let list =
@@ -297,15 +299,15 @@ async fn nodes_that_wait_to_be_added_get_no_request() {
 }
 
 #[tokio::test]
-async fn a_node_with_the_name_of_a_living_voter_gets_its_seat_only_by_command() {
+async fn a_duplicate_of_a_running_voter_replaces_it_only_with_raft_replace() {
     let mut cluster = Cluster::start(3).await;
     let real = cluster.wait_for_leader().await.at;
     let name = cluster.nodes[real].name.clone();
     let id = cluster.raft_id(real).await;
     let others = addresses(&cluster, &[(real + 1) % 3, (real + 2) % 3]);
-    let mut copy = outsider(&mut cluster, &name, &format!("PEER_ADDRESSES={others}\n"));
+    let mut copy = prepare_extra_node(&mut cluster, &name, &format!("PEER_ADDRESSES={others}\n"));
     copy.spawn();
-    finding(&cluster, &cluster.endpoints(), "DS-NET-006").await;
+    wait_for_finding(&cluster, &cluster.endpoints(), "DS-NET-006").await;
     drop(
         timeout(LONG / 4, cluster.nodes[real].until_logged("same NODE_ID as a running voter"))
             .await,
@@ -323,9 +325,9 @@ async fn a_node_with_the_name_of_a_living_voter_gets_its_seat_only_by_command() 
 }
 
 #[tokio::test]
-async fn a_removed_node_that_files_still_list_is_not_to_be_started() {
+async fn doctor_advises_deleting_a_removed_node_from_address_lists() {
     let mut cluster = Cluster::start(4).await;
-    let queue = queue_node(&mut cluster, &[0, 1, 2, 3]).await;
+    let queue = start_queue_node(&mut cluster, &[0, 1, 2, 3]).await;
     remove(&mut cluster, &[0]).await;
     cluster.node(0).spawn();
     assert_eq!(cluster.node(0).exit_code(LONG).await, EXIT_REMOVED);

@@ -1,5 +1,5 @@
-//! Disks that come back shorter or older, are full, hang or are replaced. The nodes run in this process, on
-//! loopback and on disks that are simulated.
+//! Disks that are truncated, rolled back, full, hung or replaced. The nodes run in this process, on
+//! loopback and with simulated disks.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::path::{Path, PathBuf};
@@ -24,31 +24,31 @@ use serde_json::Value;
 /// Long enough that no lease ends during a test.
 const TTL_MS: u64 = 3_600_000;
 /// Entries between two snapshots.
-const EVERY: u64 = 40;
-/// Bytes of a piece of a backup.
-const PIECE: usize = 256 * 1024;
+const SNAPSHOT_EVERY: u64 = 40;
+/// Size of one chunk of an uploaded backup.
+const CHUNK_BYTES: usize = 256 * 1024;
 
 async fn start(role: Role) -> (Local, Vec<SimFs>) {
     let disks = vec![SimFs::new(), SimFs::new(), SimFs::new()];
-    let engine = EngineOptions { snapshot_every: EVERY, ..EngineOptions::default() };
+    let engine = EngineOptions { snapshot_every: SNAPSHOT_EVERY, ..EngineOptions::default() };
     let given = disks.iter().map(|disk| -> Arc<dyn Fs> { Arc::new(disk.clone()) }).collect();
     (Local::start_on(role, engine, given).await, disks)
 }
 
-/// Stops a node in order; its disk can be used by another one then.
+/// Stops a node cleanly, and releases its disk for the next start.
 async fn stop(local: &mut Local, disks: &[SimFs], at: usize) {
     local.stop(at).await;
     disks[at].crash(Crash::Process);
 }
 
-fn newest(disk: &SimFs, folder: &Path) -> PathBuf {
+fn newest_file(disk: &SimFs, folder: &Path) -> PathBuf {
     disk.files().into_iter().filter(|file| file.starts_with(folder)).max().unwrap()
 }
 
-/// All stop cleanly, and the newest file of one node's log comes back shorter, or not at all: with one that
-/// was behind it would elect a leader that lacks what was acknowledged.
+/// After a clean stop, the newest log file of one node is truncated or missing. If that node
+/// started, it and a lagging node could elect a leader that lacks acknowledged writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_that_comes_back_shorter_is_refused_after_a_clean_stop() {
+async fn a_log_truncated_after_a_clean_stop_prevents_startup() {
     let (mut local, disks) = start(Role::Lock).await;
     let leader = local.leader().await;
     let cut = (leader + 1) % 3;
@@ -61,7 +61,7 @@ async fn a_log_that_comes_back_shorter_is_refused_after_a_clean_stop() {
     for at in [cut, leader] {
         stop(&mut local, &disks, at).await;
     }
-    let file = newest(&disks[cut], &local.folder(cut).join("log"));
+    let file = newest_file(&disks[cut], &local.folder(cut).join("log"));
     let good = read_all(&disks[cut], &file).unwrap();
     let used = good.iter().rposition(|byte| *byte != 0).unwrap() + 1;
     for length in [Some(used / 2), Some(used - 1), None] {
@@ -82,9 +82,9 @@ async fn a_log_that_comes_back_shorter_is_refused_after_a_clean_stop() {
     assert_eq!(picture(&client).await, held);
 }
 
-/// One member is restored from an image of its disk while the others go on.
+/// One member is restored from a disk image while the others keep running.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_on_an_older_image_of_its_disk_ends_and_says_why() {
+async fn a_member_restored_from_an_old_disk_image_stops_and_says_why() {
     let (mut local, disks) = start(Role::Lock).await;
     let leader = local.leader().await;
     let old = (leader + 1) % 3;
@@ -97,33 +97,33 @@ async fn a_member_on_an_older_image_of_its_disk_ends_and_says_why() {
     local.converge().await;
     stop(&mut local, &disks, old).await;
     disks[old].put_back(&image);
-    // Another one leads by now: what the last leader saw is known all the same.
+    // Change the leader. The new leader must also know how far the member's log had reached.
     let next = (0..3).find(|at| *at != old && *at != leader).unwrap();
     local.lead(next).await;
     local.run(old).await;
     let why = local.ended(old).await;
     assert!(why.starts_with("the data of this node is an older copy: it ends at entry"), "{why}");
     disks[old].crash(Crash::Process);
-    // As it says.
+    // Wipe the disk, as the error message advises.
     disks[old].wipe();
     local.run(old).await;
     local.converge().await;
 }
 
-/// A byte turns over in the leader's snapshot; another node's new disk needs that snapshot.
+/// A bit flips in the leader's snapshot, and then a wiped node needs that snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_snapshot_of_the_leader_is_made_anew_for_a_new_disk() {
+async fn the_leader_rebuilds_a_corrupt_snapshot_for_a_wiped_node() {
     let (mut local, disks) = start(Role::Lock).await;
     let client = local.client();
     let session = holdings::open(&client, "holder", TTL_MS).await;
     holdings::hold(&client, session, "kept", 20).await;
-    for seq in 100..100 + 3 * EVERY {
+    for seq in 100..100 + 3 * SNAPSHOT_EVERY {
         let request = holdings::request(session, seq, holdings::acquire("kept-0", "other", 0));
         holdings::call(&client, request).await;
     }
     let leader = local.leader().await;
     wait_until("a snapshot", async || local.status(leader).await.filter(|at| at.purged > 1)).await;
-    let file = newest(&disks[leader], &local.folder(leader).join("snapshots"));
+    let file = newest_file(&disks[leader], &local.folder(leader).join("snapshots"));
     disks[leader].flip_bit(&file, 30, 2).unwrap();
     let replaced = (leader + 1) % 3;
     stop(&mut local, &disks, replaced).await;
@@ -134,7 +134,7 @@ async fn a_damaged_snapshot_of_the_leader_is_made_anew_for_a_new_disk() {
     assert_eq!(picture(&client).await.len(), 20);
 }
 
-/// Entries that the leader has only on its disk are damaged there, and a follower lacks them.
+/// A follower needs entries that the leader no longer has in memory, and that are corrupt on disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_gets_a_snapshot_for_entries_that_the_leader_cannot_read() {
     let (mut local, disks) = start(Role::Queue).await;
@@ -145,13 +145,13 @@ async fn a_follower_gets_a_snapshot_for_entries_that_the_leader_cannot_read() {
     for number in 0..16 {
         queue.create([job(&number.to_string(), vec![7; 400_000])]).await;
     }
-    let file = newest(&disks[leader], &local.folder(leader).join("log"));
+    let file = newest_file(&disks[leader], &local.folder(leader).join("log"));
     // The leader reads the first MiB before it reconnects, so it could miss damage in that part.
     disks[leader].flip_bit(&file, 1_400_000, 2).unwrap();
     local.run(behind).await;
     wait_until("a snapshot", async || local.status(behind).await.filter(|at| at.snapshot > 16))
         .await;
-    // A large state has no hash.
+    // Purge the queue, because convergence compares state hashes and a large state has none.
     assert_eq!(queue.moved(Command::Purge).await, 16);
     local.converge().await;
     assert_eq!(local.leader().await, leader, "it went on");
@@ -159,13 +159,13 @@ async fn a_follower_gets_a_snapshot_for_entries_that_the_leader_cannot_read() {
 
 /// A new disk fails while the log is copied to it, and is replaced again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_that_is_replaced_twice_is_not_waited_for() {
+async fn a_node_wiped_again_while_catching_up_still_becomes_a_voter() {
     let (mut local, disks) = start(Role::Lock).await;
     let leader = local.leader().await;
     let replaced = (leader + 1) % 3;
     stop(&mut local, &disks, replaced).await;
     disks[replaced].wipe();
-    // It takes the first entries, and then nothing.
+    // The slow disk lets the node become a learner, but keeps it from catching up.
     disks[replaced].hang(Duration::from_secs(4));
     local.run(replaced).await;
     wait_until("it to be taken in", async || {
@@ -183,9 +183,9 @@ async fn a_disk_that_is_replaced_twice_is_not_waited_for() {
     local.converge().await;
 }
 
-/// Nothing ends, and the one whose disk it is says so.
+/// No node stops, and the leader reports the hung disk in its status.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_disk_hangs_tells_it() {
+async fn a_leader_reports_its_hung_disk() {
     let (local, disks) = start(Role::Lock).await;
     let leader = local.leader().await;
     disks[leader].hang(Duration::from_secs(3));
@@ -201,9 +201,10 @@ async fn a_leader_whose_disk_hangs_tells_it() {
     disks[leader].hang(Duration::ZERO);
 }
 
-/// Pushes are refused while there is still room for what empties the queues, and are taken again after it.
+/// Pushes are refused while there is still room to log pops and acks, and are accepted again once
+/// the queue has drained.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn disks_that_fill_up_refuse_new_jobs_and_let_them_out() {
+async fn nearly_full_disks_refuse_pushes_but_allow_draining() {
     let (local, disks) = start(Role::Queue).await;
     for disk in &disks {
         disk.limit(100 << 20);
@@ -221,7 +222,7 @@ async fn disks_that_fill_up_refuse_new_jobs_and_let_them_out() {
     };
     assert_eq!(refused.code, Code::LimitReached, "{refused}");
     assert!(refused.message.contains("nearly full"), "{refused}");
-    let refused = upload(&local, 0).await.unwrap_err();
+    let refused = upload_backup_chunk(&local, 0).await.unwrap_err();
     assert!(refused.message.contains("nearly full"), "a restore would end them: {refused}");
     let mut taken = 0;
     while taken < pushed * 12 {
@@ -238,25 +239,25 @@ async fn disks_that_fill_up_refuse_new_jobs_and_let_them_out() {
     local.converge().await;
 }
 
-/// Sends a piece of a backup that is not the last one.
-async fn upload(local: &Local, offset: u64) -> Result<(), Fault> {
-    let piece = AdminRequest::SnapshotWrite { id: 7, offset, data: vec![7; PIECE], done: false };
+/// Uploads one chunk of a backup, without marking it as the last.
+async fn upload_backup_chunk(local: &Local, offset: u64) -> Result<(), Fault> {
+    let piece = AdminRequest::SnapshotWrite { id: 7, offset, data: vec![7; CHUNK_BYTES], done: false };
     let leader = Some(local.status(local.leader().await).await.unwrap().node);
     let options = CallOptions { target: leader, ..CallOptions::default() };
     local.client().admin(piece, options).await?.result.map(drop)
 }
 
-/// It would fill the disks with log entries until the nodes end.
+/// Otherwise the upload would fill the disks with log entries until the nodes stop.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_that_finds_no_room_is_refused_before_it_is_written() {
+async fn a_restore_is_refused_before_it_fills_the_disks() {
     let (local, disks) = start(Role::Queue).await;
     for disk in &disks {
         disk.limit(64 << 20);
     }
     let mut offset = 0;
     let refused = loop {
-        match upload(&local, offset).await {
-            Ok(()) => offset += u64::try_from(PIECE).unwrap(),
+        match upload_backup_chunk(&local, offset).await {
+            Ok(()) => offset += u64::try_from(CHUNK_BYTES).unwrap(),
             Err(fault) => break fault,
         }
         assert!(offset < 32 << 20, "with its log and a snapshot it has more than the disks");
@@ -265,9 +266,9 @@ async fn a_backup_that_finds_no_room_is_refused_before_it_is_written() {
     assert!(offset > 1 << 20 && refused.message.contains("too full for a restore"), "{refused}");
 }
 
-/// A node whose disk is full cannot be asked; the others have heard why it ended.
+/// A node that stopped on a full disk cannot be queried, so its peers must report the reason.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_others_know_why_a_node_ended() {
+async fn peers_report_why_a_node_stopped() {
     let (mut local, disks) = start(Role::Lock).await;
     let leader = local.leader().await;
     let full = (leader + 1) % 3;
@@ -278,22 +279,22 @@ async fn the_others_know_why_a_node_ended() {
     let (why, _) = tokio::join!(local.ended(full), holdings::open(&client, "writer", TTL_MS));
     assert!(why.contains("free space on that disk"), "{why}");
     wait_until("it to be known", async || {
-        let told = told_by(&local, leader, &address).await?;
+        let told = dial_report(&local, leader, &address).await?;
         (told.contains("it ended") && told.contains("free space")).then_some(())
     })
     .await;
 }
 
-/// All are stopped, and one of them finds its log damaged when they start again: the others have not met it
-/// since, and know why it is down.
+/// After a full restart, one node finds its log damaged. Its peers must report the reason, although
+/// it never came up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_others_know_why_a_node_does_not_start() {
+async fn peers_report_why_a_node_failed_to_start() {
     let (mut local, disks) = start(Role::Lock).await;
     let address = local.status(2).await.unwrap().address;
     for at in 0..3 {
         stop(&mut local, &disks, at).await;
     }
-    let file = newest(&disks[2], &local.folder(2).join("log"));
+    let file = newest_file(&disks[2], &local.folder(2).join("log"));
     disks[2].remove(&file).unwrap();
     for at in 0..2 {
         local.run(at).await;
@@ -301,14 +302,14 @@ async fn the_others_know_why_a_node_does_not_start() {
     let leader = local.leader().await;
     local.try_run(2).await.unwrap_err();
     wait_until("it to be known", async || {
-        let told = told_by(&local, leader, &address).await?;
+        let told = dial_report(&local, leader, &address).await?;
         told.contains("If the other nodes have a leader").then_some(())
     })
     .await;
 }
 
-/// What a node says of an address.
-async fn told_by(local: &Local, node: usize, address: &str) -> Option<String> {
+/// Asks `node` to dial `address`, and returns the details of its report.
+async fn dial_report(local: &Local, node: usize, address: &str) -> Option<String> {
     let target = Some(local.status(node).await?.node);
     let options = CallOptions { target, ..CallOptions::default() };
     let request = AdminRequest::DialCheck { address: address.to_owned() };
@@ -317,10 +318,9 @@ async fn told_by(local: &Local, node: usize, address: &str) -> Option<String> {
     Some(report.detail)
 }
 
-/// Two of three lose their disks. What the third one has is saved from its files, and restored in a cluster
-/// that takes the place of the lost one.
+/// Only one node's disk survives. Its data is saved from its files and restored into a new cluster.
 #[tokio::test]
-async fn what_the_last_node_has_is_saved_from_its_data_directory() {
+async fn a_snapshot_saved_from_a_data_directory_restores_into_a_new_cluster() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.wait_for_leader().await;
     let acquire = ["lock", "acquire", "kept", "--ttl", "1h", "-o", "json"];

@@ -1,4 +1,5 @@
-//! Members that lost their data come back: by hand, half-way, and from another address.
+//! Members rejoin after losing their data: with `raft replace`, across a leader failure, and from a
+//! new address.
 #![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::sync::atomic::Ordering;
@@ -14,7 +15,7 @@ fn follower(leader: &Leader) -> usize {
     (leader.at + 1) % 3
 }
 
-async fn held(cluster: &Cluster) -> serde_json::Value {
+async fn acquire_replicated_lock(cluster: &Cluster) -> serde_json::Value {
     let acquire = ["lock", "acquire", "kept", "--ttl", "1h", "-o", "json"];
     let held = cluster.dsctl(&acquire).await.ok();
     // A majority can grant the lock before the follower that a test will kill has any data.
@@ -22,15 +23,15 @@ async fn held(cluster: &Cluster) -> serde_json::Value {
     held
 }
 
-/// The lock is held by the same token, and another one can be taken.
-async fn serves(cluster: &Cluster, held: &serde_json::Value) {
+/// Checks that the lock `kept` still has the same token, and that a new lock can be acquired.
+async fn assert_lock_kept_and_serving(cluster: &Cluster, held: &serde_json::Value) {
     let show = cluster.dsctl(&["lock", "show", "kept", "-o", "json"]).await.ok();
     assert_eq!(show["holders"][0]["token"], held["token"], "{show:#}");
     let next = format!("next-{}", rand::random::<u64>());
     cluster.dsctl(&["lock", "acquire", &next, "--timeout", "20s", "-o", "json"]).await.ok();
 }
 
-async fn replace(cluster: &Cluster, node: &str, code: i32) -> String {
+async fn run_raft_replace(cluster: &Cluster, node: &str, code: i32) -> String {
     let run = cluster.dsctl(&["raft", "replace", node, "--timeout", "20s", "-o", "json"]).await;
     let document = run.expect(code).json();
     if code != 0 {
@@ -40,23 +41,23 @@ async fn replace(cluster: &Cluster, node: &str, code: i32) -> String {
 }
 
 #[tokio::test]
-async fn replace_takes_a_wiped_node_in_at_once_and_refuses_every_other_one() {
+async fn raft_replace_accepts_only_a_running_node_that_was_wiped() {
     let mut cluster = Cluster::start(3).await;
-    let held = held(&cluster).await;
+    let held = acquire_replicated_lock(&cluster).await;
     let leader = cluster.wait_for_leader().await;
     let wiped = follower(&leader);
     let name = cluster.node(wiped).name.clone();
     let leads = cluster.node(leader.at).name.clone();
-    let said = replace(&cluster, "node-lock-9", 66).await;
+    let said = run_raft_replace(&cluster, "node-lock-9", 66).await;
     assert!(said.contains("node-lock-1, node-lock-2, node-lock-3"), "{said}");
     for node in [&name, &leads] {
-        let said = replace(&cluster, node, 73).await;
+        let said = run_raft_replace(&cluster, node, 73).await;
         assert!(said.contains("still has its data"), "{said}");
     }
     let old = cluster.raft_id(wiped).await;
     cluster.node(wiped).kill();
-    // What it said a moment ago does not count: it is asked now.
-    let said = replace(&cluster, &name, 69).await;
+    // The leader must query the node again instead of relying on its last report.
+    let said = run_raft_replace(&cluster, &name, 69).await;
     assert!(said.contains("does not answer"), "{said}");
 
     cluster.node(wiped).wipe();
@@ -66,25 +67,25 @@ async fn replace_takes_a_wiped_node_in_at_once_and_refuses_every_other_one() {
             cluster.raft().await.get(wiped)?.as_ref().map(drop)
         })
         .await;
-    // On a slow machine the leader has done it by itself: then there is nothing left to replace.
+    // On a slow machine the leader may already have replaced the node by itself, which exits 73.
     let arguments = ["raft", "replace", &name, "--timeout", "20s", "-o", "json"];
     let run = cluster.dsctl(&arguments).await;
     assert!(matches!(run.code, 0 | 73), "{run}");
     cluster.wait_for_rejoin(&name, old).await;
     cluster.wait_for_convergence().await;
-    let said = replace(&cluster, &name, 73).await;
+    let said = run_raft_replace(&cluster, &name, 73).await;
     assert!(said.contains("still has its data"), "{said}");
-    serves(&cluster, &held).await;
+    assert_lock_kept_and_serving(&cluster, &held).await;
 }
 
 #[tokio::test]
-async fn a_node_with_the_data_of_another_cluster_replaces_nobody() {
+async fn raft_replace_refuses_a_node_with_data_of_another_cluster() {
     let mut cluster = Cluster::start(3).await;
-    let held = held(&cluster).await;
+    let held = acquire_replicated_lock(&cluster).await;
     let leader = cluster.wait_for_leader().await;
     let at = usize::from(leader.at == 0);
     let name = cluster.node(at).name.clone();
-    // A node of that name forms a cluster of one node.
+    // Create foreign data: a node with the same name forms a single-node cluster.
     let mut other = Cluster::prepare(Plan { size: 2, ..Plan::default() });
     let beside = other.node(1 - at).listen.clone();
     let stranger = other.node(at);
@@ -103,14 +104,14 @@ async fn a_node_with_the_data_of_another_cluster_replaces_nobody() {
             (cluster.raft().await.get(at)?.as_ref()?.state == "leader").then_some(())
         })
         .await;
-    // Not the stranger itself is asked: it leads its own cluster.
+    // Ask the real leader, because the node with the foreign data leads its own cluster.
     let leads = cluster.node(leader.at).listen.clone();
     let ask = ["raft", "replace", &name, "--timeout", "20s", "-o", "json"];
     let said = dsctl::run(&leads, &ask).await.expect(73).json();
     assert!(said.to_string().contains("has data of another cluster"), "{said:#}");
     let show = dsctl::run(&leads, &["lock", "show", "kept", "-o", "json"]).await.ok();
     assert_eq!(show["holders"][0]["token"], held["token"], "{show:#}");
-    // With its own data it is welcome again.
+    // The node rejoins once it has its own data back.
     cluster.node(at).kill();
     cluster.node(at).wipe();
     assert!(std::fs::rename(kept, data).is_ok());
@@ -121,13 +122,13 @@ async fn a_node_with_the_data_of_another_cluster_replaces_nobody() {
     assert!(view.learners.is_empty() && view.voters.len() == 3, "{view:?}");
 }
 
-/// Five nodes, of which two can fail at once, behind proxies.
-async fn five() -> Cluster {
+/// Starts five nodes behind proxies, so that two can fail at once.
+async fn start_five_proxied_nodes() -> Cluster {
     Cluster::start_plan(Plan { size: 5, proxied: true, seed: 1, ..Plan::default() }).await
 }
 
-/// Waits, with hardly a pause, until the log of a node says so once more than `before`.
-async fn says(node: &Node, what: &str, before: usize) {
+/// Polls the node's log every 5 ms until it contains `what` more than `before` times.
+async fn wait_for_log_message(node: &Node, what: &str, before: usize) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while node.logged().matches(what).count() <= before {
         assert!(Instant::now() < deadline, "{} never says {what:?}", node.name);
@@ -136,9 +137,9 @@ async fn says(node: &Node, what: &str, before: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_next_leader_finishes_what_a_leader_began_that_was_killed() {
-    let mut cluster = five().await;
-    let held = held(&cluster).await;
+async fn the_next_leader_finishes_a_replacement_begun_by_a_killed_leader() {
+    let mut cluster = start_five_proxied_nodes().await;
+    let held = acquire_replicated_lock(&cluster).await;
     let leader = cluster.wait_for_leader().await;
     let wiped = (leader.at + 1) % 5;
     let name = cluster.node(wiped).name.clone();
@@ -146,11 +147,11 @@ async fn the_next_leader_finishes_what_a_leader_began_that_was_killed() {
     let old = cluster.raft_id(wiped).await;
     cluster.node(wiped).kill();
     cluster.node(wiped).wipe();
-    // Slow enough that it cannot catch up before nothing arrives any more.
+    // Slow the link, so that the node cannot catch up before the link is blocked.
     let slow = Rule { delay: Duration::from_millis(200), ..Rule::default() };
     cluster.faults.set_both(&leads, &name, slow);
     cluster.node(wiped).spawn();
-    says(cluster.node(leader.at), "a member lost its data", 0).await;
+    wait_for_log_message(cluster.node(leader.at), "a member lost its data", 0).await;
     cluster.faults.set_both(&leads, &name, Rule { hold: true, ..Rule::default() });
     let half = async || {
         let views = cluster.raft().await;
@@ -163,16 +164,16 @@ async fn the_next_leader_finishes_what_a_leader_began_that_was_killed() {
     assert!(cluster.faults.fired().delayed.load(Ordering::Relaxed) > 0, "nothing was delayed");
     cluster.faults.heal();
     cluster.wait_for_rejoin(&name, old).await;
-    serves(&cluster, &held).await;
+    assert_lock_kept_and_serving(&cluster, &held).await;
     cluster.node(leader.at).spawn();
     cluster.wait_for_convergence().await;
     cluster.wait_for_rejoin(&name, old).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_change_of_members_in_which_both_sets_vote_is_finished_by_the_next_leader() {
-    let mut cluster = five().await;
-    let held = held(&cluster).await;
+async fn the_next_leader_finishes_a_change_interrupted_in_joint_consensus() {
+    let mut cluster = start_five_proxied_nodes().await;
+    let held = acquire_replicated_lock(&cluster).await;
     for round in 0..6 {
         let leader = cluster.wait_for_leader().await;
         let wiped = (leader.at + 1) % 5;
@@ -180,7 +181,8 @@ async fn a_change_of_members_in_which_both_sets_vote_is_finished_by_the_next_lea
         let name = cluster.node(wiped).name.clone();
         let leads = cluster.node(leader.at).name.clone();
         let old = cluster.raft_id(wiped).await;
-        // The others have the change a while before the leader knows that they do.
+        // Delay the followers' replies, so that they have the change well before the leader knows
+        // it.
         let slow = Rule { delay: Duration::from_millis(60), ..Rule::default() };
         for other in cluster.nodes.iter().filter(|n| n.name != leads && n.name != name) {
             cluster.faults.set(&other.name, &leads, slow);
@@ -203,7 +205,7 @@ async fn a_change_of_members_in_which_both_sets_vote_is_finished_by_the_next_lea
                     view.voters.iter().any(|(n, _, id)| *n == name && (*id != old) == new)
                 };
                 if votes(true) {
-                    // Killed at once: it cannot have gone on to the second half.
+                    // Kill the leader immediately, before it can leave the joint configuration.
                     cluster.node(leader.at).signal(Signal::KILL);
                     break view.joint && votes(false);
                 }
@@ -213,7 +215,7 @@ async fn a_change_of_members_in_which_both_sets_vote_is_finished_by_the_next_lea
         cluster.node(leader.at).kill();
         cluster.faults.heal();
         cluster.wait_for_rejoin(&name, old).await;
-        serves(&cluster, &held).await;
+        assert_lock_kept_and_serving(&cluster, &held).await;
         cluster.node(leader.at).spawn();
         cluster.wait_for_convergence().await;
         let finished = "finished the membership change";
@@ -226,9 +228,9 @@ async fn a_change_of_members_in_which_both_sets_vote_is_finished_by_the_next_lea
 }
 
 #[tokio::test]
-async fn a_node_that_was_wiped_and_moved_comes_back_though_no_list_names_its_place() {
+async fn a_wiped_node_rejoins_from_an_address_that_no_peer_lists() {
     let mut cluster = Cluster::start(3).await;
-    let held = held(&cluster).await;
+    let held = acquire_replicated_lock(&cluster).await;
     let leader = cluster.wait_for_leader().await;
     let wiped = follower(&leader);
     let name = cluster.node(wiped).name.clone();
@@ -241,21 +243,21 @@ async fn a_node_that_was_wiped_and_moved_comes_back_though_no_list_names_its_pla
     node.spawn();
     cluster.wait_for_rejoin(&name, old).await;
     cluster.wait_for_convergence().await;
-    serves(&cluster, &held).await;
-    // The log has its place now, whatever the lists say.
+    assert_lock_kept_and_serving(&cluster, &held).await;
+    // The new address is now in the Raft log, so the outdated peer lists do not matter.
     cluster.kill_all();
     cluster.spawn_all().await;
     cluster.wait_for_convergence().await;
-    // Its vote counts.
+    // With another node down, the quorum depends on the vote of the moved node.
     cluster.node((wiped + 1) % 3).kill();
     cluster.wait_for_leader().await;
-    serves(&cluster, &held).await;
+    assert_lock_kept_and_serving(&cluster, &held).await;
 }
 
 #[tokio::test]
-async fn a_node_that_was_wiped_and_moved_comes_back_while_the_lists_are_being_edited() {
+async fn a_wiped_and_moved_node_rejoins_while_peer_lists_disagree() {
     let mut cluster = Cluster::start(3).await;
-    let held = held(&cluster).await;
+    let held = acquire_replicated_lock(&cluster).await;
     let leader = cluster.wait_for_leader().await;
     let wiped = follower(&leader);
     let name = cluster.node(wiped).name.clone();
@@ -270,21 +272,21 @@ async fn a_node_that_was_wiped_and_moved_comes_back_while_the_lists_are_being_ed
     for other in cluster.nodes.iter().filter(|n| n.name != name) {
         other.edit(&before, &now);
     }
-    // One of the two that are left has read its new list, the other one has not.
+    // Restart only one of the other two nodes, so that only one has read the new peer list.
     cluster.node(leader.at).kill();
     cluster.node(leader.at).spawn();
     cluster.node(wiped).spawn();
     cluster.wait_for_rejoin(&name, old).await;
     cluster.wait_for_convergence().await;
-    serves(&cluster, &held).await;
+    assert_lock_kept_and_serving(&cluster, &held).await;
 }
 
-/// A machine whose place was taken is switched on again, with its data and under its old name. It began
-/// last, so that every directory has its address.
+/// A replaced machine starts again with its old data and name. Because it started last, every
+/// node's directory has its address instead of its replacement's.
 #[tokio::test]
-async fn a_former_self_that_starts_again_does_not_cut_its_successor_off() {
+async fn restarting_a_replaced_node_does_not_disconnect_its_replacement() {
     let mut cluster = Cluster::start(3).await;
-    let held = held(&cluster).await;
+    let held = acquire_replicated_lock(&cluster).await;
     let leader = cluster.wait_for_leader().await;
     let at = follower(&leader);
     let old = cluster.raft_id(at).await;
@@ -307,14 +309,14 @@ async fn a_former_self_that_starts_again_does_not_cut_its_successor_off() {
     cluster.wait_for_rejoin(&name, old).await;
     cluster.wait_for_convergence().await;
     former.spawn();
-    // It greets the others.
+    // Give the old node time to send its hello to the others.
     sleep(Duration::from_secs(3)).await;
-    // Whoever votes next has to find the successor.
+    // The next election only succeeds if the remaining node can reach the replacement.
     cluster.node(leader.at).kill();
     cluster.wait_for_leader().await;
-    serves(&cluster, &held).await;
+    assert_lock_kept_and_serving(&cluster, &held).await;
     assert!(former.is_running(), "{}", former.tail(5));
-    // Nor when it is gone again, and its successor leads.
+    // The replacement must also be reachable as the leader after the old node has stopped.
     former.kill();
     cluster.node(leader.at).spawn();
     cluster.wait_for_convergence().await;
@@ -326,11 +328,11 @@ async fn a_former_self_that_starts_again_does_not_cut_its_successor_off() {
     }
 }
 
-/// Its disk was not there yet when it started for the first time at its new place.
+/// Simulates a disk that was not yet mounted when the node first started at its new address.
 #[tokio::test]
-async fn a_node_that_moved_and_began_once_without_its_data_comes_back() {
+async fn a_moved_node_rejoins_after_starting_once_without_its_data() {
     let mut cluster = Cluster::start(3).await;
-    let held = held(&cluster).await;
+    let held = acquire_replicated_lock(&cluster).await;
     let leader = cluster.wait_for_leader().await;
     let at = follower(&leader);
     let port = cluster.spare_port();
@@ -341,7 +343,7 @@ async fn a_node_that_moved_and_began_once_without_its_data_comes_back() {
     assert!(std::fs::rename(&data, &aside).is_ok());
     node.move_to(port);
     node.spawn();
-    // The leader asks there for the member that it knows.
+    // Give the leader time to contact the new address with the member's old Raft id.
     sleep(Duration::from_secs(2)).await;
     let node = cluster.node(at);
     node.kill();
@@ -352,5 +354,5 @@ async fn a_node_that_moved_and_began_once_without_its_data_comes_back() {
     cluster.wait_for_convergence().await;
     cluster.node(leader.at).kill();
     cluster.wait_for_leader().await;
-    serves(&cluster, &held).await;
+    assert_lock_kept_and_serving(&cluster, &held).await;
 }

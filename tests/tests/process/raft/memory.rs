@@ -1,4 +1,5 @@
-//! Nodes with a small budget. `tests/suites/rigs/memory.py` proves with containers that the budget holds.
+//! Nodes with a small memory budget. `tests/suites/rigs/memory.py` uses containers to check that
+//! nodes stay within their budget.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -15,16 +16,16 @@ use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::{Cluster, Plan, machines};
 use futures::future::join_all;
 
-/// Leaves 6.4 MiB for data.
-const SMALL: &str = "MAX_MEMORY_BYTES=16MiB";
+/// A memory budget that leaves 6.4 MiB for data.
+const SMALL_BUDGET: &str = "MAX_MEMORY_BYTES=16MiB";
 const LEASE: Duration = Duration::from_secs(600);
 
-pub(crate) fn plan(size: usize) -> Plan {
-    Plan { size, role: Some(Role::Queue), lines: format!("STORE=raft\n{SMALL}"), ..Plan::default() }
+pub(crate) fn small_queue_plan(size: usize) -> Plan {
+    Plan { size, role: Some(Role::Queue), lines: format!("STORE=raft\n{SMALL_BUDGET}"), ..Plan::default() }
 }
 
-/// Pushes jobs of 100 kB until one is refused; returns how many were accepted before.
-pub(crate) async fn fill(cluster: &Cluster) -> (u64, Fault) {
+/// Pushes 100 kB jobs until one is refused. Returns the number of accepted jobs and the refusal.
+pub(crate) async fn fill_backlog(cluster: &Cluster) -> (u64, Fault) {
     let queue = QueueTestClient::new(cluster.client("producer"), "backlog");
     let mut count = 0;
     let mut refused = None;
@@ -49,7 +50,7 @@ async fn drain(cluster: &Cluster) -> u64 {
     }
 }
 
-async fn is_named(cluster: &Cluster, node: &str, status: &str) {
+async fn wait_for_memory_finding(cluster: &Cluster, node: &str, status: &str) {
     let wanted = ("DS-RAFT-018".to_owned(), status.to_owned(), node.to_owned());
     let look = async || {
         Diagnosis::of(&cluster.endpoints()).await.findings().contains(&wanted).then_some(())
@@ -58,13 +59,13 @@ async fn is_named(cluster: &Cluster, node: &str, status: &str) {
 }
 
 #[tokio::test]
-async fn a_backlog_is_refused_with_the_reason_and_is_whole_after_a_crash() {
-    let mut cluster = Cluster::start_plan(plan(3)).await;
-    let (count, refused) = fill(&cluster).await;
+async fn full_memory_refuses_pushes_and_accepted_jobs_survive_a_crash() {
+    let mut cluster = Cluster::start_plan(small_queue_plan(3)).await;
+    let (count, refused) = fill_backlog(&cluster).await;
     assert!((50..80).contains(&count), "{count}: {refused:?}");
     assert_eq!(refused.code, Code::LimitReached);
     assert!(refused.message.starts_with("the memory of the nodes is full"), "{refused}");
-    is_named(&cluster, "node-queue-1", "fail").await;
+    wait_for_memory_finding(&cluster, "node-queue-1", "fail").await;
     cluster.kill_all();
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
@@ -75,27 +76,27 @@ async fn a_backlog_is_refused_with_the_reason_and_is_whole_after_a_crash() {
 }
 
 #[tokio::test]
-async fn the_room_of_the_majority_counts_and_a_smaller_member_is_named() {
-    let mut cluster = Cluster::prepare(plan(3));
-    cluster.node(0).edit(SMALL, "MAX_MEMORY_BYTES=4MiB");
-    cluster.node(2).edit(SMALL, "MAX_MEMORY_BYTES=4GiB");
+async fn the_budget_of_the_majority_applies_and_a_smaller_node_is_reported() {
+    let mut cluster = Cluster::prepare(small_queue_plan(3));
+    cluster.node(0).edit(SMALL_BUDGET, "MAX_MEMORY_BYTES=4MiB");
+    cluster.node(2).edit(SMALL_BUDGET, "MAX_MEMORY_BYTES=4GiB");
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
     let queue = QueueTestClient::new(cluster.client("producer"), "other");
     queue.create([job("a", vec![7; 450_000])]).await;
     queue.create([job("b", vec![7; 450_000])]).await;
-    is_named(&cluster, "node-queue-1", "warn").await;
-    let (count, _) = fill(&cluster).await;
+    wait_for_memory_finding(&cluster, "node-queue-1", "warn").await;
+    let (count, _) = fill_backlog(&cluster).await;
     assert!((40..80).contains(&count), "{count}");
-    is_named(&cluster, "node-queue-1", "fail").await;
+    wait_for_memory_finding(&cluster, "node-queue-1", "fail").await;
 }
 
 #[tokio::test]
-async fn a_backlog_refuses_no_lock_and_no_key_in_the_same_process() {
-    let cluster = machines::start(1, SMALL).await;
+async fn a_full_queue_does_not_block_locks_or_the_cache_in_the_same_process() {
+    let cluster = machines::start(1, SMALL_BUDGET).await;
     let log = cluster.nodes.first().unwrap().logged();
     assert!(log.contains("the memory budget is 16 MiB, set by MAX_MEMORY_BYTES"), "{log}");
-    let (count, refused) = fill(&cluster).await;
+    let (count, refused) = fill_backlog(&cluster).await;
     assert!((20..40).contains(&count), "{count}: {refused:?}");
     cluster.dsctl(&["lock", "acquire", "a", "--ttl", "1h"]).await.expect(0);
     cluster.dsctl(&["cache", "set", "a", "a"]).await.expect(0);
@@ -125,10 +126,10 @@ async fn a_cluster_that_is_full_of_results_restores_its_own_backup() {
 }
 
 #[tokio::test]
-async fn a_restore_that_one_role_has_no_room_for_changes_no_role() {
+async fn a_restore_changes_nothing_if_one_role_lacks_memory() {
     let cluster = machines::start(1, "MAX_MEMORY_BYTES=48MiB").await;
     let acquired = cluster.dsctl(&["lock", "acquire", "saved", "--ttl", "1h", "-o", "json"]).await;
-    fill(&cluster).await;
+    fill_backlog(&cluster).await;
     let file = cluster.folder().join("all.backup").display().to_string();
     cluster.dsctl(&["backup", &file]).await.expect(0);
     let token = acquired.ok().get("token").unwrap().to_string();
@@ -143,9 +144,9 @@ async fn a_restore_that_one_role_has_no_room_for_changes_no_role() {
 }
 
 #[tokio::test]
-async fn the_refusal_ends_by_itself_when_finished_jobs_are_forgotten() {
+async fn pushes_are_accepted_again_once_deduplication_entries_expire() {
     let lines = "STORE=raft\nMAX_MEMORY_BYTES=1MiB".to_owned();
-    let cluster = Cluster::start_plan(Plan { lines, ..plan(1) }).await;
+    let cluster = Cluster::start_plan(Plan { lines, ..small_queue_plan(1) }).await;
     let queue = QueueTestClient::new(cluster.client("producer"), "nightly");
     queue.limit(Limits { dedup_ms: 16_000, ..Limits::default() }).await;
     for round in 0.. {
@@ -160,9 +161,10 @@ async fn the_refusal_ends_by_itself_when_finished_jobs_are_forgotten() {
     cluster.wait_until("room", push).await;
 }
 
-/// The locks get an eighth of their memory on a 512 MiB node, and a tenth of the replies that it remembers.
+/// Compared with a 512 MiB node, the locks get an eighth of the memory, and the test sends a tenth
+/// of the requests whose replies such a node remembers.
 #[tokio::test]
-async fn polling_a_semaphore_gets_no_other_lock_refused() {
+async fn polling_a_semaphore_does_not_exhaust_memory_for_other_locks() {
     let cluster = machines::start(1, "MAX_MEMORY_BYTES=80MiB").await;
     let client = cluster.client("poller");
     let try_take = async |number: u128| {
@@ -199,9 +201,9 @@ async fn polling_a_semaphore_gets_no_other_lock_refused() {
 }
 
 #[tokio::test]
-async fn the_backup_of_a_full_cluster_fits_an_empty_one_and_no_other() {
-    let full = Cluster::start_plan(plan(1)).await;
-    let (count, _) = fill(&full).await;
+async fn a_backup_that_fills_memory_restores_only_into_an_empty_cluster() {
+    let full = Cluster::start_plan(small_queue_plan(1)).await;
+    let (count, _) = fill_backlog(&full).await;
     let file = full.folder().join("backup").display().to_string();
     full.dsctl(&["raft", "snapshot", "save", &file]).await.expect(0);
     let restore = ["raft", "snapshot", "restore", &file, "--yes"];
@@ -211,7 +213,7 @@ async fn the_backup_of_a_full_cluster_fits_an_empty_one_and_no_other() {
         "{refused}"
     );
     assert_eq!(drain(&full).await, count);
-    let empty = Cluster::start_plan(plan(1)).await;
+    let empty = Cluster::start_plan(small_queue_plan(1)).await;
     empty.dsctl(&restore).await.expect(0);
     assert_eq!(drain(&empty).await, count);
 }

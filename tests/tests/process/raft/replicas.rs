@@ -21,20 +21,20 @@ use dsync_tests::process::{Cluster, Plan, dsctl};
 use rustix::process::Signal;
 use serde_json::Value;
 
-/// What is written to a state, and what it turns into on one node.
+/// A text that is written to the state. On one node it is later corrupted into `CHANGED`.
 const WRITTEN: &str = "as-it-was-written";
 const CHANGED: &str = "as-it-was-changed";
 const OUTVOTED: &str = "state differs from the majority";
 const DIFFERING: &str = "dsync_raft_differing_members";
 const COMPARED: &str = "dsync_raft_compared_index";
 
-async fn take(cluster: &Cluster, owner: &str, locks: usize) {
+async fn hold_locks(cluster: &Cluster, owner: &str, locks: usize) {
     let client = cluster.client(owner);
     let session = holdings::open(&client, owner, 3_600_000).await;
     holdings::hold(&client, session, "lock", u64::try_from(locks).unwrap()).await;
 }
 
-/// The newest file of a node's log, and how many of its bytes are used.
+/// Returns the newest file of a node's log, and the number of used bytes in it.
 fn log_file(node: &Node) -> (PathBuf, usize) {
     let files = fs::read_dir(node.data_dir.join("log")).unwrap().map(|file| file.unwrap().path());
     let file = files.filter(|file| file.extension().is_some_and(|end| end == "seg")).max().unwrap();
@@ -42,8 +42,8 @@ fn log_file(node: &Node) -> (PathBuf, usize) {
     (file, used)
 }
 
-/// Waits until a node that gets no more writes has stored where its log ends.
-async fn end_is_stored(node: &Node) {
+/// Waits until an idle node has recorded the end of its log in its identity file.
+async fn wait_until_log_end_is_stored(node: &Node) {
     wait_until("the end of the log to be stored", async || {
         let identity = fs::read_to_string(node.data_dir.join("identity")).unwrap();
         let end: LogEnd =
@@ -53,21 +53,24 @@ async fn end_is_stored(node: &Node) {
     .await;
 }
 
-/// An image of a node that runs. The end of the log is read before the log, so that it is not behind it.
-fn image(node: &Node) -> Vec<(PathBuf, Vec<u8>)> {
+/// Copies the files of a running node. The identity file is read first, so that the log end
+/// recorded in it is not beyond the copied log.
+fn take_disk_image(node: &Node) -> Vec<(PathBuf, Vec<u8>)> {
     let files = [node.data_dir.join("identity"), log_file(node).0];
     files.into_iter().map(|file| (file.clone(), fs::read(file).unwrap())).collect()
 }
 
-/// What the doctor finds to be the cause.
+/// Returns the root cause that the doctor reports.
 async fn root_cause(endpoints: &str) -> Value {
     let run = dsctl::run(endpoints, &["doctor", "cluster", "raft", "-o", "json"]).await;
     run.json()["root_cause"].clone()
 }
 
-/// The leader and one follower grant locks. That follower is put back to an image from before, and grants
-/// them again with the third node, which was down. Returns the place of the former leader, which is down.
-async fn two_histories(
+/// Makes the logs diverge, and returns the index of the former leader, which is left stopped.
+///
+/// The leader and one follower grant locks. That follower is then rolled back to an earlier image,
+/// and grants the same locks again with the third node, which was down.
+async fn create_divergent_logs(
     cluster: &mut Cluster,
     locks: usize,
     crash: bool,
@@ -78,8 +81,8 @@ async fn two_histories(
     let restored = (knows + 1) % 3;
     let absent = (knows + 2) % 3;
     cluster.node(absent).kill();
-    let image = image(&cluster.nodes[restored]);
-    take(cluster, "alice", locks).await;
+    let image = take_disk_image(&cluster.nodes[restored]);
+    hold_locks(cluster, "alice", locks).await;
     for at in [restored, knows].into_iter().cycle().take(elections) {
         cluster
             .dsctl(&["raft", "transfer", &cluster.nodes[at].name, "--timeout", "30s"])
@@ -88,7 +91,7 @@ async fn two_histories(
     }
     cluster.node(restored).kill();
     if crash {
-        end_is_stored(&cluster.nodes[knows]).await;
+        wait_until_log_end_is_stored(&cluster.nodes[knows]).await;
         cluster.node(knows).kill();
     } else {
         cluster.nodes[knows].signal(Signal::TERM);
@@ -100,11 +103,11 @@ async fn two_histories(
     cluster.node(restored).spawn();
     cluster.node(absent).spawn();
     cluster.wait_for_leader().await;
-    take(cluster, "bob", 12).await;
+    hold_locks(cluster, "bob", 12).await;
     knows
 }
 
-async fn stops_as_contradicted(node: &mut Node) {
+async fn assert_exits_on_log_conflict(node: &mut Node) {
     let before = node.logged().len();
     node.spawn();
     assert_eq!(node.exit_code(ELECTION_PATIENCE).await, 70, "{}", node.tail(20));
@@ -114,12 +117,12 @@ async fn stops_as_contradicted(node: &mut Node) {
 }
 
 #[tokio::test]
-async fn a_node_whose_committed_entries_the_leader_contradicts_stops_and_says_why() {
+async fn a_node_whose_committed_log_conflicts_with_the_leader_stops() {
     let mut cluster = Cluster::start(3).await;
-    let knows = two_histories(&mut cluster, 5, false, 0).await;
-    // A supervisor starts it again.
+    let knows = create_divergent_logs(&mut cluster, 5, false, 0).await;
+    // The node must also stop when a supervisor restarts it.
     for _ in 0..2 {
-        stops_as_contradicted(cluster.node(knows)).await;
+        assert_exits_on_log_conflict(cluster.node(knows)).await;
     }
     let name = cluster.nodes[knows].name.clone();
     let folder = cluster.nodes[knows].data_dir.clone();
@@ -128,41 +131,41 @@ async fn a_node_whose_committed_entries_the_leader_contradicts_stops_and_says_wh
     assert!(root["fix"].as_str().unwrap().contains(&format!("save what {name} has")), "{root}");
     let found = cluster.dsctl(&["doctor", "cluster", "raft"]).await;
     assert!(found.stdout.contains("the leader contradicts"), "{found}");
-    // As it says.
+    // Follow the doctor's advice.
     let saved = cluster.folder().join("saved.snap");
     let from = folder.to_str().unwrap();
     let to = saved.to_str().unwrap();
     cluster.dsctl(&["raft", "snapshot", "save", "--from", from, to]).await.expect(0);
-    assert!(find(&fs::read(&saved).unwrap(), "alice").is_some());
+    assert!(find_text(&fs::read(&saved).unwrap(), "alice").is_some());
     cluster.node(knows).wipe();
     cluster.node(knows).spawn();
     cluster.wait_for_convergence().await;
 }
 
 #[tokio::test]
-async fn a_node_that_differs_and_has_the_higher_term_stops_itself_and_not_the_majority() {
+async fn a_divergent_node_with_a_higher_term_stops_instead_of_the_majority() {
     let mut cluster = Cluster::start(3).await;
-    let knows = two_histories(&mut cluster, 5, true, 6).await;
-    // They have no leader when it comes back.
+    let knows = create_divergent_logs(&mut cluster, 5, true, 6).await;
+    // Restart the other two, so that they have no leader when the divergent node returns.
     cluster.kill_all();
     cluster.node((knows + 1) % 3).spawn();
     cluster.node((knows + 2) % 3).spawn();
-    stops_as_contradicted(cluster.node(knows)).await;
+    assert_exits_on_log_conflict(cluster.node(knows)).await;
     cluster.dsctl(&["lock", "acquire", "goes-on", "--timeout", "30s"]).await.expect(0);
     assert_eq!(cluster.nodes.iter_mut().map(Node::is_running).filter(|runs| *runs).count(), 2);
     assert_eq!(root_cause(&cluster.endpoints()).await["node"], *cluster.nodes[knows].name);
 }
 
 #[tokio::test]
-async fn an_image_is_refused_by_a_node_that_knew_better_before_its_crash() {
+async fn a_rolled_back_node_is_detected_by_a_peer_that_crashed_meanwhile() {
     let mut cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
     let leader = cluster.wait_for_leader().await.at;
     let restored = (leader + 1) % 3;
     let knows = (leader + 2) % 3;
-    let image = image(&cluster.nodes[restored]);
+    let image = take_disk_image(&cluster.nodes[restored]);
     let id = cluster.raft_id(restored).await;
-    take(&cluster, "early", 5).await;
+    hold_locks(&cluster, "early", 5).await;
     let written = cluster.raft().await[leader].as_ref().unwrap().committed;
     let is_stored = async || {
         let identity = fs::read_to_string(cluster.nodes[knows].data_dir.join("identity")).unwrap();
@@ -172,13 +175,13 @@ async fn an_image_is_refused_by_a_node_that_knew_better_before_its_crash() {
     };
     wait_until("the position to be stored", is_stored).await;
     cluster.node(knows).kill();
-    take(&cluster, "alice", 0).await;
+    hold_locks(&cluster, "alice", 0).await;
     cluster.kill_all();
     for (file, bytes) in image {
         fs::write(file, bytes).unwrap();
     }
     cluster.node(knows).spawn();
-    // The second time, nobody is there to tell it.
+    // In the second round no peer is running, so the node must remember that it was rolled back.
     for _ in 0..2 {
         let node = cluster.node(restored);
         node.spawn();
@@ -189,13 +192,13 @@ async fn an_image_is_refused_by_a_node_that_knew_better_before_its_crash() {
 }
 
 #[tokio::test]
-async fn an_image_that_can_ask_nobody_does_not_stop_the_leader() {
+async fn a_rolled_back_node_that_cannot_reach_peers_does_not_stop_the_leader() {
     let mut cluster = Cluster::start_plan(Plan { proxied: true, ..Plan::default() }).await;
     cluster.wait_for_convergence().await;
     let leader = cluster.wait_for_leader().await.at;
     let restored = (leader + 1) % 3;
-    let image = image(&cluster.nodes[restored]);
-    take(&cluster, "alice", 5).await;
+    let image = take_disk_image(&cluster.nodes[restored]);
+    hold_locks(&cluster, "alice", 5).await;
     cluster.wait_for_convergence().await;
     cluster.node(restored).kill();
     for (file, bytes) in image {
@@ -215,21 +218,21 @@ async fn an_image_that_can_ask_nobody_does_not_stop_the_leader() {
     assert!(cluster.node(leader).is_running());
 }
 
-/// No later record says that the last entries were committed.
+/// In an idle log, no later record shows that the last entries were committed.
 #[tokio::test]
-async fn a_node_that_crashed_while_idle_knows_what_it_has_committed() {
+async fn a_node_that_crashed_while_idle_still_detects_a_log_conflict() {
     let mut cluster = Cluster::start(3).await;
-    let knows = two_histories(&mut cluster, 0, true, 0).await;
-    stops_as_contradicted(cluster.node(knows)).await;
+    let knows = create_divergent_logs(&mut cluster, 0, true, 0).await;
+    assert_exits_on_log_conflict(cluster.node(knows)).await;
 }
 
 #[tokio::test]
-async fn a_log_that_comes_back_shorter_is_refused_after_a_crash_while_idle() {
+async fn a_log_truncated_after_an_idle_crash_prevents_startup() {
     let mut cluster = Cluster::start(1).await;
-    take(&cluster, "early", 0).await;
+    hold_locks(&cluster, "early", 0).await;
     let (file, before) = log_file(&cluster.nodes[0]);
-    take(&cluster, "alice", 5).await;
-    end_is_stored(&cluster.nodes[0]).await;
+    hold_locks(&cluster, "alice", 5).await;
+    wait_until_log_end_is_stored(&cluster.nodes[0]).await;
     let node = cluster.node(0);
     node.kill();
     let whole = fs::read(&file).unwrap();
@@ -243,17 +246,17 @@ async fn a_log_that_comes_back_shorter_is_refused_after_a_crash_while_idle() {
     assert_eq!(holdings::list(&cluster.client("reader")).await.len(), 5);
 }
 
-fn find(bytes: &[u8], text: &str) -> Option<usize> {
+fn find_text(bytes: &[u8], text: &str) -> Option<usize> {
     bytes.windows(text.len()).position(|part| part == text.as_bytes())
 }
 
-fn figure(local: &Local, name: &str, at: usize) -> u64 {
+fn metric_value(local: &Local, name: &str, at: usize) -> u64 {
     let page = local.metrics(at);
     page.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim().parse().unwrap()
 }
 
-fn figures(local: &Local, name: &str) -> [u64; 3] {
-    [0, 1, 2].map(|at| figure(local, name, at))
+fn metric_of_all_nodes(local: &Local, name: &str) -> [u64; 3] {
+    [0, 1, 2].map(|at| metric_value(local, name, at))
 }
 
 fn alerts(local: &Local, role: Role, running: &[usize]) -> Vec<String> {
@@ -275,20 +278,21 @@ async fn write(local: &Local, role: Role, name: &str) {
     dsctl::run(&local.endpoints(), &words).await.expect(0);
 }
 
-/// Changes a snapshot as faulty memory does: before its checksum is computed.
-fn change_snapshot(folder: &Path) {
+/// Corrupts a snapshot but keeps its checksum valid, as faulty memory would.
+fn corrupt_snapshot(folder: &Path) {
     let store = SnapshotStore::open(Arc::new(RealFs), &folder.join("snapshots")).unwrap();
     let mut snapshot = store.current().unwrap().unwrap();
-    assert!(find(&snapshot.data, WRITTEN).is_some());
-    while let Some(at) = find(&snapshot.data, WRITTEN) {
+    assert!(find_text(&snapshot.data, WRITTEN).is_some());
+    while let Some(at) = find_text(&snapshot.data, WRITTEN) {
         snapshot.data[at..at + WRITTEN.len()].copy_from_slice(CHANGED.as_bytes());
     }
     store.save(&snapshot).unwrap();
 }
 
-/// Three nodes of which a follower is down, and has a snapshot with something in it. Returns its place.
-async fn with_a_snapshot(role: Role) -> (Local, usize) {
-    // A leader that has cut its log would send its own snapshot, and so undo the change.
+/// Starts three nodes, and stops a follower once its snapshot contains `WRITTEN`. Also returns the
+/// follower's index.
+async fn start_with_stopped_follower(role: Role) -> (Local, usize) {
+    // A leader that has compacted its log would send its own snapshot, undoing the corruption.
     let kept_bytes = Some(usize::MAX);
     let engine = EngineOptions { snapshot_every: 8, kept_bytes, ..EngineOptions::default() };
     let mut local = Local::start(role, engine).await;
@@ -307,18 +311,18 @@ async fn with_a_snapshot(role: Role) -> (Local, usize) {
     (local, odd)
 }
 
-async fn an_idle_node_with_another_state_is_found(role: Role) {
-    let (mut local, odd) = with_a_snapshot(role).await;
-    // A state that was read from a snapshot is no other one.
+async fn assert_idle_divergent_node_is_detected(role: Role) {
+    let (mut local, odd) = start_with_stopped_follower(role).await;
+    // A state loaded from an intact snapshot must not count as divergent.
     local.run(odd).await;
     let applied = local.converge().await[0].applied;
-    let compared = async || figures(&local, COMPARED).iter().all(|at| *at >= applied).then_some(());
+    let compared = async || metric_of_all_nodes(&local, COMPARED).iter().all(|at| *at >= applied).then_some(());
     wait_until("the states to be compared", compared).await;
-    assert_eq!(figures(&local, DIFFERING), [0; 3]);
+    assert_eq!(metric_of_all_nodes(&local, DIFFERING), [0; 3]);
     assert!(alerts(&local, role, &[0, 1, 2]).is_empty());
 
     local.stop(odd).await;
-    change_snapshot(&local.folder(odd));
+    corrupt_snapshot(&local.folder(odd));
     let name = format!("node-{role}-{}", odd + 1);
     local.run(odd).await;
     assert!(local.ended(odd).await.contains(OUTVOTED));
@@ -326,39 +330,39 @@ async fn an_idle_node_with_another_state_is_found(role: Role) {
     let root = root_cause(&local.endpoints()).await;
     assert_eq!(root["node"], *name, "{root}");
 
-    // As the doctor says.
+    // Wipe the node, as the doctor advises.
     local.wipe(odd);
     local.run(odd).await;
     let mended = async || {
-        (figures(&local, DIFFERING) == [0; 3] && figures(&local, COMPARED)[odd] > 0).then_some(())
+        (metric_of_all_nodes(&local, DIFFERING) == [0; 3] && metric_of_all_nodes(&local, COMPARED)[odd] > 0).then_some(())
     };
     wait_until("the difference to be gone", mended).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_node_with_another_state_is_found() {
-    an_idle_node_with_another_state_is_found(Role::Lock).await;
+async fn a_lock_node_with_another_state_than_the_majority_stops() {
+    assert_idle_divergent_node_is_detected(Role::Lock).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_queue_node_with_another_state_is_found() {
-    an_idle_node_with_another_state_is_found(Role::Queue).await;
+async fn a_queue_node_with_another_state_than_the_majority_stops() {
+    assert_idle_divergent_node_is_detected(Role::Queue).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cache_node_with_another_state_is_found() {
-    an_idle_node_with_another_state_is_found(Role::Cache).await;
+async fn a_cache_node_with_another_state_than_the_majority_stops() {
+    assert_idle_divergent_node_is_detected(Role::Cache).await;
 }
 
-/// They cannot tell which of them is right.
+/// With only two nodes running, neither can tell which state is correct.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_nodes_that_differ_say_so_and_go_on() {
-    let (mut local, odd) = with_a_snapshot(Role::Lock).await;
-    change_snapshot(&local.folder(odd));
+async fn two_nodes_that_differ_in_state_raise_an_alert_and_keep_serving() {
+    let (mut local, odd) = start_with_stopped_follower(Role::Lock).await;
+    corrupt_snapshot(&local.folder(odd));
     let two = [odd, (odd + 1) % 3];
     local.stop((odd + 2) % 3).await;
     local.run(odd).await;
-    let found = async || two.iter().all(|at| figure(&local, DIFFERING, *at) == 1).then_some(());
+    let found = async || two.iter().all(|at| metric_value(&local, DIFFERING, *at) == 1).then_some(());
     wait_until("both to find the difference", found).await;
     assert!(alerts(&local, Role::Lock, &two).contains(&"DsyncReplicasDiffer".to_owned()));
     let run = dsctl::run(&local.endpoints(), &["doctor", "cluster", "raft"]).await;
@@ -366,11 +370,11 @@ async fn two_nodes_that_differ_say_so_and_go_on() {
     write(&local, Role::Lock, "goes-on").await;
 }
 
-/// The log is never still for long enough that the nodes would hash its last entry.
+/// The log is never idle long enough for the nodes to hash the state at its last entry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_state_is_found_while_writes_go_on() {
-    let (mut local, odd) = with_a_snapshot(Role::Lock).await;
-    change_snapshot(&local.folder(odd));
+async fn a_divergent_state_is_detected_under_continuous_writes() {
+    let (mut local, odd) = start_with_stopped_follower(Role::Lock).await;
+    corrupt_snapshot(&local.folder(odd));
     let client = local.client();
     local.run(odd).await;
     let writes = async {

@@ -1,4 +1,4 @@
-//! What was acknowledged survives: every process killed at once, and a disk that is wiped.
+//! Acknowledged writes survive a kill of all nodes at once, and the loss of one disk.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ async fn five_hundred_locks_and_two_hundred_waiters_survive_a_kill_of_all_nodes(
     let after = picture(&client).await;
     assert_eq!(before, after, "holders, tokens and the order of waiters");
 
-    // The queue still moves, in its order and with rising tokens.
+    // Waiters are still granted the lock in order, with increasing tokens.
     let mut token = held.first().map_or(0, |(_, _, token)| *token);
     let largest = before.iter().flat_map(|(_, held, _)| held).map(|(_, _, t)| *t).max();
     for (at, key) in (0..).zip(queue.iter().take(3)) {
@@ -57,10 +57,10 @@ async fn five_hundred_locks_and_two_hundred_waiters_survive_a_kill_of_all_nodes(
     cluster.wait_for_convergence().await;
 }
 
-/// A leader that was killed in a quiet time goes on from the last entry, and gives leases on its clock. A
-/// node that remembers the quiet time must not end them when it leads.
+/// After a restart in an idle period, a leader resumes cluster time from the last log entry, and
+/// grants leases on that clock. A node whose clock ran on must not expire them when it leads.
 #[tokio::test]
-async fn a_lease_outlasts_a_leader_that_remembers_a_quiet_time() {
+async fn a_lease_outlasts_a_change_to_a_leader_whose_cluster_time_is_ahead() {
     let mut cluster = Cluster::start(3).await;
     let remembers = follower(&cluster.wait_for_leader().await);
     sleep(Duration::from_secs(31)).await;
@@ -80,7 +80,7 @@ async fn a_lease_outlasts_a_leader_that_remembers_a_quiet_time() {
             cluster.leader().await.filter(|leader| leader.at == remembers)
         })
         .await;
-    // Longer than the grace of a new leader.
+    // Wait longer than a new leader's grace period.
     sleep(Duration::from_secs(2)).await;
     let show = cluster.dsctl(&["lock", "show", "kept", "-o", "json"]).await.ok();
     assert_within(taken.elapsed(), Duration::from_secs(30));
@@ -92,7 +92,7 @@ fn follower(leader: &Leader) -> usize {
 }
 
 #[tokio::test]
-async fn a_wiped_node_votes_again_under_a_new_id_and_then_another_may_fail() {
+async fn a_wiped_node_rejoins_with_a_new_id_and_counts_toward_the_quorum() {
     let mut cluster = Cluster::start(3).await;
     let acquire = ["lock", "acquire", "kept", "--ttl", "1h", "-o", "json"];
     let held = cluster.dsctl(&acquire).await.ok();
@@ -106,7 +106,7 @@ async fn a_wiped_node_votes_again_under_a_new_id_and_then_another_may_fail() {
     cluster.wait_for_rejoin(&name, old).await;
     cluster.wait_for_convergence().await;
 
-    // The third node fails: the wiped one's vote is what keeps the cluster going.
+    // With another node down, the quorum depends on the vote of the wiped node.
     let third = (wiped + 1) % 3;
     let third = if third == leader.at { (wiped + 2) % 3 } else { third };
     cluster.node(third).kill();
@@ -117,7 +117,7 @@ async fn a_wiped_node_votes_again_under_a_new_id_and_then_another_may_fail() {
 }
 
 #[tokio::test]
-async fn a_wiped_node_never_helps_a_stale_one_to_lead() {
+async fn a_wiped_node_never_helps_to_elect_a_stale_leader() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.wait_for_leader().await;
     let wiped = follower(&leader);
@@ -130,7 +130,7 @@ async fn a_wiped_node_never_helps_a_stale_one_to_lead() {
     cluster.node(wiped).wipe();
     cluster.node(wiped).spawn();
     cluster.node(stale).spawn();
-    // Of the acknowledged entry only the old leader has a copy: without it nobody may lead.
+    // Only the old leader has the acknowledged entry, so no leader may be elected without it.
     let until = Instant::now() + Duration::from_secs(8);
     while Instant::now() < until {
         assert_eq!(cluster.leader().await, None, "a leader without the committed entry");
@@ -144,8 +144,8 @@ async fn a_wiped_node_never_helps_a_stale_one_to_lead() {
     assert_eq!(show["holders"][0]["token"], held["token"], "{show:#}");
 }
 
-/// Without the log a node does not know what it promised: under its old raft id it would make a
-/// leader of one that lacks what was acknowledged, and a token would be given twice.
+/// A node without its log has forgotten what it acknowledged. Under its old Raft id it could elect
+/// a leader that lacks acknowledged entries, and a token would be issued twice.
 #[tokio::test]
 async fn a_node_without_its_log_does_not_vote_under_its_old_id() {
     let mut cluster = Cluster::start(3).await;
@@ -169,7 +169,7 @@ async fn a_node_without_its_log_does_not_vote_under_its_old_id() {
         assert!(said.contains("move this node's data directory away"), "{said}");
     }
     assert_eq!(cluster.leader().await, None, "one of three leads");
-    // As the text says: it joins anew, and what was acknowledged is there.
+    // Follow the error's advice. The node rejoins as a new member, and the lock is still held.
     cluster.node(lost).wipe();
     cluster.node(lost).spawn();
     cluster.node(leader.at).spawn();
@@ -187,7 +187,7 @@ async fn a_node_without_its_log_does_not_vote_under_its_old_id() {
 }
 
 #[tokio::test]
-async fn leadership_can_be_handed_to_each_node_in_turn() {
+async fn leadership_can_be_transferred_to_each_node_in_turn() {
     let cluster = Cluster::start(3).await;
     cluster.dsctl(&["lock", "acquire", "kept", "--ttl", "1h", "-o", "json"]).await.ok();
     for at in 0..3 {

@@ -1,4 +1,4 @@
-//! `dsctl raft snapshot restore` while others watch and hold.
+//! `dsctl raft snapshot restore` while clients watch events and hold locks.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::path::{Path, PathBuf};
@@ -64,7 +64,7 @@ impl Drop for Background {
     }
 }
 
-async fn printed(cluster: &Cluster, output: &Path, what: &str, times: usize) {
+async fn wait_for_output(cluster: &Cluster, output: &Path, what: &str, times: usize) {
     cluster
         .wait_until(&format!("{times} x {what:?} in the output"), async || {
             let text = std::fs::read_to_string(output).unwrap();
@@ -74,7 +74,7 @@ async fn printed(cluster: &Cluster, output: &Path, what: &str, times: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watcher_sees_a_gap_and_then_what_happens_after_a_restore() {
+async fn a_watcher_sees_a_gap_and_then_new_events_after_a_restore() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client("watcher");
     let session = holdings::open(&client, "holder", TTL_MS).await;
@@ -83,14 +83,14 @@ async fn a_watcher_sees_a_gap_and_then_what_happens_after_a_restore() {
     let output = cluster.folder().join("watch");
     let list = ["lock", "list", "--watch"];
     let _watch = Background::start(&cluster, &output, &list);
-    printed(&cluster, &output, "kept-0", 1).await;
-    // It knows all there is: nothing but the restore itself can tell it that it missed something.
+    wait_for_output(&cluster, &output, "kept-0", 1).await;
+    // The watcher is up to date, so only the restore can cause the gap.
     let (_, next, _) = events(&client, 0).await;
     restore(&cluster, &file).await;
     let (items, next, gap) = events(&client, next).await;
     assert!(gap, "up to {next} without a gap: {items:?}");
-    printed(&cluster, &output, "some events were missed", 1).await;
-    printed(&cluster, &output, "kept-0", 2).await;
+    wait_for_output(&cluster, &output, "some events were missed", 1).await;
+    wait_for_output(&cluster, &output, "kept-0", 2).await;
 
     let newer = holdings::open(&client, "newer", TTL_MS).await;
     let reply = call(&client, request(newer, 1, acquire("new", "newer", 0))).await;
@@ -98,9 +98,9 @@ async fn a_watcher_sees_a_gap_and_then_what_happens_after_a_restore() {
     let (items, after, gap) = events(&client, next).await;
     let granted = |event: &Event| matches!(&event.kind, EventKind::Granted { grant, .. } if grant.lock.as_str() == "new");
     assert!(!gap && items.iter().any(granted), "{items:?}");
-    printed(&cluster, &output, "new", 1).await;
+    wait_for_output(&cluster, &output, "new", 1).await;
 
-    // A node that has all of this from its log tells the same.
+    // Nodes that replay the restore from their log report the gap too.
     restore(&cluster, &file).await;
     let leader = cluster.wait_for_leader().await;
     cluster.kill_all();
@@ -111,7 +111,7 @@ async fn a_watcher_sees_a_gap_and_then_what_happens_after_a_restore() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_lives_keeps_what_it_has_and_what_was_given_back_stays_so() {
+async fn a_restore_keeps_current_holders_and_does_not_revive_released_locks() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client("holder");
     let [a, b] = ["a", "b"].map(|owner| holdings::open(&client, owner, TTL_MS));
@@ -148,8 +148,8 @@ async fn whoever_lives_keeps_what_it_has_and_what_was_given_back_stays_so() {
     assert!(take(a, 4, "x").await > second, "it is free, and no token comes twice");
 }
 
-/// Starts `lock run a`; gives it and the file into which its child writes once it runs.
-fn run_a(cluster: &Cluster, mark: &str) -> (Background, PathBuf) {
+/// Starts `lock run a`. Returns the process, and the file to which its child writes the token.
+fn spawn_lock_run(cluster: &Cluster, mark: &str) -> (Background, PathBuf) {
     let output = cluster.folder().join(mark);
     let started = cluster.folder().join("started");
     let script = "echo \"$DSYNC_LOCK_TOKEN\" > \"$1.new\"; mv \"$1.new\" \"$1\"; exec sleep 300";
@@ -159,26 +159,26 @@ fn run_a(cluster: &Cluster, mark: &str) -> (Background, PathBuf) {
     (run, started)
 }
 
-async fn token_in(cluster: &Cluster, started: &Path) -> String {
+async fn wait_for_token(cluster: &Cluster, started: &Path) -> String {
     let read = async || std::fs::read_to_string(started).ok().map(|text| text.trim().to_owned());
     cluster.wait_until("the child to run", read).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lock_run_goes_on_through_a_restore() {
+async fn lock_run_keeps_its_lock_across_a_restore() {
     let cluster = Cluster::start(3).await;
     cluster.dsctl(&["lock", "acquire", "a", "--owner", "before", "--ttl", "1h"]).await.expect(0);
-    let (mut run, started) = run_a(&cluster, "run");
+    let (mut run, started) = spawn_lock_run(&cluster, "run");
     cluster
         .wait_until("the run to wait", async || {
             let show = cluster.dsctl(&["lock", "show", "a", "-o", "json"]).await.ok();
             (show["waiters"].as_array()?.len() == 1).then_some(())
         })
         .await;
-    // The backup has the one before as the holder, and the run in the queue.
+    // In the backup, `before` holds the lock and `lock run` is waiting.
     let file = save(&cluster).await;
     cluster.dsctl(&["lock", "release", "a", "--owner", "before"]).await.expect(0);
-    let token = token_in(&cluster, &started).await;
+    let token = wait_for_token(&cluster, &started).await;
     restore(&cluster, &file).await;
     cluster.dsctl(&["lock", "validate", "a", "--token", &token]).await.expect(0);
     cluster.dsctl(&["lock", "acquire", "a", "--owner", "before", "--no-wait"]).await.expect(75);
@@ -188,9 +188,9 @@ async fn lock_run_goes_on_through_a_restore() {
     assert!(after["token"].as_str().unwrap().parse::<u64>().unwrap() > token.parse().unwrap());
 }
 
-/// All disks are lost: what the lock protects has seen the tokens of the cluster before.
+/// After all disks are lost, the protected resource still remembers the old cluster's tokens.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tokens_of_a_new_cluster_are_raised_above_those_of_a_lost_one() {
+async fn raise_token_lifts_new_tokens_above_those_of_a_lost_cluster() {
     let cluster = Cluster::start(1).await;
     let take = async || {
         let taken = cluster.dsctl(&["lock", "acquire", "a", "-o", "json"]).await.ok();

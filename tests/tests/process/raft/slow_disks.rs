@@ -1,4 +1,5 @@
-//! Three closed nodes with all roles and default timers, on disks that are slow, hang or are restored.
+//! Three nodes with all roles, a cluster secret and default timers, on disks that are slow, hung or
+//! restored.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::fs;
@@ -44,7 +45,7 @@ async fn repeat_until_served(node: &Node, arguments: &[&str]) {
 }
 
 /// Waits until the node serves a write to each role within the default timeout.
-async fn every_role_serves(node: &Node) {
+async fn wait_until_every_role_serves(node: &Node) {
     let writes = [
         ["lock", "acquire", "l", "--shared"],
         ["queue", "push", "q", "x"],
@@ -68,7 +69,7 @@ async fn overwrite_large_values(cluster: &Cluster, check: impl Fn()) {
     join_all(["a", "b", "c", "d"].map(writer)).await;
 }
 
-async fn doctor_names(cluster: &Cluster, check: &str, node: &str) {
+async fn wait_for_finding(cluster: &Cluster, check: &str, node: &str) {
     let is_named = async || {
         let findings = Diagnosis::of(&cluster.endpoints()).await.findings();
         findings.into_iter().find(|(id, _, at)| id == check && at == node)
@@ -76,23 +77,23 @@ async fn doctor_names(cluster: &Cluster, check: &str, node: &str) {
     cluster.wait_until(&format!("the doctor to report {check} at {node}"), is_named).await;
 }
 
-async fn leader_is_replaced(delays_ms: [u64; 3]) {
+async fn assert_failover_with_disk_delays(delays_ms: [u64; 3]) {
     let (mut cluster, disks) = start().await;
     disks.iter().zip(delays_ms).for_each(|(disk, ms)| disk.delay(ms));
-    every_role_serves(&cluster.nodes[0]).await;
+    wait_until_every_role_serves(&cluster.nodes[0]).await;
     cluster.node(0).kill();
-    join_all(cluster.nodes[1..].iter().map(every_role_serves)).await;
+    join_all(cluster.nodes[1..].iter().map(wait_until_every_role_serves)).await;
     assert_eq!(has(&cluster, "before").await, [true; 3]);
-    doctor_names(&cluster, "DS-RAFT-008", "m3").await;
+    wait_for_finding(&cluster, "DS-RAFT-008", "m3").await;
 }
 
 #[tokio::test]
 async fn a_leader_is_replaced_although_one_disk_is_slow() {
-    leader_is_replaced([0, 0, 700]).await;
+    assert_failover_with_disk_delays([0, 0, 700]).await;
 }
 
 #[tokio::test]
-async fn a_follower_with_a_hung_disk_gives_up_its_lease_and_reads_at_the_leader() {
+async fn a_follower_with_a_hung_disk_drops_its_read_lease_and_forwards_reads() {
     // A write that waited for this lease would time out.
     let (cluster, disks) = start_with("CACHE_LEASE_MS=60000\n").await;
     let at = |node: usize| {
@@ -117,7 +118,7 @@ async fn a_follower_with_a_hung_disk_gives_up_its_lease_and_reads_at_the_leader(
 
 #[tokio::test]
 async fn a_leader_is_replaced_although_all_disks_are_slow() {
-    leader_is_replaced([1_000; 3]).await;
+    assert_failover_with_disk_delays([1_000; 3]).await;
 }
 
 #[tokio::test]
@@ -129,11 +130,11 @@ async fn a_slow_follower_keeps_up_with_many_small_writes() {
         wait_until_ready("a write", async || client.set("small", "x").await.ok()).await;
     }
     cluster.node(0).kill();
-    every_role_serves(&cluster.nodes[1]).await;
+    wait_until_every_role_serves(&cluster.nodes[1]).await;
 }
 
 #[tokio::test]
-async fn a_cluster_is_founded_on_slow_disks() {
+async fn cluster_init_succeeds_on_slow_disks() {
     let mut cluster = machines::prepare(3, 3, &closed());
     let disks: Vec<_> = cluster.nodes.iter_mut().map(SlowDisk::attach).collect();
     cluster.spawn_all().await;
@@ -170,7 +171,7 @@ async fn nobody_competes_with_the_target_of_a_transfer_when_all_disks_are_slow()
 }
 
 #[tokio::test]
-async fn a_transfer_to_the_only_slow_disk_is_refused() {
+async fn a_leadership_transfer_to_the_only_node_with_a_slow_disk_is_refused() {
     let (cluster, disks) = start().await;
     disks[2].delay(400);
     let is_known_as_slow = async || {
@@ -185,7 +186,7 @@ async fn a_transfer_to_the_only_slow_disk_is_refused() {
 }
 
 #[tokio::test]
-async fn slow_disks_that_serve_are_a_warning() {
+async fn doctor_only_warns_about_slow_disks_that_still_serve() {
     let (cluster, disks) = start().await;
     for disk in &disks {
         disk.delay(500);
@@ -209,7 +210,7 @@ async fn leadership_is_transferred_under_load_when_all_disks_are_slow() {
         drop(client.set(key, "x").await);
     };
     let transfer = async {
-        every_role_serves(&cluster.nodes[0]).await;
+        wait_until_every_role_serves(&cluster.nodes[0]).await;
         cluster.dsctl(&["raft", "transfer", "m3", "--role", "cache", "--timeout", "20s"]).await
     };
     tokio::select! {
@@ -274,36 +275,36 @@ async fn a_slow_follower_does_not_fill_the_disk_of_the_leader() {
         assert!(bytes < 192 * MIB, "the log has {} MiB", bytes / MIB);
     })
     .await;
-    doctor_names(&cluster, "DS-RAFT-008", "m3").await;
+    wait_for_finding(&cluster, "DS-RAFT-008", "m3").await;
     // From now on every write needs the slow follower, so it must catch up.
     cluster.node(1).kill();
-    every_role_serves(&cluster.nodes[0]).await;
+    wait_until_every_role_serves(&cluster.nodes[0]).await;
 }
 
 #[tokio::test]
-async fn a_leader_whose_disk_hangs_hands_over_within_its_memory() {
+async fn a_leader_with_a_hung_disk_steps_down_and_its_memory_stays_bounded() {
     let (mut cluster, disks) = start().await;
     disks[0].hang();
-    every_role_serves(&cluster.nodes[0]).await;
+    wait_until_every_role_serves(&cluster.nodes[0]).await;
     overwrite_large_values(&cluster, || {}).await;
     let peak = Usage::of(cluster.nodes[0].pid().unwrap()).peak_kib * 1_024;
     assert!(peak < 200 * MIB, "the node grew to {} MiB", peak / MIB);
     assert_ne!(cluster.wait_for_leader().await.at, 0);
-    join_all(cluster.nodes.iter().map(every_role_serves)).await;
-    doctor_names(&cluster, "DS-RAFT-011", "m1").await;
+    join_all(cluster.nodes.iter().map(wait_until_every_role_serves)).await;
+    wait_for_finding(&cluster, "DS-RAFT-011", "m1").await;
     let status = cluster.dsctl(&["raft", "peers", "--role", "cache", "-o", "json"]).await.json();
     let nodes = status["items"].as_array().unwrap();
     assert_eq!(nodes.iter().filter(|node| node["state"] == "leader").count(), 1, "{status}");
 
     disks[0].delay(0);
     cluster.node(1).kill();
-    every_role_serves(&cluster.nodes[0]).await;
+    wait_until_every_role_serves(&cluster.nodes[0]).await;
     assert_eq!(has(&cluster, "before").await, [true; 3]);
 }
 
 #[tokio::test]
-async fn the_doctor_names_a_follower_that_gets_no_large_packets() {
-    let test = "raft::slow_disks::the_doctor_names_a_follower_that_gets_no_large_packets";
+async fn doctor_reports_a_follower_that_receives_no_large_packets() {
+    let test = "raft::slow_disks::doctor_reports_a_follower_that_receives_no_large_packets";
     let Some(network) = Namespace::enter(test) else { return };
     let (cluster, _disks) = start().await;
     network.filter(&cluster.nodes[2].listen, "-m length --length 1451:65535 -j DROP");
@@ -337,7 +338,7 @@ async fn issue_numbers(cluster: &Cluster) -> [u64; 3] {
 }
 
 #[tokio::test]
-async fn numbers_keep_rising_after_all_machines_are_restored_from_snapshots() {
+async fn tokens_and_versions_keep_rising_after_all_disks_are_rolled_back() {
     let mut cluster = machines::prepare(3, 3, &closed());
     for node in &mut cluster.nodes {
         node.environment.push(("COUNT_FROM".to_owned(), String::new()));

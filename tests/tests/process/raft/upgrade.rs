@@ -1,4 +1,5 @@
-//! The end of an upgrade: a format comes into force once every node knows it, and somebody says so.
+//! Finishing an upgrade: a new format takes effect once every node supports it and an operator runs
+//! `cluster upgrade --finish`.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::sync::Arc;
@@ -12,8 +13,9 @@ use dsync_tests::process::node::Node;
 use dsync_tests::process::{Cluster, Plan};
 use serde_json::{Value, json};
 
-/// Names the cluster of a node as nodes of the first format do: what a crash leaves right before the
-/// cluster is formed.
+/// Gives a node a cluster id of the first format, so that its cluster starts in that format.
+///
+/// The files are the same as after a crash just before the cluster is formed.
 pub(crate) fn name_as_the_first_version(node: &Node) {
     let fs: Arc<dyn Fs> = Arc::new(RealFs);
     let dir = &node.data_dir;
@@ -22,8 +24,8 @@ pub(crate) fn name_as_the_first_version(node: &Node) {
     drop(LogStore::open(fs, &dir.join("log"), LogOptions::default()).unwrap());
 }
 
-/// The one role there is, as `cluster upgrade` shows it.
-async fn upgrade(cluster: &Cluster) -> Value {
+/// Returns what `cluster upgrade` shows for the cluster's only role.
+async fn upgrade_status(cluster: &Cluster) -> Value {
     let shown = cluster.dsctl(&["cluster", "upgrade", "-o", "json"]).await.ok();
     assert_eq!(shown["items"].as_array().unwrap().len(), 1, "{shown:#}");
     shown["items"][0].clone()
@@ -38,8 +40,8 @@ async fn status(cluster: &Cluster) -> Value {
     cluster.dsctl(&["cluster", "status", "-o", "json"]).await.ok()
 }
 
-/// The finding that an upgrade is not finished; nothing if there is none.
-async fn found(cluster: &Cluster) -> Value {
+/// Returns the doctor's finding about an unfinished upgrade, or JSON null if there is none.
+async fn unfinished_upgrade_finding(cluster: &Cluster) -> Value {
     let doctor = ["doctor", "cluster", "network", "-o", "json"];
     let report = cluster.dsctl(&doctor).await.json();
     let checks = report["checks"].as_array().unwrap().iter();
@@ -47,18 +49,18 @@ async fn found(cluster: &Cluster) -> Value {
 }
 
 #[tokio::test]
-async fn a_new_cluster_has_nothing_to_finish() {
+async fn a_new_cluster_starts_with_the_latest_format() {
     let cluster = Cluster::start(3).await;
-    let shown = upgrade(&cluster).await;
+    let shown = upgrade_status(&cluster).await;
     assert_eq!((&shown["format"], &shown["finished"]), (&json!(Format::LATEST.0), &json!(true)));
     assert!(status(&cluster).await.get("unfinished_upgrades").is_none());
-    assert_eq!(found(&cluster).await, Value::Null);
+    assert_eq!(unfinished_upgrade_finding(&cluster).await, Value::Null);
     let finished = finish(&cluster, 0).await;
     assert_eq!(finished["items"][0]["finished"], true, "{finished:#}");
 }
 
 #[tokio::test]
-async fn an_upgrade_is_finished_when_every_node_was_heard_and_not_before() {
+async fn an_upgrade_finishes_only_after_every_node_announced_its_format() {
     let mut cluster = Cluster::prepare(Plan::default());
     name_as_the_first_version(&cluster.nodes[0]);
     cluster.spawn_all().await;
@@ -66,14 +68,14 @@ async fn an_upgrade_is_finished_when_every_node_was_heard_and_not_before() {
     // The status and the doctor also ask the third node, which may not have joined yet.
     cluster.wait_for_convergence().await;
     let held = cluster.dsctl(&["lock", "acquire", "kept", "--ttl", "1h", "-o", "json"]).await.ok();
-    let shown = upgrade(&cluster).await;
+    let shown = upgrade_status(&cluster).await;
     assert_eq!((&shown["format"], &shown["finished"]), (&json!(1), &json!(false)), "{shown:#}");
     assert_eq!(status(&cluster).await["unfinished_upgrades"][0]["role"], "lock");
-    let finding = found(&cluster).await;
+    let finding = unfinished_upgrade_finding(&cluster).await;
     assert_eq!(finding["status"], "warn", "{finding:#}");
     assert!(finding["fix"].as_str().unwrap().ends_with("dsctl cluster upgrade --finish"));
 
-    // Who has not been heard since the others started may run whatever version.
+    // A node that has been down since the others started could be running any version.
     cluster.stop_all().await;
     cluster.node(0).spawn();
     cluster.node(1).spawn();
@@ -82,30 +84,30 @@ async fn an_upgrade_is_finished_when_every_node_was_heard_and_not_before() {
     assert!(refused.to_string().contains("node-lock-3 is down and has not"), "{refused:#}");
     cluster.node(2).spawn();
     let all = async || {
-        let shown = upgrade(&cluster).await;
+        let shown = upgrade_status(&cluster).await;
         shown["missing"].as_array().unwrap().is_empty().then_some(())
     };
     cluster.wait_until("all to have announced their format", all).await;
 
-    // Who announced it may be down.
+    // A node may be down once it has announced its format.
     let leader = cluster.wait_for_leader().await;
     cluster.node((leader.at + 1) % 3).kill();
     let finished = finish(&cluster, 0).await;
     assert_eq!(finished["items"][0]["format"], json!(Format::LATEST.0), "{finished:#}");
     finish(&cluster, 0).await;
 
-    // It stays, and so does what was there before.
+    // The new format and the existing data survive a restart.
     cluster.stop_all().await;
     cluster.spawn_all().await;
     cluster.wait_for_convergence().await;
-    assert_eq!(upgrade(&cluster).await["finished"], true);
+    assert_eq!(upgrade_status(&cluster).await["finished"], true);
     assert!(status(&cluster).await.get("unfinished_upgrades").is_none());
     let show = cluster.dsctl(&["lock", "show", "kept", "-o", "json"]).await.ok();
     assert_eq!(show["holders"][0]["token"], held["token"], "{show:#}");
 }
 
 #[tokio::test]
-async fn no_role_is_finished_while_another_is_not_ready() {
+async fn no_role_finishes_its_upgrade_while_another_role_is_not_ready() {
     let mut locks = Cluster::prepare(Plan { size: 1, ..Plan::default() });
     let lines = "STORE=raft\n".to_owned();
     let mut queues = Cluster::prepare(Plan { role: Some(Role::Queue), lines, ..Plan::default() });
@@ -122,20 +124,20 @@ async fn no_role_is_finished_while_another_is_not_ready() {
     let endpoints = format!("{},{}", locks.endpoints(), queues.endpoints());
     let finish = ["cluster", "upgrade", "--finish", "--timeout", "30s"];
     dsync_tests::process::dsctl::run(&endpoints, &finish).await.expect(73);
-    assert_eq!(upgrade(&locks).await["finished"], false);
+    assert_eq!(upgrade_status(&locks).await["finished"], false);
 }
 
 #[tokio::test]
-async fn a_raise_that_is_not_committed_is_shown_and_rules_out_going_back() {
-    // The leader must not miss its followers before it is asked to finish.
+async fn an_uncommitted_format_change_is_shown_and_rules_out_a_downgrade() {
+    // Long election timeouts keep the leader from noticing its dead followers before `--finish`.
     let lines = "RAFT_ELECTION_MIN_MS=1500\nRAFT_ELECTION_MAX_MS=3000".to_owned();
     let mut cluster = Cluster::prepare(Plan { lines, ..Plan::default() });
     name_as_the_first_version(&cluster.nodes[0]);
     cluster.spawn_all().await;
-    let ready = async || (upgrade(&cluster).await["missing"] == json!([])).then_some(());
+    let ready = async || (upgrade_status(&cluster).await["missing"] == json!([])).then_some(());
     let leader = cluster.wait_for_leader().await.at;
     cluster.wait_until("all to have announced their format", ready).await;
-    assert_eq!(upgrade(&cluster).await.get("pending_format"), None);
+    assert_eq!(upgrade_status(&cluster).await.get("pending_format"), None);
     let followers = [1, 2].map(|next| (leader + next) % 3);
     for follower in followers {
         cluster.node(follower).kill();
@@ -144,7 +146,7 @@ async fn a_raise_that_is_not_committed_is_shown_and_rules_out_going_back() {
     let warning = "going back to the earlier version is no longer safe";
     assert!([69, 75].contains(&run.code) && run.stderr.contains(warning), "{run}");
 
-    // The log says it, so a restart does not hide it.
+    // The pending format is in the Raft log, so it is still shown after a restart.
     cluster.node(leader).kill();
     cluster.node(leader).spawn();
     let shown = async || {
@@ -153,14 +155,14 @@ async fn a_raise_that_is_not_committed_is_shown_and_rules_out_going_back() {
     };
     let run = cluster.wait_until("the node to answer", shown).await;
     assert!(run.to_string().contains(warning), "{run}");
-    let shown = upgrade(&cluster).await;
+    let shown = upgrade_status(&cluster).await;
     assert_eq!((&shown["format"], &shown["pending_format"]), (&json!(1), &json!(Format::LATEST.0)));
     assert!(status(&cluster).await.to_string().contains(warning));
 
-    // Nobody asks again.
+    // Once a quorum is back, the upgrade finishes without another `--finish`.
     cluster.node(followers[0]).spawn();
     let finished = async || {
-        let shown = upgrade(&cluster).await;
+        let shown = upgrade_status(&cluster).await;
         (shown["finished"] == true).then_some(shown)
     };
     let shown = cluster.wait_until("the raise to be committed", finished).await;

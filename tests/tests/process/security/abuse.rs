@@ -34,37 +34,37 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::attacks::{self, Attack, Then};
+use super::attacks::{self, Attack, Expected};
 use super::tap::Tap;
-use super::well_behaved::Good;
+use super::well_behaved::WellBehavedClients;
 
-/// What a node may have grown by after it all.
+/// Maximum allowed growth of a node's resident memory after all attacks.
 const GROWTH_KIB: u64 = 50 * 1024;
 const WITHIN: Duration = Duration::from_secs(20);
-/// Longest flood: a loaded machine sends less in it.
-const STORM: Duration = Duration::from_secs(5);
+/// Time limit for one flood. A busy machine makes fewer connections within it.
+const FLOOD_DURATION_MAX: Duration = Duration::from_secs(5);
 
 const SECRET: ClusterSecret = ClusterSecret::new([1; 32]);
 
-/// A node and how it is reached.
-struct Siege {
+/// The node under test, and the credentials for connecting to it.
+struct TargetNode {
     cluster: Cluster,
     role: Role,
     closed: bool,
-    /// A token whose time is over.
+    /// An expired token.
     expired: String,
     _folder: TempDir,
 }
 
-fn hail(plane: Plane, id: &str, auth: Option<String>) -> ClientHello {
+fn handshake(plane: Plane, id: &str, auth: Option<String>) -> ClientHello {
     ClientHello { plane, id: id.to_owned(), version: "0.1.0".to_owned(), auth }
 }
 
-/// Ends the test unless the node hangs up, whatever it says before.
-async fn hangs_up(raw: &mut Raw, what: &str) -> String {
+/// Waits until the node closes the connection, and returns what it sent. Panics on timeout.
+async fn expect_disconnect(raw: &mut Raw, what: &str) -> String {
     let mut said = Vec::new();
     let read = timeout(WITHIN, raw.socket.read_to_end(&mut said)).await;
-    // How a connection ends is the node's matter, that it ends is ours.
+    // A clean close and a reset are both acceptable.
     drop(read.unwrap_or_else(|_| panic!("{what}: the node keeps the connection")));
     String::from_utf8_lossy(&said).into_owned()
 }
@@ -78,19 +78,19 @@ fn is_fault(answer: &NodeResponse) -> bool {
     }
 }
 
-/// Sends what comes after a greeting, and looks at what comes of it.
-async fn strike(mut raw: Raw, (what, bytes, then): Attack) {
-    // A node that hangs up early is free to.
+/// Sends an attack on a connection that has finished its handshake, and checks the node's reaction.
+async fn send_attack(mut raw: Raw, (what, bytes, then): Attack) {
+    // The node may close the connection before it has read everything.
     drop(raw.send(&bytes).await);
     match then {
-        Then::Waits => sleep(Duration::from_millis(100)).await,
-        Then::Refused => {
+        Expected::Waits => sleep(Duration::from_millis(100)).await,
+        Expected::Refused => {
             let answer = timeout(WITHIN, raw.reply()).await;
             let answer = answer.unwrap_or_else(|_| panic!("{what}: neither an error nor an end"));
             let good = answer.is_ok_and(|it| it.message.is_ok_and(|it| !is_fault(&it)));
             assert!(!good, "{what} was taken for good");
         }
-        Then::GoesOn => {
+        Expected::StaysOpen => {
             let request = AdminRequest::Ping;
             let ping = NodeRequest::Admin { head: RequestHeader::default(), request };
             raw.request(77, &ping).await.unwrap();
@@ -103,7 +103,7 @@ async fn strike(mut raw: Raw, (what, bytes, then): Attack) {
     }
 }
 
-impl Siege {
+impl TargetNode {
     async fn start(role: Role, closed: bool) -> Self {
         let folder = TempDir::new().unwrap();
         let (mut lines, mut expired) = (String::new(), String::new());
@@ -130,37 +130,38 @@ impl Siege {
         self.closed.then(|| SECRET.token(right).expose().to_owned())
     }
 
-    async fn greeted(&self, right: Right) -> Raw {
+    async fn open_connection(&self, right: Right) -> Raw {
         let mut raw = Raw::by(&net(), &self.address()).await.unwrap();
-        let line = raw.greet(&hail(Plane::Client, "attacker", self.auth(right))).await.unwrap();
+        let line = raw.greet(&handshake(Plane::Client, "attacker", self.auth(right))).await.unwrap();
         assert!(line.starts_with("DSYNC/1 OK "), "{line}");
         raw
     }
 
-    /// Bytes in place of greetings, frames and requests, plainly and within TLS.
-    async fn rubbish(&self) {
+    /// Sends invalid handshakes, with and without TLS, and then invalid frames and requests.
+    async fn send_invalid_input(&self) {
         let plain: Net = Arc::new(TcpNetwork);
         for net in [plain, net()] {
             let greet = async |(what, bytes, then): Attack| {
                 let mut raw = Raw::by(&net, &self.address()).await.unwrap();
                 drop(raw.send(&bytes).await);
-                if then == Then::Refused {
-                    let said = hangs_up(&mut raw, &what).await;
+                if then == Expected::Refused {
+                    let said = expect_disconnect(&mut raw, &what).await;
                     assert!(!said.contains("DSYNC/1 OK"), "{what}: {said}");
                 }
             };
-            join_all(attacks::greetings().into_iter().map(greet)).await;
+            join_all(attacks::invalid_handshakes().into_iter().map(greet)).await;
         }
-        let all = attacks::frames().into_iter().map(|it| (Right::Reader, it));
-        let all = all.chain(attacks::names(self.role).into_iter().map(|it| (Right::Writer, it)));
-        let all = all.chain(attacks::oddities(self.role).into_iter().map(|it| (Right::Writer, it)));
-        join_all(all.map(async |(right, it)| strike(self.greeted(right).await, it).await)).await;
+        let all = attacks::invalid_frames().into_iter().map(|it| (Right::Reader, it));
+        let all = all.chain(attacks::invalid_names(self.role).into_iter().map(|it| (Right::Writer, it)));
+        let all = all.chain(attacks::unusual_requests(self.role).into_iter().map(|it| (Right::Writer, it)));
+        join_all(all.map(async |(right, it)| send_attack(self.open_connection(right).await, it).await)).await;
     }
 
-    /// Thousands at once, of every kind that costs the node something.
-    async fn storm(&self) {
+    /// Floods the node with silent, slow and short-lived connections, handshakes and unread
+    /// replies.
+    async fn flood_with_connections(&self) {
         let address = self.address();
-        let hello = if self.closed { client_hello().await } else { b"DSYNC/1 pla".to_vec() };
+        let hello = if self.closed { capture_tls_client_hello().await } else { b"DSYNC/1 pla".to_vec() };
         let silent = join_all((0..500).map(async |i: usize| {
             let mut raw = Raw::silent(&address).await.unwrap();
             drop(raw.send(&hello[..i % 8]).await);
@@ -175,18 +176,18 @@ impl Siege {
             }
         }));
         // Connect before the flood, which displaces unfinished handshakes from the same address.
-        let reader = self.greeted(Right::Reader).await;
+        let reader = self.open_connection(Right::Reader).await;
         let begun = Instant::now();
         let connects = flood(&address, 5_000, b"");
         let handshakes = flood(&address, if self.closed { 10_000 } else { 0 }, &hello);
         let (_, (), (), unread) =
-            tokio::join!(dripping, connects, handshakes, Self::unread(reader));
+            tokio::join!(dripping, connects, handshakes, Self::send_without_reading(reader));
         println!("  the storm took {:?}", begun.elapsed());
         drop((silent, unread));
     }
 
-    /// 10 000 requests whose answers are not read.
-    async fn unread(mut raw: Raw) -> Raw {
+    /// Sends 10 000 requests without reading the replies.
+    async fn send_without_reading(mut raw: Raw) -> Raw {
         let info =
             NodeRequest::Admin { head: RequestHeader::default(), request: AdminRequest::NodeInfo };
         let info = postcard::to_stdvec(&info).unwrap();
@@ -197,13 +198,14 @@ impl Siege {
                 }
             }
         };
-        // The node stops reading when it cannot write: then so much for that.
+        // The node stops reading once its writes block, so a timeout is expected.
         drop(timeout(Duration::from_secs(4), sending).await);
         raw
     }
 
-    /// Tokens that are none, or not for that.
-    async fn tokens(&self) {
+    /// Checks that the node rejects invalid and expired tokens, and client tokens on peer
+    /// connections.
+    async fn send_invalid_tokens(&self) {
         let good = SECRET.token(Right::Admin).expose().to_owned();
         let cut = good.get(..good.len() - 1).unwrap().to_owned();
         let altered = format!("{cut}{}", if good.ends_with('A') { 'E' } else { 'A' });
@@ -217,19 +219,19 @@ impl Siege {
         all.extend([Plane::Peer, Plane::Bulk, Plane::Forward].map(|it| (it, Some(good.clone()))));
         for (plane, token) in all {
             let mut raw = Raw::by(&net(), &self.address()).await.unwrap();
-            let line = raw.greet(&hail(plane, "node-lock-2", token.clone())).await.unwrap();
+            let line = raw.greet(&handshake(plane, "node-lock-2", token.clone())).await.unwrap();
             assert!(line.starts_with("DSYNC/1 ERR denied "), "{plane} {token:?}: {line}");
         }
         let mut raw = Raw::by(&net(), &self.address()).await.unwrap();
         let line = format!("DSYNC/1 plane=client id=a ver=1 auth={}\r\n", "x".repeat(1 << 16));
         drop(raw.send(line.as_bytes()).await);
-        let said = hangs_up(&mut raw, "a token of 64 KiB").await;
+        let said = expect_disconnect(&mut raw, "a token of 64 KiB").await;
         assert!(!said.contains("DSYNC/1 OK"), "{said}");
     }
 
-    /// Records that break an encrypted connection's rules, beside it on the same socket.
-    async fn beside_tls(&self) {
-        let again = client_hello().await;
+    /// Writes invalid TLS records directly to the socket of an established connection.
+    async fn inject_invalid_tls_records(&self) {
+        let again = capture_tls_client_hello().await;
         let record =
             |kind: u8, length: [u8; 2], body: &[u8]| [&[kind, 3, 3], &length[..], body].concat();
         for (what, bytes) in [
@@ -248,15 +250,16 @@ impl Siege {
             let secure: Net = Arc::new(secure);
             let mut raw = Raw::by(&secure, &self.address()).await.unwrap();
             let line =
-                raw.greet(&hail(Plane::Client, "a", self.auth(Right::Reader))).await.unwrap();
+                raw.greet(&handshake(Plane::Client, "a", self.auth(Right::Reader))).await.unwrap();
             assert!(line.starts_with("DSYNC/1 OK "), "{line}");
             tap.write(&bytes).await;
-            hangs_up(&mut raw, what).await;
+            expect_disconnect(&mut raw, what).await;
         }
     }
 
-    /// The network as a node has it that knows the secret; without one, everybody's.
-    fn as_node(&self, role: Role, id: &str) -> Net {
+    /// Returns the network of a node that knows the cluster secret, or plain TCP if there is no
+    /// secret.
+    fn peer_network(&self, role: Role, id: &str) -> Net {
         let plain: Net = Arc::new(TcpNetwork);
         let mut config = dsd::app::dev::lock_node(0, &[1], Path::new("unused"));
         config.role = role;
@@ -269,18 +272,18 @@ impl Siege {
         }
     }
 
-    /// What a node of that role and name is told that calls itself `id` and asks for a vote.
-    async fn vote(&self, role: Role, id: &str, to: Destination, term: u64) -> Code {
-        let net = self.as_node(role, id);
-        let hail = hail(Plane::Peer, id, None);
+    /// Requests a vote as the node `id` with `role`, and returns the code of the refusal.
+    async fn request_vote(&self, role: Role, id: &str, to: Destination, term: u64) -> Code {
+        let net = self.peer_network(role, id);
+        let hail = handshake(Plane::Peer, id, None);
         let peer = PeerConnection::open(&net, &self.address(), &hail, WITHIN).await.unwrap();
         let vote = Vote { term, node: Some(7), committed: false };
         let call = RaftCall::Vote { vote, last: None, pre: false, transfer: true };
         peer.raft(to, call, WITHIN).await.unwrap().unwrap_err().code
     }
 
-    /// Raft calls for another cluster or node, out of range, and by nodes of other roles.
-    async fn impostors(&self) {
+    /// Sends Raft calls for the wrong cluster or node, with an invalid term, and from other roles.
+    async fn send_invalid_raft_calls(&self) {
         let views = self.cluster.raft().await;
         let view = views.first().and_then(Option::as_ref).unwrap();
         let cluster = view.cluster.unwrap();
@@ -292,26 +295,26 @@ impl Siege {
             (other, 1, Code::WrongCluster),
             (to, u64::MAX, Code::InvalidArgument),
         ] {
-            assert_eq!(self.vote(self.role, "node-9", to, term).await, code, "{to:?}, term {term}");
+            assert_eq!(self.request_vote(self.role, "node-9", to, term).await, code, "{to:?}, term {term}");
         }
         if !self.closed {
             return;
         }
         for role in [Role::Lock, Role::Queue, Role::Cache] {
             if role != self.role {
-                assert_eq!(self.vote(role, "node-9", to, 1 << 40).await, Code::Denied, "{role}");
+                assert_eq!(self.request_vote(role, "node-9", to, 1 << 40).await, Code::Denied, "{role}");
             }
         }
-        // The certificate of one node, the name of another.
-        let net = self.as_node(self.role, "node-9");
-        let hail = hail(Plane::Peer, "node-8", None);
+        // Present the certificate of one node, but claim the name of another.
+        let net = self.peer_network(self.role, "node-9");
+        let hail = handshake(Plane::Peer, "node-8", None);
         let refused = PeerConnection::open(&net, &self.address(), &hail, WITHIN).await;
         assert!(refused.is_err_and(|why| why.to_string().contains("belongs to node-9")));
     }
 }
 
-/// What a client of a closed node says first.
-async fn client_hello() -> Vec<u8> {
+/// Captures the first TLS handshake message that a client sends.
+async fn capture_tls_client_hello() -> Vec<u8> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let access = Access::of(&[SECRET], Right::Reader).net();
@@ -325,18 +328,19 @@ async fn client_hello() -> Vec<u8> {
     hello
 }
 
-/// Connects that often if there is time, says that, hears the first byte of an answer, and is gone.
+/// Connects `times` times, or until the time limit. Unless `said` is empty, each connection sends
+/// it and reads one byte before it closes.
 async fn flood(address: &str, times: usize, said: &[u8]) {
     let begun = Instant::now();
     let counts = join_all((0..8).map(async |_| {
         for done in 0..times / 8 {
             let mut socket = TcpStream::connect(address).await.unwrap();
             if !said.is_empty() {
-                // A node that has no place for it hangs up instead.
+                // A node at its connection limit closes the connection instead of answering.
                 drop(socket.write_all(said).await);
                 drop(socket.read_u8().await);
             }
-            if begun.elapsed() > STORM {
+            if begun.elapsed() > FLOOD_DURATION_MAX {
                 return done + 1;
             }
         }
@@ -346,25 +350,25 @@ async fn flood(address: &str, times: usize, said: &[u8]) {
     println!("  {count} connections of {} bytes took {:?}", said.len(), begun.elapsed());
 }
 
-async fn besiege(role: Role, closed: bool) {
+async fn assert_node_survives_abuse(role: Role, closed: bool) {
     many_descriptors();
-    let mut siege = Siege::start(role, closed).await;
-    let pid = siege.cluster.nodes.first().and_then(Node::pid).unwrap();
-    let warm = Good::start(&siege.cluster, role);
+    let mut target = TargetNode::start(role, closed).await;
+    let pid = target.cluster.nodes.first().and_then(Node::pid).unwrap();
+    let warm = WellBehavedClients::start(&target.cluster, role);
     sleep(Duration::from_millis(500)).await;
     warm.finish().await;
     let before = Usage::of(pid);
-    let good = Good::start(&siege.cluster, role);
-    siege.rubbish().await;
-    siege.impostors().await;
+    let good = WellBehavedClients::start(&target.cluster, role);
+    target.send_invalid_input().await;
+    target.send_invalid_raft_calls().await;
     if closed {
-        siege.tokens().await;
-        siege.beside_tls().await;
+        target.send_invalid_tokens().await;
+        target.inject_invalid_tls_records().await;
     }
-    siege.storm().await;
+    target.flood_with_connections().await;
     let most = Usage::of(pid);
     println!("{role}, closed: {closed}; good calls: {}", good.finish().await);
-    siege
+    target
         .cluster
         .wait_until("memory and descriptors to be given back", async || {
             let now = Usage::of(pid);
@@ -373,8 +377,8 @@ async fn besiege(role: Role, closed: bool) {
             calm.then(|| println!("before {before:?}\nthen {most:?}\nafter {now:?}"))
         })
         .await;
-    Good::start(&siege.cluster, role).finish().await;
-    let node = siege.cluster.node(0);
+    WellBehavedClients::start(&target.cluster, role).finish().await;
+    let node = target.cluster.node(0);
     assert!(node.is_running() && node.starts() == 1);
     node.assert_no_panic();
     let odd = |c: char| c.is_control() && c != '\n';
@@ -382,21 +386,21 @@ async fn besiege(role: Role, closed: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_open_lock_node() {
-    besiege(Role::Lock, false).await;
+async fn an_open_lock_node_survives_invalid_input_and_floods() {
+    assert_node_survives_abuse(Role::Lock, false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_closed_lock_node() {
-    besiege(Role::Lock, true).await;
+async fn a_closed_lock_node_survives_invalid_input_and_floods() {
+    assert_node_survives_abuse(Role::Lock, true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_closed_queue_node() {
-    besiege(Role::Queue, true).await;
+async fn a_closed_queue_node_survives_invalid_input_and_floods() {
+    assert_node_survives_abuse(Role::Queue, true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_closed_cache_node() {
-    besiege(Role::Cache, true).await;
+async fn a_closed_cache_node_survives_invalid_input_and_floods() {
+    assert_node_survives_abuse(Role::Cache, true).await;
 }

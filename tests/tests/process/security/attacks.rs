@@ -1,4 +1,4 @@
-//! What callers may send that is wrong, or odd: the data of `abuse.rs`.
+//! The invalid and unusual input that `abuse.rs` sends to a node.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync::api::{
@@ -15,19 +15,19 @@ use dsync_tests::wire::{frame, request_frame};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-/// What has to come of it.
+/// The expected reaction of the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Then {
-    /// An error, or the end of the connection.
+pub(super) enum Expected {
+    /// The node returns an error or closes the connection.
     Refused,
     /// Whatever the answer, the next call on the connection is answered.
-    GoesOn,
-    /// The node waits for the rest, for a while.
+    StaysOpen,
+    /// The node waits for the rest of the input, until a timeout.
     Waits,
 }
 
-/// Bytes and what has to come of them.
-pub(super) type Attack = (String, Vec<u8>, Then);
+/// A description, the bytes to send, and the expected reaction.
+pub(super) type Attack = (String, Vec<u8>, Expected);
 
 fn noise(length: usize) -> Vec<u8> {
     let mut noise = vec![0; length];
@@ -35,61 +35,61 @@ fn noise(length: usize) -> Vec<u8> {
     noise
 }
 
-/// In place of a greeting.
-pub(super) fn greetings() -> Vec<Attack> {
+/// Returns input to send in place of a valid handshake.
+pub(super) fn invalid_handshakes() -> Vec<Attack> {
     let tls = [b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", &noise(600)[..]].concat();
-    let all: Vec<(&str, Vec<u8>, Then)> = vec![
-        ("half a greeting", b"DSYNC/1 pla".to_vec(), Then::Waits),
-        ("half a greeting of TLS", tls[..40].to_vec(), Then::Waits),
-        ("a greeting without an end", [b"DSYNC/1 ", &[b'x'; 10_000][..]].concat(), Then::Refused),
-        ("an HTTP/2 request", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), Then::Refused),
-        ("half an HTTP request", b"GET / HTTP/1.1\r\nHost: x\r\n".to_vec(), Then::Waits),
-        ("a broken Redis command", b"*1\r\n+PING\r\n".to_vec(), Then::Refused),
-        ("an SSH greeting", b"SSH-2.0-OpenSSH_9.2\r\n".to_vec(), Then::Refused),
-        ("a greeting of TLS that is none", tls, Then::Refused),
-        ("another version", b"DSYNC/9 plane=client id=x ver=9\r\n".to_vec(), Then::Refused),
-        ("an unknown plane", b"DSYNC/1 plane=backdoor id=x ver=9\r\n".to_vec(), Then::Refused),
-        // Its name is the caller's matter; how a log shows it is not.
+    let all: Vec<(&str, Vec<u8>, Expected)> = vec![
+        ("half a greeting", b"DSYNC/1 pla".to_vec(), Expected::Waits),
+        ("half a greeting of TLS", tls[..40].to_vec(), Expected::Waits),
+        ("a greeting without an end", [b"DSYNC/1 ", &[b'x'; 10_000][..]].concat(), Expected::Refused),
+        ("an HTTP/2 request", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), Expected::Refused),
+        ("half an HTTP request", b"GET / HTTP/1.1\r\nHost: x\r\n".to_vec(), Expected::Waits),
+        ("a broken Redis command", b"*1\r\n+PING\r\n".to_vec(), Expected::Refused),
+        ("an SSH greeting", b"SSH-2.0-OpenSSH_9.2\r\n".to_vec(), Expected::Refused),
+        ("a greeting of TLS that is none", tls, Expected::Refused),
+        ("another version", b"DSYNC/9 plane=client id=x ver=9\r\n".to_vec(), Expected::Refused),
+        ("an unknown plane", b"DSYNC/1 plane=backdoor id=x ver=9\r\n".to_vec(), Expected::Refused),
+        // A client may choose any name, but the log must not print its control characters.
         (
             "control characters",
             b"DSYNC/1 plane=client id=\x1b[31m\0 ver=9\r\n".to_vec(),
-            Then::Waits,
+            Expected::Waits,
         ),
-        ("a megabyte of noise", noise(1 << 20), Then::Refused),
+        ("a megabyte of noise", noise(1 << 20), Expected::Refused),
     ];
     all.into_iter().map(|(what, bytes, then)| (what.to_owned(), bytes, then)).collect()
 }
 
-/// After a good greeting, where a frame belongs.
-pub(super) fn frames() -> Vec<Attack> {
+/// Returns input to send in place of a frame, after a valid handshake.
+pub(super) fn invalid_frames() -> Vec<Attack> {
     let mut altered = frame(b"hello");
     altered[7] ^= 1;
     let length = |length: u32| [length.to_be_bytes().to_vec(), vec![0; 64]].concat();
-    let all: Vec<(&str, Vec<u8>, Then)> = vec![
-        ("an empty frame", frame(b""), Then::Refused),
-        ("the largest length", length(u32::MAX), Then::Refused),
-        ("a length over the limit", length((1 << 20) + 1), Then::Refused),
-        ("the largest length there may be", length(1 << 20), Then::Waits),
-        ("half a frame", frame(b"hello")[..10].to_vec(), Then::Waits),
-        ("half a header", frame(b"hello")[..5].to_vec(), Then::Waits),
-        ("an altered frame", altered, Then::Refused),
-        ("a frame of noise", frame(&noise(1_000)), Then::Refused),
-        ("a frame of ones", frame(&[0xff; 100]), Then::Refused),
-        ("noise", noise(100_000), Then::Refused),
-        ("a second greeting", b"DSYNC/1 plane=peer id=x ver=1\r\n".to_vec(), Then::Refused),
-        ("an unknown request", request_frame(1, (30, 0), &[99]), Then::Refused),
-        ("a request cut short", request_frame(1, (30, 0), &[0]), Then::Refused),
+    let all: Vec<(&str, Vec<u8>, Expected)> = vec![
+        ("an empty frame", frame(b""), Expected::Refused),
+        ("the largest length", length(u32::MAX), Expected::Refused),
+        ("a length over the limit", length((1 << 20) + 1), Expected::Refused),
+        ("the largest length there may be", length(1 << 20), Expected::Waits),
+        ("half a frame", frame(b"hello")[..10].to_vec(), Expected::Waits),
+        ("half a header", frame(b"hello")[..5].to_vec(), Expected::Waits),
+        ("an altered frame", altered, Expected::Refused),
+        ("a frame of noise", frame(&noise(1_000)), Expected::Refused),
+        ("a frame of ones", frame(&[0xff; 100]), Expected::Refused),
+        ("noise", noise(100_000), Expected::Refused),
+        ("a second greeting", b"DSYNC/1 plane=peer id=x ver=1\r\n".to_vec(), Expected::Refused),
+        ("an unknown request", request_frame(1, (30, 0), &[99]), Expected::Refused),
+        ("a request cut short", request_frame(1, (30, 0), &[0]), Expected::Refused),
     ];
     all.into_iter().map(|(what, bytes, then)| (what.to_owned(), bytes, then)).collect()
 }
 
-/// A write to something of that name, at a node of that role.
-fn write(role: Role, to: &str) -> NodeRequest {
+/// Returns a write request for `role` that uses `to` as its owner, queue or key.
+fn write_request(role: Role, to: &str) -> NodeRequest {
     let head = RequestHeader::default();
     match role {
         Role::Lock => NodeRequest::Lock { head, request: open_session(to, 60_000) },
         Role::Queue => push(to, job("attack", "x")),
-        Role::Cache => change(to, set("x")),
+        Role::Cache => cache_request(to, set("x")),
     }
 }
 
@@ -101,27 +101,27 @@ fn open_session(owner: &str, ttl_ms: u64) -> LockRequest {
 }
 
 fn push(to: &str, job: NewJob) -> NodeRequest {
-    order(to, queue::Command::Push { jobs: vec![job] }, 0)
+    queue_request(to, queue::Command::Push { jobs: vec![job] }, 0)
 }
 
-fn order(to: &str, command: queue::Command, wait_ms: u64) -> NodeRequest {
+fn queue_request(to: &str, command: queue::Command, wait_ms: u64) -> NodeRequest {
     let request = QueueRequest::Do { queue: name(to), command, wait_ms, durability: None };
     NodeRequest::Queue { head: RequestHeader::default(), request }
 }
 
-fn change(key: &str, action: Action) -> NodeRequest {
+fn cache_request(key: &str, action: Action) -> NodeRequest {
     let request = CacheRequest::Do { changes: vec![(name(key), action)] };
     NodeRequest::Cache { head: RequestHeader::default(), request }
 }
 
-fn bytes_of(request: &NodeRequest) -> Vec<u8> {
+fn encode(request: &NodeRequest) -> Vec<u8> {
     postcard::to_stdvec(request).unwrap()
 }
 
-/// Good requests but for the name in them.
-pub(super) fn names(role: Role) -> Vec<Attack> {
+/// Returns requests that are valid except for the name in them.
+pub(super) fn invalid_names(role: Role) -> Vec<Attack> {
     const GOOD: &[u8] = b"\x0bplaceholder";
-    let message = bytes_of(&write(role, "placeholder"));
+    let message = encode(&write_request(role, "placeholder"));
     let at = message.windows(GOOD.len()).position(|part| part == GOOD).unwrap();
     let length = |length: u64| postcard::to_stdvec(&length).unwrap();
     let text = |text: &[u8]| [length(u64::try_from(text.len()).unwrap()), text.to_vec()].concat();
@@ -139,16 +139,16 @@ pub(super) fn names(role: Role) -> Vec<Attack> {
     ];
     let spelt = |(what, name): (&str, Vec<u8>)| {
         let message = [&message[..at], &name, &message[at + GOOD.len()..]].concat();
-        (what.to_owned(), request_frame(1, (30, 0), &message), Then::Refused)
+        (what.to_owned(), request_frame(1, (30, 0), &message), Expected::Refused)
     };
     all.into_iter().map(spelt).collect()
 }
 
-/// Odd, and no reason to hang up.
-pub(super) fn oddities(role: Role) -> Vec<Attack> {
+/// Returns unusual requests that must not close the connection.
+pub(super) fn unusual_requests(role: Role) -> Vec<Attack> {
     let ping = NodeRequest::Admin { head: RequestHeader::default(), request: AdminRequest::Ping };
-    let ping = bytes_of(&ping);
-    let twice = request_frame(1, (30, 0), &bytes_of(&write(role, "twice"))).repeat(2);
+    let ping = encode(&ping);
+    let twice = request_frame(1, (30, 0), &encode(&write_request(role, "twice"))).repeat(2);
     let cancel = postcard::to_stdvec(&(1_u32, [0_u8; 16], 0_u64, 1_u32, 99_u64)).unwrap();
     let three_years = 3 * 366 * 24 * 3_600;
     let mut all = vec![
@@ -157,14 +157,14 @@ pub(super) fn oddities(role: Role) -> Vec<Attack> {
         ("no time".to_owned(), request_frame(1, (0, 0), &ping)),
         ("three years of time".to_owned(), request_frame(1, (three_years, 0), &ping)),
     ];
-    all.extend(extremes(role).into_iter().map(|request| {
-        (format!("{request:.200?}"), request_frame(1, (30, 0), &bytes_of(&request)))
+    all.extend(extreme_requests(role).into_iter().map(|request| {
+        (format!("{request:.200?}"), request_frame(1, (30, 0), &encode(&request)))
     }));
-    all.into_iter().map(|(what, bytes)| (what, bytes, Then::GoesOn)).collect()
+    all.into_iter().map(|(what, bytes)| (what, bytes, Expected::StaysOpen)).collect()
 }
 
-/// Numbers at the ends of their range.
-fn extremes(role: Role) -> Vec<NodeRequest> {
+/// Returns requests with numbers at the limits of their range.
+fn extreme_requests(role: Role) -> Vec<NodeRequest> {
     const HUGE: [u64; 3] = [0, 1_000_000_000_000_000_000, u64::MAX];
     let head = RequestHeader::default;
     match role {
@@ -191,13 +191,13 @@ fn extremes(role: Role) -> Vec<NodeRequest> {
                 ack: false,
                 consumer: name("extreme"),
             };
-            let pops = HUGE.map(|lease_ms| order("extreme", pop(lease_ms), u64::MAX));
+            let pops = HUGE.map(|lease_ms| queue_request("extreme", pop(lease_ms), u64::MAX));
             jobs.into_iter().map(|job| push("extreme", job)).chain(pops).collect()
         }
         Role::Cache => {
-            let mut all: Vec<_> = HUGE.map(|ttl_ms| change("extreme", set_for("x", ttl_ms))).into();
-            all.push(change("number", Action::Increment { by: i64::MIN }));
-            all.push(change("number", Action::Increment { by: i64::MIN }));
+            let mut all: Vec<_> = HUGE.map(|ttl_ms| cache_request("extreme", set_for("x", ttl_ms))).into();
+            all.push(cache_request("number", Action::Increment { by: i64::MIN }));
+            all.push(cache_request("number", Action::Increment { by: i64::MIN }));
             let many =
                 CacheRequest::Get { keys: vec![name("k"); 50_000], max_stale_ms: Some(u64::MAX) };
             all.push(NodeRequest::Cache { head: head(), request: many });

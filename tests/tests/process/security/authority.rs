@@ -1,4 +1,4 @@
-//! Certificates of an authority of one's own: between nodes, and of Redis.
+//! Certificates from a custom certificate authority, for TLS between nodes and to Redis.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::Write as _;
@@ -26,7 +26,7 @@ use super::well_behaved;
 
 const SECRET: ClusterSecret = ClusterSecret::new([3; 32]);
 
-/// An authority and the folder of its files.
+/// A certificate authority, and the folder that holds its files.
 struct Authority {
     folder: TempDir,
     issuer: Issuer<'static, KeyPair>,
@@ -39,7 +39,7 @@ fn pem(kind: &str, der: &[u8]) -> String {
     format!("-----BEGIN {kind}-----\n{}\n-----END {kind}-----\n", lines.join("\n"))
 }
 
-fn named(name: &str) -> CertificateParams {
+fn params_with_common_name(name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
@@ -49,7 +49,7 @@ fn named(name: &str) -> CertificateParams {
 impl Authority {
     fn new() -> Self {
         let folder = TempDir::new().unwrap();
-        let mut params = named("an authority of our own");
+        let mut params = params_with_common_name("an authority of our own");
         let key = KeyPair::generate().unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let own = params.self_signed(&key).unwrap();
@@ -65,14 +65,15 @@ impl Authority {
         self.file("ca.pem").display().to_string()
     }
 
-    /// Signs a certificate for that; the files of it and of its key.
+    /// Signs a certificate for `subject`, and returns the paths of the certificate and its key.
     fn sign(&self, name: &str, subject: SanType) -> (String, String) {
         self.sign_until(name, vec![subject], 4_000)
     }
 
-    /// The same, valid to the end of that year.
+    /// Signs a certificate that is valid until the end of `year`, and returns its and its key's
+    /// paths.
     fn sign_until(&self, name: &str, subjects: Vec<SanType>, year: i32) -> (String, String) {
-        let mut params = named(name);
+        let mut params = params_with_common_name(name);
         let key = KeyPair::generate().unwrap();
         params.subject_alt_names = subjects;
         params.not_after = date_time_ymd(year, 12, 31);
@@ -85,27 +86,27 @@ impl Authority {
         (certificate, key)
     }
 
-    /// Lines for a node with a certificate of those URIs, with spaces between them.
-    fn lines(&self, name: &str, uri: &str) -> String {
-        self.lines_until(name, uri, 4_000)
+    /// Signs a certificate for the space-separated URIs, and returns the node settings that use it.
+    fn tls_settings(&self, name: &str, uri: &str) -> String {
+        self.tls_settings_until(name, uri, 4_000)
     }
 
-    fn lines_until(&self, name: &str, uri: &str, year: i32) -> String {
+    fn tls_settings_until(&self, name: &str, uri: &str, year: i32) -> String {
         let uris = uri.split(' ').map(|uri| SanType::URI(uri.try_into().unwrap())).collect();
         let (certificate, key) = self.sign_until(name, uris, year);
         format!("TLS_CA={}\nTLS_CERT={certificate}\nTLS_KEY={key}\n", self.ca())
     }
 }
 
-fn add(node: &Node, lines: &str) {
+fn append_settings(node: &Node, lines: &str) {
     let file = std::fs::OpenOptions::new().append(true).open(&node.env_file);
     file.unwrap().write_all(lines.as_bytes()).unwrap();
 }
 
-/// How `dsctl` knows nodes of that authority, by what it says itself.
+/// Returns the fingerprint that `dsctl init` prints for `authority`.
 ///
-/// It is told which cluster, too: the authority signs for others as well.
-async fn known(authority: &Authority) -> Fingerprint {
+/// `dsctl` also requires the cluster's name, because one CA may sign for several clusters.
+async fn fingerprint_from_dsctl(authority: &Authority) -> Fingerprint {
     let secret = authority.file("cluster.secret");
     std::fs::write(&secret, SECRET.print()).unwrap();
     let secret = secret.display().to_string();
@@ -114,7 +115,7 @@ async fn known(authority: &Authority) -> Fingerprint {
     dsctl::run("", &init).await.expect(64);
     let made = dsctl::run("", &[&init[..], &["--cluster", "prod"]].concat()).await.ok();
     let print = made.get("authority").and_then(|it| it.as_str()).unwrap().to_owned();
-    // So says a node's own environment.
+    // `context export` must derive the same fingerprint from a node's environment.
     let mut export = dsctl::command("", &["context", "export"]);
     let uri = "dsync://prod/lock/any".try_into().unwrap();
     let (own, _) = authority.sign("any", SanType::URI(uri));
@@ -127,45 +128,45 @@ async fn known(authority: &Authority) -> Fingerprint {
 }
 
 #[tokio::test]
-async fn a_node_with_all_roles_has_one_certificate_for_them() {
+async fn a_node_with_all_roles_needs_a_certificate_that_lists_every_role() {
     let authority = Authority::new();
-    let authorities = vec![known(&authority).await];
+    let authorities = vec![fingerprint_from_dsctl(&authority).await];
     Access { authorities, ..Access::of(&[SECRET], Right::Admin) }.enter();
     let mut cluster = machines::prepare(2, 2, &format!("CLUSTER_SECRET={}", SECRET.print()));
     let node = cluster.node(0);
-    add(node, &authority.lines("m1", "dsync://prod/lock/m1"));
+    append_settings(node, &authority.tls_settings("m1", "dsync://prod/lock/m1"));
     node.spawn();
     assert_eq!(node.exit_code(Duration::from_secs(20)).await, 78, "{}", node.tail(20));
     assert!(node.logged().contains("dsync://CLUSTER/queue/m1"), "{}", node.tail(20));
 
     let uris = |node: &str| Role::ALL.map(|role| format!("dsync://prod/{role}/{node}")).join(" ");
-    authority.lines("m1", &uris("m1"));
-    add(cluster.node(1), &authority.lines("m2", &uris("m2")));
+    authority.tls_settings("m1", &uris("m1"));
+    append_settings(cluster.node(1), &authority.tls_settings("m2", &uris("m2")));
     machines::found(&mut cluster).await;
     machines::put(&cluster, "a").await;
 }
 
 #[tokio::test]
-async fn nodes_with_certificates_of_ones_own() {
+async fn nodes_with_a_custom_ca_must_match_their_node_and_cluster_names() {
     let authority = Authority::new();
-    let authorities = vec![known(&authority).await];
+    let authorities = vec![fingerprint_from_dsctl(&authority).await];
     Access { authorities, ..Access::of(&[SECRET], Right::Admin) }.enter();
     let lines = format!("CLUSTER_SECRET={}\n", SECRET.print());
     let mut cluster = Cluster::prepare(Plan { lines, ..Plan::default() });
-    let mine = |node: &str| authority.lines(node, &format!("dsync://prod/lock/{node}"));
+    let mine = |node: &str| authority.tls_settings(node, &format!("dsync://prod/lock/{node}"));
     for at in [0, 1] {
         let node = cluster.node(at);
-        add(node, &mine(&node.name));
+        append_settings(node, &mine(&node.name));
     }
-    // The third has, first, the certificate of the second, and then one of another cluster.
+    // Give the third node the second node's certificate first, and then one of another cluster.
     let node = cluster.node(2);
     let others = mine("node-lock-2");
-    add(node, &others);
+    append_settings(node, &others);
     node.spawn();
     assert_eq!(node.exit_code(Duration::from_secs(20)).await, 78, "{}", node.tail(20));
     let told = "it needs the URI dsync://CLUSTER/lock/node-lock-3";
     assert!(node.logged().contains(told), "{}", node.tail(20));
-    let elsewhere = authority.lines("elsewhere", "dsync://test/lock/node-lock-3");
+    let elsewhere = authority.tls_settings("elsewhere", "dsync://test/lock/node-lock-3");
     node.edit(&others, &elsewhere);
     cluster.spawn_all().await;
     cluster
@@ -182,7 +183,7 @@ async fn nodes_with_certificates_of_ones_own() {
     node.spawn();
     cluster.wait_for_leader().await;
     cluster.dsctl(&["lock", "acquire", "a", "-o", "json"]).await.ok();
-    // A token is not shown to a cluster that is another one of the same authority.
+    // A client must not send its token to a different cluster that uses the same CA.
     let mut other = dsctl::command(&cluster.endpoints(), &["lock", "show", "a"]);
     other.env("DSCTL_CLUSTER", "test");
     let refused = dsctl::run_command(other).await;
@@ -190,18 +191,18 @@ async fn nodes_with_certificates_of_ones_own() {
     assert!(refused.stderr.contains("names dsync://prod/lock/"), "{refused}");
 }
 
-/// Each step is what a rotation does to the files: both CAs, new certificates, the new CA alone.
+/// Follows the steps of a CA rotation: trust both CAs, replace the certificates, drop the old CA.
 #[tokio::test]
 async fn certificates_and_their_authority_are_replaced_without_a_restart() {
     let (old, new) = (Authority::new(), Authority::new());
     let lines = format!("CLUSTER_SECRET={}\n", SECRET.print());
     let mut cluster = Cluster::prepare(Plan { lines, ..Plan::default() });
     let lines_of = |authority: &Authority, node: &Node| {
-        authority.lines(&node.name, &format!("dsync://prod/lock/{}", node.name))
+        authority.tls_settings(&node.name, &format!("dsync://prod/lock/{}", node.name))
     };
-    cluster.nodes.iter().for_each(|node| add(node, &lines_of(&old, node)));
-    let first = known(&old).await;
-    let second = known(&new).await;
+    cluster.nodes.iter().for_each(|node| append_settings(node, &lines_of(&old, node)));
+    let first = fingerprint_from_dsctl(&old).await;
+    let second = fingerprint_from_dsctl(&new).await;
     Access { authorities: vec![first], ..Access::of(&[SECRET], Right::Admin) }.enter();
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
@@ -242,25 +243,25 @@ async fn certificates_and_their_authority_are_replaced_without_a_restart() {
     assert!(cluster.nodes.iter().skip(1).all(|node| node.starts() == 1));
 }
 
-/// Neither the check of a configuration nor a start takes what the other nodes would not take.
+/// Both `--check-config` and startup reject certificates that the other nodes would not accept.
 #[tokio::test]
-async fn certificates_that_nobody_would_take() {
+async fn invalid_certificates_fail_the_config_check_and_startup() {
     let (authority, other) = (Authority::new(), Authority::new());
     let uri = "dsync://prod/lock/node-lock-1";
-    let foreign = other.lines("foreign", uri).replace(&other.ca(), &authority.ca());
-    let good = authority.lines("good", uri);
+    let foreign = other.tls_settings("foreign", uri).replace(&other.ca(), &authority.ca());
+    let good = authority.tls_settings("good", uri);
     let lines = format!("CLUSTER_SECRET={}\n", SECRET.print());
     let mut cluster = Cluster::prepare(Plan { size: 1, lines, ..Plan::default() });
     let node = cluster.node(0);
     let mut before = String::new();
     for (lines, told) in [
         (foreign, "no CA in TLS_CA has signed the certificate"),
-        (authority.lines_until("old", uri, 2_001), "the certificate has expired"),
+        (authority.tls_settings_until("old", uri, 2_001), "the certificate has expired"),
         (good.replace("good.key", "old.key"), "TLS_KEY"),
         (good.replace("ca.pem", "none.pem"), "none.pem cannot be read"),
     ] {
         if before.is_empty() {
-            add(node, &lines);
+            append_settings(node, &lines);
         } else {
             node.edit(&before, &lines);
         }
@@ -273,8 +274,8 @@ async fn certificates_that_nobody_would_take() {
     }
 }
 
-/// A Redis that speaks TLS, beside the port that the harness asks.
-async fn redis(authority: &Authority, ports: &mut Ports) -> (Redis, u16) {
+/// Starts a Redis with a TLS port in addition to the plain port that the test harness uses.
+async fn start_tls_redis(authority: &Authority, ports: &mut Ports) -> (Redis, u16) {
     let port = ports.take();
     let here = SanType::IpAddress([127, 0, 0, 1].into());
     let (certificate, key) = authority.sign("redis", here);
@@ -290,7 +291,7 @@ async fn redis(authority: &Authority, ports: &mut Ports) -> (Redis, u16) {
     (Redis::start(plan).await, port)
 }
 
-fn on_redis(role: Role, port: u16, ca: &Path) -> Cluster {
+fn prepare_node_on_tls_redis(role: Role, port: u16, ca: &Path) -> Cluster {
     let lines = format!(
         "REDIS_HOST=127.0.0.1\nREDIS_PORT={port}\nREDIS_TLS=true\nREDIS_TLS_CA={}\n",
         ca.display()
@@ -299,18 +300,18 @@ fn on_redis(role: Role, port: u16, ca: &Path) -> Cluster {
 }
 
 #[tokio::test]
-async fn redis_by_tls() {
+async fn redis_over_tls_works_only_with_the_right_ca() {
     let (authority, other) = (Authority::new(), Authority::new());
     let mut ports = Ports::claim();
-    let (_redis, port) = redis(&authority, &mut ports).await;
+    let (_redis, port) = start_tls_redis(&authority, &mut ports).await;
     for role in [Role::Queue, Role::Cache] {
-        let mut cluster = on_redis(role, port, &authority.file("ca.pem"));
+        let mut cluster = prepare_node_on_tls_redis(role, port, &authority.file("ca.pem"));
         cluster.spawn_all().await;
         let client = cluster.client("good");
         let call = async || well_behaved::call(&client, role, "good").await.ok();
         cluster.wait_until("a call that Redis keeps", call).await;
     }
-    let mut cluster = on_redis(Role::Queue, port, &other.file("ca.pem"));
+    let mut cluster = prepare_node_on_tls_redis(Role::Queue, port, &other.file("ca.pem"));
     cluster.spawn_all().await;
     cluster
         .wait_until("the reason in the log", async || {
@@ -319,7 +320,7 @@ async fn redis_by_tls() {
                 .then_some(())
         })
         .await;
-    let mut cluster = on_redis(Role::Cache, port, &other.file("none.pem"));
+    let mut cluster = prepare_node_on_tls_redis(Role::Cache, port, &other.file("none.pem"));
     cluster.spawn_all().await;
     let node = cluster.node(0);
     node.exit_code(Duration::from_secs(20)).await;
@@ -327,9 +328,9 @@ async fn redis_by_tls() {
     assert!(node.logged().contains(told) && node.logged().contains("none.pem"), "{}", node.tail(9));
 }
 
-/// What a node is told whose files or secrets are no good; never the secret itself.
+/// Errors name the setting with the invalid file or secret, but never contain the secret itself.
 #[test]
-fn what_cannot_be_used_is_named() {
+fn invalid_security_settings_are_reported_without_leaking_secrets() {
     let authority = Authority::new();
     let (certificate, key) =
         authority.sign("a", SanType::URI("dsync://a/lock/a".try_into().unwrap()));
@@ -386,9 +387,9 @@ fn what_cannot_be_used_is_named() {
 }
 
 #[tokio::test]
-async fn a_node_says_when_its_certificate_expires() {
+async fn a_node_reports_when_its_certificate_expires() {
     let authority = Authority::new();
-    let mut params = named("n");
+    let mut params = params_with_common_name("n");
     let key = KeyPair::generate().unwrap();
     params.subject_alt_names =
         vec![SanType::URI("dsync://prod/lock/node-lock-1".try_into().unwrap())];

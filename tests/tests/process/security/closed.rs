@@ -1,4 +1,4 @@
-//! Closed clusters: strangers and tokens.
+//! Clusters with a secret: unauthenticated clients, token roles and token files.
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
 use std::path::{Path, PathBuf};
@@ -19,19 +19,19 @@ fn secret(byte: u8) -> ClusterSecret {
     ClusterSecret::new([byte; 32])
 }
 
-/// Lines of a node that is closed by that secret.
-fn lines(now: u8, tokens: Option<&Path>) -> String {
+/// Returns node settings with the cluster secret `secret(now)` and an optional tokens file.
+fn security_settings(now: u8, tokens: Option<&Path>) -> String {
     let tokens = tokens.map(|file| format!("TOKENS_FILE={}\n", file.display()));
     let now = format!("CLUSTER_SECRET={}\n", secret(now).print());
     now + &tokens.unwrap_or_default()
 }
 
-async fn closed(tokens: Option<&Path>) -> Cluster {
+async fn start_closed_cluster(tokens: Option<&Path>) -> Cluster {
     Access::of(&[secret(1)], Right::Admin).enter();
-    Cluster::start_plan(Plan { lines: lines(1, tokens), ..Plan::default() }).await
+    Cluster::start_plan(Plan { lines: security_settings(1, tokens), ..Plan::default() }).await
 }
 
-/// One run of `dsctl` by somebody else.
+/// Runs `dsctl` with the credentials in `access`, or without any.
 async fn run_as(cluster: &Cluster, access: Option<&Access>, arguments: &[&str]) -> dsctl::Run {
     let mut command = dsctl::command(&cluster.endpoints(), arguments);
     command.env_remove("DSCTL_TOKEN").env_remove("DSCTL_AUTHORITY");
@@ -42,8 +42,8 @@ async fn run_as(cluster: &Cluster, access: Option<&Access>, arguments: &[&str]) 
 }
 
 #[tokio::test]
-async fn strangers_get_nothing_and_roles_what_is_theirs() {
-    let cluster = closed(None).await;
+async fn strangers_are_denied_and_tokens_are_limited_to_their_role() {
+    let cluster = start_closed_cluster(None).await;
     let held = cluster.dsctl(&["lock", "acquire", "a", "--ttl", "10m", "-o", "json"]).await.ok();
     let token = held["token"].as_str().unwrap().to_owned();
     let force = ["lock", "force-release", "a", "--token", &token, "--reason", "test"];
@@ -70,8 +70,8 @@ async fn strangers_get_nothing_and_roles_what_is_theirs() {
     let audit = logs.lines().find(|line| line.contains("admin action: force-release a"));
     assert!(audit.is_some_and(|line| line.contains("the cluster's admin token")), "{audit:?}");
     for node in &cluster.nodes {
-        nothing_plain(node).await;
-        nothing_secret_is_told(node);
+        assert_plaintext_is_rejected(node).await;
+        assert_no_secret_leaked(node);
         assert!(http_get(&node.metrics, "/metrics").await.starts_with("HTTP/1.1 401"));
         // Two nodes were enough for the commands above, so this one may not be ready yet.
         let is_ready = async || {
@@ -81,8 +81,8 @@ async fn strangers_get_nothing_and_roles_what_is_theirs() {
     }
 }
 
-/// Whoever speaks plainly is told that it must not, and no more.
-async fn nothing_plain(node: &Node) {
+/// Checks that the node closes connections without valid TLS, and does not reveal its name.
+async fn assert_plaintext_is_rejected(node: &Node) {
     for said in [
         "DSYNC/1 plane=peer id=node-lock-9 ver=1\r\n",
         "GET / HTTP/1.1\r\n\r\n",
@@ -95,15 +95,15 @@ async fn nothing_plain(node: &Node) {
         let mut answer = Vec::new();
         let read = stream.read_to_end(&mut answer);
         let read = tokio::time::timeout(Duration::from_secs(10), read).await;
-        // A reset is an answer, too; no end is none.
+        // A reset is acceptable. Only a connection that stays open fails the test.
         assert!(read.is_ok(), "{said:?} is kept waiting");
         let answer = String::from_utf8_lossy(&answer);
         assert!(!answer.contains(&node.name) && !answer.contains(" OK "), "{said:?}: {answer}");
     }
 }
 
-/// Neither the log nor the command line has the secret or what follows from it.
-fn nothing_secret_is_told(node: &Node) {
+/// Checks that neither the log nor the command line contains the secret or a derived credential.
+fn assert_no_secret_leaked(node: &Node) {
     let pid = node.pid().unwrap();
     let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap();
     let all = node.logged() + &String::from_utf8_lossy(&line);
@@ -115,8 +115,8 @@ fn nothing_secret_is_told(node: &Node) {
     }
 }
 
-/// A token of a file works, and is worth nothing soon after it was taken out, open connections too.
-/// What curl says of a page of a node, where it knows the nodes as `dsync`.
+/// Fetches `path` from a node's metrics port over HTTPS, under the host name `dsync`. Returns
+/// curl's stdout and stderr.
 fn curl(metrics: &str, path: &str, arguments: &[&str]) -> String {
     let port = metrics.rsplit(':').next().unwrap();
     let there = format!("dsync:{port}:127.0.0.1:{port}");
@@ -127,10 +127,10 @@ fn curl(metrics: &str, path: &str, arguments: &[&str]) -> String {
     String::from_utf8_lossy(&[run.stdout, run.stderr].concat()).into_owned()
 }
 
-/// As docs/reference/metrics.md has it.
+/// Follows the instructions in docs/reference/metrics.md.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn metrics_are_read_within_tls() {
-    let cluster = closed(None).await;
+async fn metrics_are_served_over_tls_and_require_a_token() {
+    let cluster = start_closed_cluster(None).await;
     let folder = tempfile::TempDir::new().unwrap();
     let authority = folder.path().join("dsync.pem").display().to_string();
     let reader = Access::of(&[secret(1)], Right::Reader);
@@ -148,8 +148,9 @@ async fn metrics_are_read_within_tls() {
     }
 }
 
+/// A token from a file stops working soon after it is revoked, even on open connections.
 #[tokio::test]
-async fn a_token_is_made_and_revoked() {
+async fn a_file_token_works_until_it_is_revoked() {
     let folder = tempfile::TempDir::new().unwrap();
     let file: PathBuf = folder.path().join("tokens");
     let path = file.to_str().unwrap();
@@ -162,7 +163,7 @@ async fn a_token_is_made_and_revoked() {
     );
     let bot = dsctl::run("", &["token", "create", "bot", "--role", "reader", "--file", path]).await;
     let bot = bot.expect(0).stdout.split_whitespace().find_map(|word| Token::parse(word).ok());
-    let cluster = closed(Some(&file)).await;
+    let cluster = start_closed_cluster(Some(&file)).await;
     let [ci, bot] = [token, bot.unwrap()]
         .map(|token| Access { token, ..Access::of(&[secret(1)], Right::Admin) });
     run_as(&cluster, Some(&ci), &["lock", "acquire", "b"]).await.expect(0);
@@ -176,7 +177,7 @@ async fn a_token_is_made_and_revoked() {
     let open =
         dsync::NodeConnection::open(&net, &cluster.nodes[0].listen, &hello, Duration::from_secs(5));
     let open = open.await.unwrap();
-    // By another name of the file.
+    // Revoke the token through a symlink to the file.
     let link = folder.path().join("link");
     std::os::unix::fs::symlink(&file, &link).unwrap();
     let link = link.to_str().unwrap();
@@ -184,7 +185,7 @@ async fn a_token_is_made_and_revoked() {
     assert!(revoked.expect(0).stderr.contains("3 of 3 nodes already refuse it"), "{revoked}");
     tokio::time::timeout(Duration::from_secs(10), open.closed()).await.unwrap();
     run_as(&cluster, Some(&ci), &["lock", "acquire", "c"]).await.expect(77);
-    // A list that is gone has no tokens.
+    // Deleting the file invalidates all of its tokens.
     run_as(&cluster, Some(&bot), &["lock", "list"]).await.expect(0);
     std::fs::remove_file(&file).unwrap();
     let refused =
@@ -192,9 +193,10 @@ async fn a_token_is_made_and_revoked() {
     cluster.wait_until("the other one to count no more", refused).await;
 }
 
-/// Nodes that run as another user could not read it, and would go on accepting a revoked token.
+/// Otherwise nodes that run as another user could not read the file, and would keep accepting a
+/// revoked token.
 #[tokio::test]
-async fn a_list_of_tokens_stays_readable_whatever_the_umask() {
+async fn the_tokens_file_stays_world_readable_with_any_umask() {
     use std::os::unix::fs::MetadataExt as _;
     let folder = tempfile::TempDir::new().unwrap();
     let file = folder.path().join("tokens");
@@ -207,9 +209,9 @@ async fn a_list_of_tokens_stays_readable_whatever_the_umask() {
     }
 }
 
-/// A list is replaced as a whole: a node that has it by a hard link keeps the old one.
+/// `dsctl` replaces the tokens file as a whole, so a node that uses a hard link keeps the old file.
 #[tokio::test]
-async fn a_node_that_keeps_its_list_is_named() {
+async fn doctor_reports_a_node_with_a_stale_or_invalid_tokens_file() {
     let folder = tempfile::TempDir::new().unwrap();
     let [file, linked] = ["tokens", "linked"].map(|name| folder.path().join(name));
     let path = file.to_str().unwrap();
@@ -219,7 +221,7 @@ async fn a_node_that_keeps_its_list_is_named() {
     }
     std::fs::hard_link(&file, &linked).unwrap();
     Access::of(&[secret(1)], Right::Admin).enter();
-    let plan = Plan { lines: lines(1, Some(&file)), ..Plan::default() };
+    let plan = Plan { lines: security_settings(1, Some(&file)), ..Plan::default() };
     let mut cluster = Cluster::prepare(plan);
     cluster.nodes[2].edit(path, linked.to_str().unwrap());
     cluster.spawn_all().await;
@@ -230,19 +232,19 @@ async fn a_node_that_keeps_its_list_is_named() {
     let health = ["doctor", "cluster", "health", "-o", "json"];
     let differs = async || cluster.dsctl(&health).await.stdout.contains("DS-SEC-009").then_some(());
     cluster.wait_until("the doctor to tell that they differ", differs).await;
-    // A line that is none: the list of before counts.
+    // If the file has an invalid line, the node keeps its previous tokens.
     std::fs::write(&linked, "writer bot\n").unwrap();
     let broken = async || cluster.dsctl(&health).await.stdout.contains("DS-SEC-008").then_some(());
     cluster.wait_until("the doctor to tell of it", broken).await;
-    // Whoever mends it by a copy has one list again.
+    // Copying the current file over the broken one clears both findings.
     std::fs::copy(&file, &linked).unwrap();
     let mended =
         async || (!cluster.dsctl(&health).await.stdout.contains("DS-SEC-00")).then_some(());
     cluster.wait_until("the doctor to find nothing", mended).await;
 }
 
-/// Passes connections on to that address, and keeps what callers said.
-async fn recorder(to: String) -> (String, Arc<Mutex<Vec<Vec<u8>>>>) {
+/// Starts a proxy to `to`. Returns its address, and the bytes that each client has sent.
+async fn start_recording_proxy(to: String) -> (String, Arc<Mutex<Vec<Vec<u8>>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let said: Arc<Mutex<Vec<Vec<u8>>>> = Arc::default();
@@ -268,12 +270,12 @@ async fn recorder(to: String) -> (String, Arc<Mutex<Vec<Vec<u8>>>>) {
     (address, said)
 }
 
-/// What was said by someone who may is worth nothing in another's mouth.
+/// Replaying the recorded bytes of an authorized client must not repeat its request.
 #[tokio::test]
-async fn a_recorded_session_does_nothing_when_it_is_said_again() {
-    let cluster = closed(None).await;
+async fn replaying_a_recorded_connection_has_no_effect() {
+    let cluster = start_closed_cluster(None).await;
     let node = cluster.nodes[0].listen.clone();
-    let (address, said) = recorder(node.clone()).await;
+    let (address, said) = start_recording_proxy(node.clone()).await;
     dsctl::run(&address, &["lock", "acquire", "a", "--ttl", "10m"]).await.expect(0);
     let held = cluster.dsctl(&["lock", "show", "a", "-o", "json"]).await.ok();
     let token = held["holders"][0]["token"].as_str().unwrap().to_owned();
@@ -283,7 +285,7 @@ async fn a_recorded_session_does_nothing_when_it_is_said_again() {
     let sessions = said.lock().clone();
     for session in sessions {
         let mut again = TcpStream::connect(&node).await.unwrap();
-        // The node may hang up in the middle of it.
+        // The node may close the connection during the replay.
         drop(again.write_all(&session).await);
         let mut answer = Vec::new();
         let read = again.read_to_end(&mut answer);
@@ -294,11 +296,11 @@ async fn a_recorded_session_does_nothing_when_it_is_said_again() {
     assert_eq!(locks["items"].as_array().map(Vec::len), Some(0), "{locks}");
 }
 
-/// A node with another secret is no member, says why, and is one once it has the right one.
+/// The log explains why the node is rejected, and the node joins once it has the right secret.
 #[tokio::test]
-async fn a_node_with_another_secret_stays_out() {
+async fn a_node_with_a_different_secret_cannot_join() {
     Access::of(&[secret(1)], Right::Admin).enter();
-    let plan = Plan { lines: lines(1, None), ..Plan::default() };
+    let plan = Plan { lines: security_settings(1, None), ..Plan::default() };
     let mut cluster = Cluster::prepare(plan);
     cluster.nodes[2].edit(&secret(1).print(), &secret(2).print());
     cluster.spawn_all().await;

@@ -1,4 +1,4 @@
-//! Tokens that are created and revoked at one node, and hold at all.
+//! Tokens that are created or revoked at one node take effect on all nodes.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::fs;
@@ -19,19 +19,19 @@ use dsync_tests::process::{Access, Cluster, Node, Plan, Redis, RedisPlan, dsctl}
 
 const SECRET: ClusterSecret = ClusterSecret::new([5; 32]);
 
-/// The line that closes a node. From now on the test is its admin.
+/// Returns the setting that gives a node a cluster secret, and makes the test use its admin token.
 pub(crate) fn closed() -> String {
     Access::of(&[SECRET], Right::Admin).enter();
     format!("CLUSTER_SECRET={}\n", SECRET.print())
 }
 
-pub(crate) async fn create(endpoints: &str, name: &str, more: &[&str]) -> Token {
+pub(crate) async fn create_admin_token(endpoints: &str, name: &str, more: &[&str]) -> Token {
     let create = [&["token", "create", name, "--role", "admin", "-o", "json"], more].concat();
     Token::parse(dsctl::run(endpoints, &create).await.ok()["token"].as_str().unwrap()).unwrap()
 }
 
-/// `None` while the node does not listen.
-pub(crate) async fn accepts(node: &Node, token: &Token) -> Option<bool> {
+/// Returns whether `node` accepts `token`, or `None` if the node is not reachable.
+pub(crate) async fn accepts_token(node: &Node, token: &Token) -> Option<bool> {
     let mut ping = dsctl::command(&node.listen, &["node", "ping", &node.listen, "--count", "1"]);
     ping.env("DSCTL_TOKEN", token.expose());
     match dsctl::run_command(ping).await.code {
@@ -41,58 +41,58 @@ pub(crate) async fn accepts(node: &Node, token: &Token) -> Option<bool> {
     }
 }
 
-/// The first thing that a node says of a token.
-async fn first_answer(node: &Node, token: &Token) -> bool {
-    wait_until("the node to listen", async || accepts(node, token).await).await
+/// Waits until `node` is reachable, and returns whether its first reply accepts `token`.
+async fn accepts_token_once_reachable(node: &Node, token: &Token) -> bool {
+    wait_until("the node to listen", async || accepts_token(node, token).await).await
 }
 
-async fn holds_at_every_node(mut cluster: Cluster) {
+async fn assert_token_changes_reach_every_node(mut cluster: Cluster) {
     let first = cluster.nodes[0].listen.clone();
-    let old = create(&first, "old", &[]).await;
-    let kept = create(&first, "kept", &[]).await;
+    let old = create_admin_token(&first, "old", &[]).await;
+    let kept = create_admin_token(&first, "kept", &[]).await;
     for node in &cluster.nodes {
-        wait_until("the node to accept it", async || accepts(node, &old).await?.then_some(()))
+        wait_until("the node to accept it", async || accepts_token(node, &old).await?.then_some(()))
             .await;
     }
 
     cluster.node(2).kill();
-    let new = create(&first, "new", &[]).await;
+    let new = create_admin_token(&first, "new", &[]).await;
     dsctl::run(&first, &["token", "revoke", "old"]).await.expect(0);
-    // The node that was told is gone, too.
+    // Also kill the node that received the changes.
     cluster.node(0).kill();
     cluster.node(2).spawn();
-    assert!(!first_answer(&cluster.nodes[2], &old).await, "not for a moment");
-    assert_eq!(accepts(&cluster.nodes[2], &new).await, Some(true));
+    assert!(!accepts_token_once_reachable(&cluster.nodes[2], &old).await, "not for a moment");
+    assert_eq!(accepts_token(&cluster.nodes[2], &new).await, Some(true));
 
     cluster.kill_all();
     cluster.node(1).wipe();
     cluster.spawn_all().await;
     for node in &cluster.nodes {
-        let knows = async || accepts(node, &kept).await?.then_some(());
+        let knows = async || accepts_token(node, &kept).await?.then_some(());
         wait_until("the node to know the tokens", knows).await;
-        assert_eq!(accepts(node, &old).await, Some(false), "{}", node.name);
+        assert_eq!(accepts_token(node, &old).await, Some(false), "{}", node.name);
     }
     let listed = cluster.dsctl(&["token", "list", "-o", "name"]).await;
     assert_eq!(listed.expect(0).stdout, "kept\nnew\n");
-    only_its_name_is_free_again(&cluster, &old).await;
+    assert_revoked_name_can_be_reused(&cluster, &old).await;
 }
 
-async fn only_its_name_is_free_again(cluster: &Cluster, old: &Token) {
-    let again = create(&cluster.nodes[0].listen, "old", &[]).await;
-    let answers = (accepts(&cluster.nodes[1], &again).await, accepts(&cluster.nodes[1], old).await);
+async fn assert_revoked_name_can_be_reused(cluster: &Cluster, old: &Token) {
+    let again = create_admin_token(&cluster.nodes[0].listen, "old", &[]).await;
+    let answers = (accepts_token(&cluster.nodes[1], &again).await, accepts_token(&cluster.nodes[1], old).await);
     assert_eq!(answers, (Some(true), Some(false)));
     cluster.dsctl(&["token", "create", "kept", "--role", "reader"]).await.expect(64);
     cluster.dsctl(&["token", "revoke", "none"]).await.expect(66);
 }
 
 #[tokio::test]
-async fn at_nodes_with_all_roles() {
-    holds_at_every_node(machines::start(3, &closed()).await).await;
+async fn token_changes_reach_every_node_with_all_roles() {
+    assert_token_changes_reach_every_node(machines::start(3, &closed()).await).await;
 }
 
 #[tokio::test]
-async fn at_lock_nodes() {
-    holds_at_every_node(Cluster::start_plan(Plan { lines: closed(), ..Plan::default() }).await)
+async fn token_changes_reach_every_lock_node() {
+    assert_token_changes_reach_every_node(Cluster::start_plan(Plan { lines: closed(), ..Plan::default() }).await)
         .await;
 }
 
@@ -109,7 +109,7 @@ async fn wait_for_latest_format(node: &Node) {
 }
 
 #[tokio::test]
-async fn at_queue_nodes_on_redis() {
+async fn token_changes_reach_every_queue_node_on_redis() {
     let redis = Redis::start(RedisPlan::default()).await;
     let lines = format!("{}REDIS_HOST=127.0.0.1\nREDIS_PORT={}", closed(), redis.port());
     let mut cluster = Cluster::prepare(Plan { role: Some(Role::Queue), lines, ..Plan::default() });
@@ -118,15 +118,15 @@ async fn at_queue_nodes_on_redis() {
     for node in &cluster.nodes {
         wait_for_latest_format(node).await;
     }
-    holds_at_every_node(cluster).await;
+    assert_token_changes_reach_every_node(cluster).await;
 }
 
-/// Each node has its own copy of a `TOKENS_FILE` with the token `ci`.
-async fn with_copies_of_a_file() -> (Cluster, Vec<String>, Token) {
+/// Starts a cluster in which each node has its own copy of a `TOKENS_FILE` with the token `ci`.
+async fn start_with_token_file_copies() -> (Cluster, Vec<String>, Token) {
     let mut cluster = Cluster::prepare(Plan { lines: closed(), ..Plan::default() });
     let file = |node: &Node| node.env_file.with_extension("tokens").display().to_string();
     let files: Vec<String> = cluster.nodes.iter().map(file).collect();
-    let token = create("", "ci", &["--file", &files[0]]).await;
+    let token = create_admin_token("", "ci", &["--file", &files[0]]).await;
     let list = fs::read(&files[0]).unwrap();
     for (node, file) in cluster.nodes.iter().zip(&files) {
         fs::write(file, &list).unwrap();
@@ -139,13 +139,13 @@ async fn with_copies_of_a_file() -> (Cluster, Vec<String>, Token) {
 }
 
 #[tokio::test]
-async fn a_token_that_is_revoked_in_one_file_comes_back_by_no_other() {
-    let (mut cluster, files, token) = with_copies_of_a_file().await;
-    assert_eq!(accepts(&cluster.nodes[2], &token).await, Some(true));
+async fn a_token_revoked_in_one_file_is_not_revived_by_other_copies() {
+    let (mut cluster, files, token) = start_with_token_file_copies().await;
+    assert_eq!(accepts_token(&cluster.nodes[2], &token).await, Some(true));
     let revoke = ["token", "revoke", "ci", "--file", &files[0], "--timeout", "30s"];
     cluster.dsctl(&revoke).await.expect(0);
     for node in &cluster.nodes {
-        assert_eq!(accepts(node, &token).await, Some(false), "{}", node.name);
+        assert_eq!(accepts_token(node, &token).await, Some(false), "{}", node.name);
     }
     Diagnosis::with(&cluster.endpoints(), &["doctor", "cluster", "health", "--wait", "30s"])
         .await
@@ -155,11 +155,11 @@ async fn a_token_that_is_revoked_in_one_file_comes_back_by_no_other() {
     fs::copy(&files[1], &files[0]).unwrap();
     cluster.spawn_all().await;
     for node in &cluster.nodes {
-        assert!(!first_answer(node, &token).await, "{}", node.name);
+        assert!(!accepts_token_once_reachable(node, &token).await, "{}", node.name);
     }
 
-    // The doctor names the token that only one file has, and no list to copy.
-    create("", "late", &["--file", &files[0]]).await;
+    // The doctor reports the token that only one file has, and does not guess which file is right.
+    create_admin_token("", "late", &["--file", &files[0]]).await;
     let differs = async || {
         let found = Diagnosis::of(&cluster.endpoints()).await.document.to_string();
         found.contains("DS-SEC-009").then_some(found).filter(|found| found.contains("late"))
@@ -169,16 +169,16 @@ async fn a_token_that_is_revoked_in_one_file_comes_back_by_no_other() {
 }
 
 #[tokio::test]
-async fn a_revocation_in_a_file_is_no_success_beside_a_namesake_or_at_a_minority() {
+async fn a_file_revocation_exits_75_on_a_duplicate_name_or_without_a_quorum() {
     let mut cluster = machines::start(3, &closed()).await;
     let file = cluster.folder().join("tokens").display().to_string();
     for name in ["ci", "bot"] {
-        create("", name, &["--file", &file]).await;
+        create_admin_token("", name, &["--file", &file]).await;
     }
-    let namesake = create(&cluster.endpoints(), "ci", &[]).await;
+    let namesake = create_admin_token(&cluster.endpoints(), "ci", &[]).await;
     let revoke = cluster.dsctl(&["token", "revoke", "ci", "--file", &file]).await;
     assert!(revoke.expect(75).stderr.contains("a token with the same name"), "{revoke}");
-    assert!(first_answer(&cluster.nodes[0], &namesake).await);
+    assert!(accepts_token_once_reachable(&cluster.nodes[0], &namesake).await);
 
     cluster.node(1).kill();
     cluster.node(2).kill();
@@ -187,8 +187,8 @@ async fn a_revocation_in_a_file_is_no_success_beside_a_namesake_or_at_a_minority
 }
 
 #[tokio::test]
-async fn what_one_node_is_told_reaches_the_others() {
-    let (cluster, files, token) = with_copies_of_a_file().await;
+async fn a_revocation_sent_to_one_node_reaches_the_others() {
+    let (cluster, files, token) = start_with_token_file_copies().await;
     let list = TokenList::parse(&fs::read_to_string(&files[0]).unwrap()).unwrap();
     let list = ClusterTokens::of([], [list.entries[0].revocation()]).print();
     let options = CallOptions { timeout: Duration::from_secs(20), ..CallOptions::default() };
@@ -196,30 +196,30 @@ async fn what_one_node_is_told_reaches_the_others() {
     let told = client.admin(AdminRequest::Tokens(TokenChange { list }), options).await;
     told.unwrap().result.unwrap();
     for node in &cluster.nodes {
-        let refuses = async || (!accepts(node, &token).await?).then_some(());
+        let refuses = async || (!accepts_token(node, &token).await?).then_some(());
         wait_until("the node to refuse it", refuses).await;
     }
 }
 
 #[tokio::test]
-async fn a_revocation_that_only_a_minority_has_is_no_success() {
+async fn a_revocation_that_reaches_only_a_minority_exits_75() {
     let mut cluster = machines::start(3, &closed()).await;
-    let token = create(&cluster.endpoints(), "ci", &[]).await;
+    let token = create_admin_token(&cluster.endpoints(), "ci", &[]).await;
     cluster.node(1).kill();
     cluster.node(2).kill();
     cluster.dsctl(&["token", "create", "more", "--role", "reader"]).await.expect(69);
-    // By the token itself, and then again.
+    // Revoke with the token itself first, and then repeat with the admin token.
     for by in [token.clone(), SECRET.token(Right::Admin)] {
         let mut revoke = dsctl::command(&cluster.endpoints(), &["token", "revoke", "ci"]);
         revoke.env("DSCTL_TOKEN", by.expose());
         let revoke = dsctl::run_command(revoke).await;
         assert!(revoke.expect(75).stderr.contains("only 1 of 3 nodes"), "{revoke}");
-        assert_eq!(accepts(&cluster.nodes[0], &token).await, Some(false));
+        assert_eq!(accepts_token(&cluster.nodes[0], &token).await, Some(false));
     }
 }
 
 #[tokio::test]
-async fn nor_is_one_of_which_an_endpoint_would_never_hear() {
+async fn a_revocation_that_misses_a_separate_cluster_endpoint_exits_75() {
     let of = |role| Plan {
         size: 1,
         role: Some(role),
@@ -229,26 +229,26 @@ async fn nor_is_one_of_which_an_endpoint_would_never_hear() {
     let locks = Cluster::start_plan(of(Role::Lock)).await;
     let mut jobs = Cluster::start_plan(of(Role::Queue)).await;
     let endpoints = format!("{},{}", locks.endpoints(), jobs.endpoints());
-    let token = create(&endpoints, "ci", &[]).await;
+    let token = create_admin_token(&endpoints, "ci", &[]).await;
     jobs.kill_all();
     let revoke = dsctl::run(&endpoints, &["token", "revoke", "ci"]).await;
     assert!(revoke.expect(75).stderr.contains(&jobs.endpoints()), "{revoke}");
-    // With a file, it is only a warning.
+    // With `--file`, an unreachable endpoint is only a warning.
     let file = locks.folder().join("tokens").display().to_string();
-    create("", "bot", &["--file", &file]).await;
+    create_admin_token("", "bot", &["--file", &file]).await;
     let revoke = dsctl::run(&endpoints, &["token", "revoke", "bot", "--file", &file]).await;
     assert!(revoke.expect(0).stderr.contains(&jobs.endpoints()), "{revoke}");
     jobs.spawn_all().await;
-    assert!(first_answer(&jobs.nodes[0], &token).await);
+    assert!(accepts_token_once_reachable(&jobs.nodes[0], &token).await);
     dsctl::run(&endpoints, &["token", "revoke", "ci"]).await.expect(0);
-    assert_eq!(accepts(&jobs.nodes[0], &token).await, Some(false));
+    assert_eq!(accepts_token(&jobs.nodes[0], &token).await, Some(false));
 }
 
-/// Stops the last node, and returns the exit code of a revocation that finds the nodes in their files.
+/// Creates a token, kills the last node, and returns the exit code of `token revoke --env-file`.
 async fn revoke_by_node_files(nodes: &mut [&mut Node]) -> i32 {
     let files: Vec<_> = nodes.iter().map(|node| node.env_file.display().to_string()).collect();
     let endpoints: Vec<_> = nodes.iter().map(|node| node.listen.clone()).collect();
-    create(&endpoints.join(","), "ci", &[]).await;
+    create_admin_token(&endpoints.join(","), "ci", &[]).await;
     nodes.last_mut().unwrap().kill();
     let revoke = ["token", "revoke", "ci", "--env-file", &files.join(",")];
     dsctl::run("", &revoke).await.code
@@ -269,7 +269,7 @@ async fn a_revocation_needs_a_node_of_each_role_in_the_node_files() {
 }
 
 #[tokio::test]
-async fn one_endpoint_of_each_role_reaches_all_nodes() {
+async fn a_revocation_reaches_all_nodes_through_one_endpoint_per_role() {
     let of = |size, role| Plan {
         size,
         role: Some(role),
@@ -280,35 +280,35 @@ async fn one_endpoint_of_each_role_reaches_all_nodes() {
     let jobs = Cluster::start_plan(of(1, Role::Queue)).await;
     let endpoints = format!("{},{}", jobs.endpoints(), locks.nodes[0].listen);
     let file = locks.folder().join("tokens").display().to_string();
-    // Which endpoint forwards is left to chance.
+    // Repeat, because the endpoint that forwards the request is chosen at random.
     for _ in 0..6 {
-        create("", "ci", &["--file", &file]).await;
+        create_admin_token("", "ci", &["--file", &file]).await;
         dsctl::run(&endpoints, &["token", "revoke", "ci", "--file", &file]).await.expect(0);
     }
 }
 
 #[tokio::test]
-async fn a_node_that_cannot_store_says_so_and_revokes_all_the_same() {
+async fn a_revocation_that_cannot_be_persisted_exits_70_but_takes_effect() {
     let cluster = machines::start(1, &closed()).await;
     let node = &cluster.nodes[0];
     let endpoints = cluster.endpoints();
     let tokens =
-        [("a", create(&endpoints, "a", &[]).await), ("b", create(&endpoints, "b", &[]).await)];
+        [("a", create_admin_token(&endpoints, "a", &[]).await), ("b", create_admin_token(&endpoints, "b", &[]).await)];
     let file = node.data_dir.join("stored-tokens");
-    // The node may just be storing the second token.
+    // Retry, because the node may still be storing the second token and recreate the file.
     while fs::create_dir(&file).is_err() {
         fs::remove_file(&file).unwrap();
     }
     for (name, token) in &tokens {
         cluster.dsctl(&["token", "revoke", name]).await.expect(70);
-        assert_eq!(accepts(node, token).await, Some(false), "{name}");
+        assert_eq!(accepts_token(node, token).await, Some(false), "{name}");
     }
 }
 
 #[tokio::test]
-async fn only_an_admin_changes_tokens_and_a_damaged_list_stops_the_start() {
+async fn only_admins_change_tokens_and_a_corrupt_token_store_prevents_startup() {
     let mut cluster = machines::start(1, &closed()).await;
-    create(&cluster.endpoints(), "ci", &[]).await;
+    create_admin_token(&cluster.endpoints(), "ci", &[]).await;
     for change in [&["token", "create", "mine", "--role", "admin"][..], &["token", "revoke", "ci"]]
     {
         let mut command = dsctl::command(&cluster.endpoints(), change);

@@ -1,4 +1,4 @@
-//! Floods of connections: a node keeps what it needs for itself and for its cluster.
+//! Under connection floods, a node reserves the resources that it and its cluster need.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -16,7 +16,7 @@ use futures::future::join_all;
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 use tokio::time::sleep;
 
-/// What a node may grow by under a flood.
+/// Maximum allowed growth of a node's resident memory during a flood.
 const GROWTH_KIB: u64 = 50 * 1024;
 const LONG: Duration = Duration::from_secs(60);
 
@@ -24,8 +24,8 @@ async fn connect(address: &str) -> NodeConnection {
     NodeConnection::open(&net(), address, &hail(Plane::Client), LONG).await.unwrap()
 }
 
-/// Whether that node leads, asked on a connection that it has.
-async fn leads(held: &NodeConnection) -> Option<bool> {
+/// Returns whether the node leads with a recent quorum, asked over an existing connection.
+async fn is_leader(held: &NodeConnection) -> Option<bool> {
     let limit = Duration::from_secs(5);
     let answer =
         held.admin(RequestHeader::default(), AdminRequest::RaftStatus, limit).await.ok()?;
@@ -34,8 +34,8 @@ async fn leads(held: &NodeConnection) -> Option<bool> {
     Some(status.state == "leader" && fresh)
 }
 
-/// A write through that connection, which the node hands on if it does not lead.
-async fn opens_a_session(held: &NodeConnection) -> Option<()> {
+/// Opens a session over `held`. This is a write, so a follower must forward it to the leader.
+async fn try_open_session(held: &NodeConnection) -> Option<()> {
     let command = Command::OpenSession {
         ttl_ms: 60_000,
         owner: name("good"),
@@ -49,14 +49,14 @@ async fn opens_a_session(held: &NodeConnection) -> Option<()> {
     matches!(opened, LockReply::Outcome(Outcome::SessionOpened { .. })).then_some(())
 }
 
-/// The limit of open files that a process of that id has now.
+/// Returns the current soft limit on open files of the process `pid`.
 fn soft_limit(pid: u32) -> u64 {
     let limits = std::fs::read_to_string(format!("/proc/{pid}/limits")).unwrap();
     let line = limits.lines().find(|line| line.starts_with("Max open files")).unwrap();
     line.split_whitespace().nth(3).unwrap().parse().unwrap()
 }
 
-/// Answers on the port for metrics and health.
+/// Requests `/livez` on the metrics port, and returns the response.
 async fn livez(address: &str) -> String {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
@@ -77,9 +77,9 @@ async fn a_low_soft_limit_of_open_files_is_raised() {
     assert!(soft_limit(pid) > 100, "{}", soft_limit(pid));
 }
 
-/// A log that cannot open its next file ends the node.
+/// A node stops if its Raft log cannot open the next file.
 #[tokio::test]
-async fn connections_leave_descriptors_for_the_log() {
+async fn client_connections_leave_file_descriptors_for_the_raft_log() {
     let mut cluster = Cluster::prepare(Plan { size: 1, ..Plan::default() });
     cluster.node(0).ulimit = Some("-n 300".to_owned());
     cluster.spawn_all().await;
@@ -92,7 +92,7 @@ async fn connections_leave_descriptors_for_the_log() {
     assert!(held.len() > 50 && held.len() < 200, "{} found a seat", held.len());
     assert!(open < 250, "{open} of 300 descriptors are used, by {} clients", held.len());
     assert!(livez(&cluster.nodes[0].metrics.clone()).await.starts_with("HTTP/1.1 200"));
-    // The one that leaves makes place for one that has something to say.
+    // Close a few idle connections to make room for `dsctl`.
     held.truncate(held.len() - 5);
     cluster.dsctl(&["lock", "acquire", "a", "--timeout", "30s", "-o", "json"]).await.ok();
     let file = cluster.folder().join("copy").display().to_string();
@@ -103,9 +103,9 @@ async fn connections_leave_descriptors_for_the_log() {
     drop(held);
 }
 
-/// No file can be opened any more, and no connection accepted.
+/// The limit is lowered until the node can neither open a file nor accept a connection.
 #[tokio::test]
-async fn a_node_out_of_descriptors_serves_those_it_has() {
+async fn a_node_out_of_file_descriptors_serves_its_existing_connections() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
     let address = cluster.endpoints();
@@ -116,16 +116,16 @@ async fn a_node_out_of_descriptors_serves_those_it_has() {
     let waiting = tokio::spawn(async move { connect(&address).await });
     let logged = async |words: &str| node.logged().contains(words).then_some(());
     cluster.wait_until("a failed accept", async || logged("cannot accept connections").await).await;
-    assert_eq!(leads(&held).await, Some(true));
-    opens_a_session(&held).await.unwrap();
+    assert_eq!(is_leader(&held).await, Some(true));
+    try_open_session(&held).await.unwrap();
     prlimit(pid, Resource::Nofile, before).unwrap();
-    assert_eq!(leads(&waiting.await.unwrap()).await, Some(true));
+    assert_eq!(is_leader(&waiting.await.unwrap()).await, Some(true));
     assert!(node.logged().contains("accepting connections again"));
 }
 
-/// Every seat for clients is taken on every node, then the leader dies.
+/// Every node is at its limit of client connections when the leader dies.
 #[tokio::test]
-async fn idle_clients_do_not_keep_nodes_apart() {
+async fn idle_clients_do_not_block_connections_between_nodes() {
     let mut cluster = Cluster::prepare(Plan::default());
     for node in &mut cluster.nodes {
         node.ulimit = Some("-n 300".to_owned());
@@ -145,22 +145,22 @@ async fn idle_clients_do_not_keep_nodes_apart() {
     held.remove(leader.at);
     cluster
         .wait_until("a leader among the crowded", async || {
-            let leads = [leads(&held[0]).await?, leads(&held[1]).await?];
+            let leads = [is_leader(&held[0]).await?, is_leader(&held[1]).await?];
             leads.contains(&true).then_some(())
         })
         .await;
-    // Through both: the one that follows has to reach the leader.
+    // Write through both nodes, because the follower must be able to reach the new leader.
     for connection in &held {
-        let write = async || opens_a_session(connection).await;
+        let write = async || try_open_session(connection).await;
         cluster.wait_until("a write through a crowded node", write).await;
     }
     drop(idle);
 }
 
-/// Requests that a follower hands on, all at once and with hardly any time, cost the leader a connection
-/// or two, not one each: those of nodes are few.
+/// Connections between nodes are limited, so concurrent forwarded requests must share a few of
+/// them, even if the requests time out quickly.
 #[tokio::test]
-async fn what_is_handed_on_shares_its_connections() {
+async fn forwarded_requests_share_connections_to_the_leader() {
     let cluster = Cluster::start(3).await;
     let leader = &cluster.nodes[cluster.wait_for_leader().await.at];
     let follower = cluster.nodes.iter().find(|node| node.name != leader.name).unwrap();
@@ -177,27 +177,27 @@ async fn what_is_handed_on_shares_its_connections() {
         };
         connection.admin(head, logs, Duration::from_millis(limit))
     };
-    let before = connections(&leader.metrics).await;
+    let before = connection_count(&leader.metrics).await;
     for _ in 0..3 {
         join_all((0..60).map(|_| ask(100))).await;
     }
     let (_, during) = tokio::join!(join_all((0..60).map(|_| ask(6_000))), async {
         sleep(Duration::from_millis(2_500)).await;
-        connections(&leader.metrics).await
+        connection_count(&leader.metrics).await
     });
     assert!(during <= before + 4, "{before} connections before, {during} during it");
 }
 
-/// Connections of clients, and of nodes for theirs, that a node has open; as of a second ago.
-async fn connections(metrics: &str) -> u64 {
+/// Returns a node's number of client and forwarding connections, after its metrics have updated.
+async fn connection_count(metrics: &str) -> u64 {
     sleep(Duration::from_millis(1_200)).await;
     let page = http_get(metrics, "/metrics").await;
     let line = page.lines().find(|line| line.starts_with("dsync_connections{plane=\"client\"}"));
     line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).unwrap()
 }
 
-/// Waits until every running node is back at about what it used before.
-async fn wait_for_calm(cluster: &Cluster, before: &[(u32, Usage)]) {
+/// Waits until each node's memory and file descriptors are back near the values in `before`.
+async fn wait_for_resources_to_be_freed(cluster: &Cluster, before: &[(u32, Usage)]) {
     cluster
         .wait_until("memory and descriptors to be given back", async || {
             let calm = before.iter().all(|(pid, before)| {
@@ -216,7 +216,7 @@ fn usage(cluster: &Cluster) -> Vec<(u32, Usage)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ten_thousand_idle_clients_cost_little_and_no_leader() {
+async fn ten_thousand_idle_clients_use_little_memory_and_allow_failover() {
     many_descriptors();
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.wait_for_leader().await;
@@ -237,11 +237,11 @@ async fn ten_thousand_idle_clients_cost_little_and_no_leader() {
     cluster.dsctl(&acquire).await.ok();
     drop(idle);
     before.retain(|(pid, _)| Some(*pid) != dead);
-    wait_for_calm(&cluster, &before).await;
+    wait_for_resources_to_be_freed(&cluster, &before).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn thousands_of_connects_leave_nothing_behind() {
+async fn short_lived_connections_leak_no_memory_or_file_descriptors() {
     many_descriptors();
     let cluster = Cluster::start(1).await;
     let address = cluster.endpoints();
@@ -253,7 +253,8 @@ async fn thousands_of_connects_leave_nothing_behind() {
             tokio::spawn(async move {
                 for _ in 0..1_250 {
                     let mut raw = Raw::silent(&address).await.unwrap();
-                    // One that has to make place for others is closed before it has said this.
+                    // The send may fail, because the node evicts unfinished handshakes to make
+                    // room.
                     drop(raw.send(b"DSYNC/1 plane=client id=brief ver=0.1.0\r\n").await);
                 }
             })
@@ -265,6 +266,6 @@ async fn thousands_of_connects_leave_nothing_behind() {
     for task in flood {
         task.await.unwrap();
     }
-    wait_for_calm(&cluster, &before).await;
+    wait_for_resources_to_be_freed(&cluster, &before).await;
     cluster.dsctl(&["lock", "acquire", "after", "-o", "json"]).await.ok();
 }

@@ -5,13 +5,13 @@ use std::time::Duration;
 use dsync_tests::process::machines;
 use dsync_tests::process::web::Web;
 
-use super::cluster_tokens::{closed, create};
-use crate::raft::memory::fill;
+use super::cluster_tokens::{closed, create_admin_token};
+use crate::raft::memory::fill_backlog;
 
 #[tokio::test]
-async fn a_prefix_token_gets_a_correct_diagnosis_and_no_name_of_another_queue() {
+async fn a_prefix_token_gets_a_correct_diagnosis_and_sees_no_other_queue_names() {
     let cluster = machines::start(3, &(closed() + "MAX_MEMORY_BYTES=48MiB")).await;
-    let token = create(&cluster.endpoints(), "web", &["--prefix", "web/"]).await;
+    let token = create_admin_token(&cluster.endpoints(), "web", &["--prefix", "web/"]).await;
     let authorization = format!("Bearer {}", token.expose());
     let ask = async |line: &str, body: &[u8]| {
         let mut web = Web::open_tls(&cluster.nodes[0].listen).await;
@@ -24,7 +24,7 @@ async fn a_prefix_token_gets_a_correct_diagnosis_and_no_name_of_another_queue() 
         checks.iter().any(|it| it["id"] == "DS-NET-008" && it["status"] == "fail");
     assert!(!has_wrong_peers, "{report}");
 
-    fill(&cluster).await;
+    fill_backlog(&cluster).await;
     let push = async || {
         let answer = ask("POST /v1/queue/push/web/mails", &vec![b'x'; 200_000]).await;
         (answer.status == 429).then(|| answer.text())
@@ -36,7 +36,7 @@ async fn a_prefix_token_gets_a_correct_diagnosis_and_no_name_of_another_queue() 
 #[tokio::test]
 async fn a_prefix_token_sees_only_its_own_skipped_locks() {
     let cluster = machines::start(1, &closed()).await;
-    let token = create(&cluster.endpoints(), "web", &["--prefix", "web/"]).await;
+    let token = create_admin_token(&cluster.endpoints(), "web", &["--prefix", "web/"]).await;
     // The doctor warns once a holder has blocked other clients for two minutes.
     for (owner, pause, code) in [("a", 0, 0), ("b", 41, 75), ("b", 41, 75), ("b", 41, 75)] {
         tokio::time::sleep(Duration::from_secs(pause)).await;

@@ -1,4 +1,4 @@
-//! The secret is changed as docs/operate/secrets.md says, by the commands that stand there, while clients work.
+//! Rotates the cluster secret with the commands from docs/operate/secrets.md while clients run.
 //!
 //! `tests/tests/docker_secrets.rs` does the same in containers.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -20,20 +20,21 @@ use dsync_tests::process::{Access, Cluster, Redis, RedisPlan, binaries, dsctl};
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-/// `./restart NAME` of the page, and `systemctl restart NAME`: they ask the test, whose processes they are.
+/// Stands in for the manual's `./restart NAME` and for `systemctl restart NAME`. The test owns the
+/// processes, so the script asks the test for the restart and waits.
 const RESTART: &str = "#!/bin/sh\nfor name; do :; done\n: > \"$HOME/asked.$name\"\n\
                        while [ -e \"$HOME/asked.$name\" ]; do sleep 0.05; done\n";
 
-/// Three lock nodes, and two of queues whose Redis is the cluster's own, on a machine whose `/` is a folder.
-struct Site {
+/// Three lock nodes, two queue nodes and their Redis, with a temporary folder in place of `/`.
+struct Deployment {
     cluster: Cluster,
     redis: Redis,
     steps: Steps,
-    /// What starts the nodes, if that is systemd.
+    /// The systemd unit that starts the nodes, if the scenario uses systemd.
     unit: Option<Unit>,
 }
 
-impl Site {
+impl Deployment {
     async fn new(heading: &str) -> Self {
         let folder = tempfile::TempDir::with_prefix("dsync-test-").unwrap();
         let machine = folder.path().to_owned();
@@ -44,11 +45,11 @@ impl Site {
             fs::write(place.join(name), RESTART).unwrap();
             fs::set_permissions(place.join(name), fs::Permissions::from_mode(0o755)).unwrap();
         }
-        let redis = redis(&files).await;
+        let redis = init_secret_and_start_redis(&files).await;
         let steps = Steps::read(heading);
         let unit = (heading == "systemd").then(|| Unit::read(&machine));
         let mut ports = Ports::claim();
-        let nodes = nodes(&steps, &machine, &mut ports, (unit.is_some(), redis.port()));
+        let nodes = prepare_nodes(&steps, &machine, &mut ports, (unit.is_some(), redis.port()));
         let cluster = Cluster::of(nodes, ports, folder);
         let mut site = Self { cluster, redis, steps, unit };
         for at in 0..site.cluster.nodes.len() {
@@ -70,13 +71,13 @@ impl Site {
         self.cluster.folder().join("etc/dsync").join(name)
     }
 
-    /// The secret that counts.
+    /// Returns the current cluster secret.
     fn secret(&self) -> ClusterSecret {
         ClusterSecret::parse(&fs::read_to_string(self.file("cluster.secret")).unwrap()).unwrap()
     }
 
-    /// Runs some lines of the page, and restarts what they ask for.
-    async fn follow(&mut self, commands: &str) {
+    /// Runs commands from the manual, and performs the restarts that they request.
+    async fn run_commands(&mut self, commands: &str) {
         let home = self.cluster.folder().to_owned();
         let to = || File::options().create(true).append(true).open(home.join("steps.log")).unwrap();
         let own = [home.join("bin")].into_iter();
@@ -98,14 +99,14 @@ impl Site {
             if let Some(status) = shell.try_wait().unwrap() {
                 break status;
             }
-            self.restart_what_is_asked().await;
+            self.perform_requested_restarts().await;
             sleep(Duration::from_millis(20)).await;
         };
         let log = fs::read_to_string(home.join("steps.log")).unwrap();
         assert!(status.success(), "{commands}\n{log}");
     }
 
-    async fn restart_what_is_asked(&mut self) {
+    async fn perform_requested_restarts(&mut self) {
         let home = self.cluster.folder().to_owned();
         let asked = |name: &str| {
             let names = [name.to_owned(), format!("dsd@{name}")];
@@ -124,15 +125,15 @@ impl Site {
         fs::remove_file(file).unwrap();
     }
 
-    /// Whether Redis lets in who has that password.
-    fn opens_redis(&self, password: &str) -> bool {
+    /// Returns whether Redis accepts `password`.
+    fn redis_accepts_password(&self, password: &str) -> bool {
         let url = format!("redis://dsync:{password}@127.0.0.1:{}/", self.redis.port());
         redis::Client::open(url).unwrap().get_connection().is_ok()
     }
 }
 
-/// Makes the secret in that folder, and a Redis that belongs to it.
-async fn redis(files: &Path) -> Redis {
+/// Creates the cluster secret in `files`, and starts a Redis with the matching ACL file.
+async fn init_secret_and_start_redis(files: &Path) -> Redis {
     let file = |name: &str| files.join(name).display().to_string();
     let [secret, acl] = ["cluster.secret", "users.acl"].map(file);
     let init = ["init", "--no-context", "--secret", &secret, "--redis-acl", &acl];
@@ -141,8 +142,9 @@ async fn redis(files: &Path) -> Redis {
     Redis::start(RedisPlan { append_only: true, args, ..RedisPlan::default() }).await
 }
 
-/// The nodes that the page names. `by_unit`: their secrets are those that the unit hands over.
-fn nodes(
+/// Prepares the nodes that the manual names. With `by_unit`, they get their secrets as systemd
+/// credentials.
+fn prepare_nodes(
     steps: &Steps,
     machine: &Path,
     ports: &mut Ports,
@@ -181,35 +183,35 @@ fn nodes(
     names.iter().zip(&listen).map(one).collect()
 }
 
-async fn change(heading: &str) {
-    let mut site = Site::new(heading).await;
+async fn rotate_secret(heading: &str) {
+    let mut site = Deployment::new(heading).await;
     let old = site.secret();
     let steps = site.steps.clone();
     let nodes = site.cluster.nodes.iter();
     let endpoints: Vec<String> = nodes.map(|node| node.listen.clone()).collect();
-    site.follow(
+    site.run_commands(
         "CLUSTER_SECRET_FILE=cluster.secret dsctl context export | dsctl context import -\n\
          dsctl cluster wait --for nodes=5 --timeout 60s",
     )
     .await;
     let home = site.cluster.folder().to_owned();
     if site.unit.is_none() {
-        // As the page has it.
+        // Add the setting for the previous secret, as the manual instructs.
         let previous = site.file("previous.secret");
         let line = format!("CLUSTER_SECRET_PREVIOUS_FILE={}\n", previous.display());
         for node in &site.cluster.nodes {
             node.edit("CLUSTER_SECRET_FILE=", &format!("{line}CLUSTER_SECRET_FILE="));
         }
     }
-    steps.take(&endpoints, &home, async |commands| site.follow(&commands).await).await;
+    steps.take(&endpoints, &home, async |commands| site.run_commands(&commands).await).await;
 
     let new = site.secret();
     only_the_new_one_opens(&old, &new, &site.cluster.endpoints()).await;
-    assert!(site.opens_redis(&new.redis_password()) && !site.opens_redis(&old.redis_password()));
+    assert!(site.redis_accepts_password(&new.redis_password()) && !site.redis_accepts_password(&old.redis_password()));
     let reader = fs::read_to_string(site.file("reader.token")).unwrap();
     assert_eq!(reader, new.token(Right::Reader).expose());
     for node in &site.cluster.nodes {
-        // The last restart was a moment ago.
+        // A node that was just restarted may not be ready yet.
         let status = async || http_get(&node.metrics, "/readyz").await;
         let is_ready = async || status().await.starts_with("HTTP/1.1 200").then_some(());
         site.cluster.wait_until(&format!("{} to be ready", node.name), is_ready).await;
@@ -217,24 +219,24 @@ async fn change(heading: &str) {
         let told = [&old, &new].iter().any(|secret| log.contains(&secret.print()));
         assert!(!told && !log.contains("has no effect"), "{}", node.name);
     }
-    // As Compose does at each start.
-    site.follow(&format!("{}$run $files\n", steps.site)).await;
+    // Run the initialization again, as Compose does at each start.
+    site.run_commands(&format!("{}$run $files\n", steps.site)).await;
 }
 
 #[tokio::test]
-async fn the_secret_is_changed_by_the_steps_with_env_files_alone() {
-    change("Only .env files").await;
+async fn documented_secret_rotation_works_with_env_files() {
+    rotate_secret("Only .env files").await;
 }
 
-/// With the environment, the credentials and the user that the unit gives; systemd itself does not run here.
+/// Uses the unit's environment, credentials and user, but does not run systemd itself.
 #[tokio::test]
-async fn the_secret_is_changed_by_the_steps_under_the_unit_of_systemd() {
-    change("systemd").await;
+async fn documented_secret_rotation_works_with_the_systemd_unit() {
+    rotate_secret("systemd").await;
 }
 
-/// What no restart mends ends it for good; anything else is tried again, however often.
+/// The unit restarts a failed node indefinitely, except after errors that a restart cannot fix.
 #[test]
-fn the_unit_goes_on_trying() {
+fn the_systemd_unit_restarts_a_node_unless_the_error_is_permanent() {
     let unit = Unit::read(Path::new("/"));
     assert_eq!(unit.values("StartLimitIntervalSec"), ["0"]);
     assert_eq!(unit.values("Restart"), ["on-failure"]);

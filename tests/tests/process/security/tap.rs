@@ -10,12 +10,12 @@ use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
-/// Keeps a second handle of the socket that it dialed last.
+/// A network that keeps a second handle to the most recently connected socket.
 #[derive(Debug, Default)]
 pub(super) struct Tap(Mutex<Option<TcpStream>>);
 
 impl Tap {
-    /// Writes on that socket, whatever else is written there.
+    /// Writes `bytes` directly to the most recently connected socket, bypassing TLS.
     pub(super) async fn write(&self, bytes: &[u8]) {
         let mut socket = self.0.lock().take().unwrap();
         socket.write_all(bytes).await.unwrap();

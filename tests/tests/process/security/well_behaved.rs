@@ -1,4 +1,4 @@
-//! Callers that mean well, while others do not.
+//! Well-behaved clients that must be served while other clients misbehave.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
@@ -18,14 +18,14 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// Two callers: one keeps its connection, the other makes a new one for each call.
-pub(super) struct Good {
+/// Two clients: one keeps its connection, and the other reconnects for each call.
+pub(super) struct WellBehavedClients {
     callers: Vec<JoinHandle<Vec<Duration>>>,
     enough: CancellationToken,
 }
 
-impl Good {
-    /// Begins to call.
+impl WellBehavedClients {
+    /// Starts both clients, which send requests until `finish` is called.
     pub(super) fn start(cluster: &Cluster, role: Role) -> Self {
         let enough = CancellationToken::new();
         let callers = [false, true].map(|anew| {
@@ -53,7 +53,7 @@ impl Good {
         Self { callers: callers.into(), enough }
     }
 
-    /// Ends the test if a call failed; how many there were, and how long they took.
+    /// Stops the clients, and returns their call counts and p99 latencies. Panics if a call failed.
     pub(super) async fn finish(self) -> String {
         self.enough.cancel();
         let mut said = Vec::new();
@@ -67,7 +67,7 @@ impl Good {
     }
 }
 
-/// One write, and what belongs to it.
+/// Performs one write for `role`: a full lock cycle, a push or a set.
 pub(super) async fn call(client: &Client, role: Role, name: &str) -> Result<(), String> {
     match role {
         Role::Lock => {
