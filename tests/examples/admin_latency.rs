@@ -1,8 +1,11 @@
-//! What small writes take beside each question and each bulk command of an operator, at a cluster that holds
-//! much: `served [RECORDS] [SECONDS] [ROLE]`.
+//! Measures the latency of small writes while each operator query or bulk command runs on a cluster
+//! with many records: `served [RECORDS] [SECONDS] [ROLE]`.
 //!
-//! Run by `tests/bench served`. Prints a table: p99 against that of the empty cluster; then what the nodes take.
-//! Ends with 1 if a write was refused, a command failed or the leader changed, which no machine excuses.
+//! Run by `tests/bench served`.
+//!
+//! Prints each p99 relative to that of the empty cluster, and then the memory use of the nodes.
+//! Exits with 1 if a write was refused, a command failed or the leader changed, because a slow
+//! machine is no excuse for those.
 #![expect(clippy::print_stdout, reason = "a bench prints")]
 #![expect(clippy::expect_used, reason = "a bench fails by panicking")]
 
@@ -39,7 +42,7 @@ async fn main() -> ExitCode {
         }
         let name = format!("{role}, {}", if on_redis { "Redis" } else { "Raft" });
         let mut served = LatencyRig::start(role, on_redis, lasts).await;
-        let (failed, took) = measure(&name, &mut served, records).await;
+        let (failed, took) = measure_cluster(&name, &mut served, records).await;
         faults += failed;
         memory.push(took);
     }
@@ -50,19 +53,20 @@ async fn main() -> ExitCode {
     if faults == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// All rows; gives the number of faults, and what a node took.
-async fn measure(name: &str, served: &mut LatencyRig, records: u64) -> (usize, String) {
+/// Prints all latency rows for one cluster. Returns the number of failures and the cluster's row of
+/// the memory table.
+async fn measure_cluster(name: &str, served: &mut LatencyRig, records: u64) -> (usize, String) {
     let empty = served.beside(None).await;
-    let mut faults = row(name, "nothing, empty", &empty, empty.p99);
+    let mut faults = print_latency_row(name, "nothing, empty", &empty, empty.p99);
     let (before, _) = served.memory();
     served.fill(records).await;
     let full = served.memory().0;
     let leader = served.leader().await;
     let full_one = served.beside(None).await;
-    faults += row(name, "nothing", &full_one, empty.p99);
+    faults += print_latency_row(name, "nothing", &full_one, empty.p99);
     for command in served.commands() {
         let beside = served.beside(Some(command)).await;
-        faults += row(name, command, &beside, empty.p99);
+        faults += print_latency_row(name, command, &beside, empty.p99);
     }
     let after = served.leader().await;
     if leader != after {
@@ -73,7 +77,7 @@ async fn measure(name: &str, served: &mut LatencyRig, records: u64) -> (usize, S
     (faults, format!("| {name} | {before} MiB | {full} MiB | {most} MiB |"))
 }
 
-fn row(name: &str, command: &str, beside: &WriteLatencies, empty: Duration) -> usize {
+fn print_latency_row(name: &str, command: &str, beside: &WriteLatencies, empty: Duration) -> usize {
     let times = beside.p99.as_secs_f64() / empty.as_secs_f64();
     let ms = beside.p99.as_secs_f64() * 1_000.0;
     let refused = beside.refused.len();

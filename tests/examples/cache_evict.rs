@@ -1,4 +1,4 @@
-//! Figures of eviction: `cache_evict hits|churn|tags`.
+//! Benchmarks of cache eviction: `cache_evict hits|churn|tags`.
 //!
 //! Run by `tests/bench`, in a release build. Each run has three nodes of its own, and prints one line per figure.
 #![expect(clippy::print_stdout, reason = "a bench prints")]
@@ -14,11 +14,11 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
-/// Keys that are asked for; the store holds about a tenth of them.
+/// Number of distinct keys in the Zipf distribution. The store holds about a tenth of them.
 const KEYS: u32 = 50_000;
-/// Reads of a run, of which the second half counts.
+/// Number of reads in a run. Only the second half is measured.
 const READS: usize = 200_000;
-/// Reads that are sent together.
+/// Number of reads in one batch.
 const BATCH: usize = 50;
 const CLIENTS: u32 = 64;
 
@@ -27,26 +27,27 @@ async fn main() {
     for on_redis in [false, true] {
         match std::env::args().nth(1).as_deref() {
             Some("hits") => {
-                hits(on_redis, 0.8).await;
-                hits(on_redis, 1.0).await;
+                measure_hit_rate(on_redis, 0.8).await;
+                measure_hit_rate(on_redis, 1.0).await;
             }
-            Some("churn") => churn(on_redis).await,
-            Some("tags") => tags(on_redis).await,
+            Some("churn") => measure_churn(on_redis).await,
+            Some("tags") => measure_tag_memory(on_redis).await,
             _ => panic!("usage: cache_evict hits | churn | tags"),
         }
     }
 }
 
-const fn store(on_redis: bool) -> &'static str {
+const fn store_name(on_redis: bool) -> &'static str {
     if on_redis { "redis" } else { "raft" }
 }
 
-fn float(count: impl TryInto<u32>) -> f64 {
+fn to_f64(count: impl TryInto<u32>) -> f64 {
     count.try_into().map_or(f64::INFINITY, f64::from)
 }
 
-/// Keys by Zipf's law; one read in five belongs to a scan of keys that never come again.
-fn trace(skew: f64) -> Vec<String> {
+/// Generates the keys to read, with a Zipf distribution. One read in five belongs to a scan of keys
+/// that are never read again.
+fn generate_trace(skew: f64) -> Vec<String> {
     let mut sum = 0.0;
     let sums: Vec<f64> = (1..=KEYS)
         .map(|rank| {
@@ -63,12 +64,13 @@ fn trace(skew: f64) -> Vec<String> {
     (0..READS).map(key).collect()
 }
 
-/// Cache-aside at three nodes, and then at a Redis with `allkeys-lfu` that holds as many keys.
-async fn hits(on_redis: bool, skew: f64) {
+/// Compares the cache-aside hit rate of three nodes with that of an `allkeys-lfu` Redis that holds
+/// the same number of keys.
+async fn measure_hit_rate(on_redis: bool, skew: f64) {
     let limit = if on_redis { "5MiB" } else { "2500KiB" };
     let nodes = Nodes::start(on_redis, false, &format!("CACHE_MEMORY_BYTES={limit}\n")).await;
     let caches = [0, 1, 2].map(|node| nodes.client(node));
-    let trace = trace(skew);
+    let trace = generate_trace(skew);
     let mut hits = 0;
     let mut held = Vec::new();
     for ((at, keys), cache) in trace.chunks(BATCH).enumerate().zip(caches.iter().cycle()) {
@@ -82,19 +84,20 @@ async fn hits(on_redis: bool, skew: f64) {
             held.push(cache.usage().await.expect("it has a usage").size.keys);
         }
     }
-    let keys = float(held.iter().sum::<u64>()) / float(held.len());
-    let (peer_hits, peer_keys) = lfu(&trace, keys).await;
-    let percent = |hits: usize| float(hits) * 200.0 / float(READS);
+    let keys = to_f64(held.iter().sum::<u64>()) / to_f64(held.len());
+    let (peer_hits, peer_keys) = replay_on_redis_lfu(&trace, keys).await;
+    let percent = |hits: usize| to_f64(hits) * 200.0 / to_f64(READS);
     println!(
         "hits     {:5} Zipf {skew:.1} with scans: dsync {:.1} % with {keys:.0} keys, Redis allkeys-lfu {:.1} % with {peer_keys:.0}",
-        store(on_redis),
+        store_name(on_redis),
         percent(hits),
         percent(peer_hits)
     );
 }
 
-/// Hits in the second half, and the keys that were held on average.
-async fn lfu(trace: &[String], keys: f64) -> (usize, f64) {
+/// Replays the trace against Redis with `allkeys-lfu`. Returns the hits and the average number of
+/// stored keys in the second half of the trace.
+async fn replay_on_redis_lfu(trace: &[String], keys: f64) -> (usize, f64) {
     let server = Redis::start(RedisPlan::default()).await;
     let mut redis = server.connection();
     let mut run = |words: &str| -> redis::Value {
@@ -108,8 +111,8 @@ async fn lfu(trace: &[String], keys: f64) -> (usize, f64) {
     let value = "x".repeat(100);
     for (at, key) in trace.iter().enumerate() {
         if at % 500 == 0 {
-            let now = float(redis::from_redis_value::<u64>(run("DBSIZE")).expect("a number"));
-            // Redis has no limit of keys, so its limit of bytes follows their number.
+            let now = to_f64(redis::from_redis_value::<u64>(run("DBSIZE")).expect("a number"));
+            // Redis cannot limit the number of keys, so adjust `maxmemory` to approach that number.
             limit += if at < READS / 10 { 0.0 } else { (keys - now) * 50.0 };
             run(&format!("CONFIG SET maxmemory {limit:.0}"));
             held.extend((at >= READS / 2).then_some(now));
@@ -120,17 +123,18 @@ async fn lfu(trace: &[String], keys: f64) -> (usize, f64) {
             hits += 1;
         }
     }
-    (hits, held.iter().sum::<f64>() / float(held.len()))
+    (hits, held.iter().sum::<f64>() / to_f64(held.len()))
 }
 
-/// The largest resident size that a process has had, in MiB.
+/// Returns the peak resident memory of a process, in MiB.
 fn peak_mib(pid: u32) -> f64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("it is told");
     line.trim().trim_end_matches(" kB").parse::<f64>().expect("a number") / 1_024.0
 }
 
-/// The same for the largest node, or for Redis if that is the store.
+/// Returns the peak resident memory of the store in MiB: that of Redis if it is used, otherwise
+/// that of the largest node.
 fn store_mib(nodes: &Nodes) -> f64 {
     let Some(redis) = &nodes.redis else { return nodes_mib(nodes) };
     let mut info = redis::cmd("INFO");
@@ -144,8 +148,8 @@ fn nodes_mib(nodes: &Nodes) -> f64 {
     pids.map(peak_mib).fold(0.0, f64::max)
 }
 
-/// Sets so many new keys, and gives the rate.
-async fn write(nodes: &Nodes, (next, count): (&AtomicU32, u32), set: impl Fn(u32) -> Set) -> f64 {
+/// Sets `count` keys, numbered from `next`, and returns the writes per second.
+async fn write_keys(nodes: &Nodes, (next, count): (&AtomicU32, u32), set: impl Fn(u32) -> Set) -> f64 {
     let begun = Instant::now();
     let end = next.load(Ordering::Relaxed) + count;
     let caches = [0, 1, 2].map(|node| nodes.client(node));
@@ -159,25 +163,26 @@ async fn write(nodes: &Nodes, (next, count): (&AtomicU32, u32), set: impl Fn(u32
     f64::from(count) / begun.elapsed().as_secs_f64()
 }
 
-/// Ten times the store's size is written through it.
-async fn churn(on_redis: bool) {
+/// Measures the write rate and memory growth while ten times the store's capacity is written.
+async fn measure_churn(on_redis: bool) {
     const MIB: u32 = 64;
     let lines = format!("CACHE_MEMORY_BYTES={MIB}MiB\n");
     let nodes = Nodes::start(on_redis, false, &lines).await;
     let idle = store_mib(&nodes);
     let next = AtomicU32::new(0);
     let value = |_| Set::new(vec![0; 2_000]);
-    write(&nodes, (&next, 2_000), value).await;
+    write_keys(&nodes, (&next, 2_000), value).await;
     let usage = nodes.any().usage().await.expect("it has a usage");
     let fit = u32::try_from(usage.size.limit / (usage.size.bytes / usage.size.keys)).expect("few");
-    write(&nodes, (&next, fit), value).await;
-    // In turns with a store of the same size whose keys are only replaced: its log and its snapshots are alike.
+    write_keys(&nodes, (&next, fit), value).await;
+    // Alternate with a baseline store of the same capacity in which keys are only overwritten. It
+    // evicts nothing, but has a similar log and similar snapshots.
     let roomy = Nodes::start(on_redis, false, &lines).await;
-    let replace = async || write(&roomy, (&AtomicU32::new(0), fit * 8 / 10), value).await;
+    let replace = async || write_keys(&roomy, (&AtomicU32::new(0), fit * 8 / 10), value).await;
     replace().await;
     let (mut full, mut with_room) = (Vec::new(), Vec::new());
     for _ in 0..9 {
-        full.push(write(&nodes, (&next, fit), value).await);
+        full.push(write_keys(&nodes, (&next, fit), value).await);
         with_room.push(replace().await);
     }
     let [full, with_room] = [full, with_room].map(|mut rates| {
@@ -187,14 +192,15 @@ async fn churn(on_redis: bool) {
     let grown = store_mib(&nodes) - idle;
     println!(
         "churn    {:5} sets when full {:.2}x of those with room ({full:.0} and {with_room:.0}/s); the store has grown by {grown:.0} MiB at most, {:.2}x of its limit",
-        store(on_redis),
+        store_name(on_redis),
         full / with_room,
         grown / f64::from(MIB)
     );
 }
 
-/// Keys with 16 tags of their own; then one node reads them all.
-async fn tags(on_redis: bool) {
+/// Compares accounted and resident memory for keys that each have 16 unique tags. With Redis, also
+/// measures the nodes' copies after each node has read all keys.
+async fn measure_tag_memory(on_redis: bool) {
     const COUNT: u32 = 50_000;
     let nodes = Nodes::start(on_redis, false, "CACHE_MEMORY_BYTES=1GiB\nCACHE_BYTES=1GiB\n").await;
     let idle = store_mib(&nodes);
@@ -202,13 +208,13 @@ async fn tags(on_redis: bool) {
         let tag = |set: Set, tag| set.tag(&format!("{number}-{tag}")).expect("a good tag");
         (0..16).fold(Set::new(vec![0; 100]), tag)
     };
-    write(&nodes, (&AtomicU32::new(0), COUNT), tagged).await;
-    let mib = |bytes: u64| float(bytes >> 10) / 1_024.0;
+    write_keys(&nodes, (&AtomicU32::new(0), COUNT), tagged).await;
+    let mib = |bytes: u64| to_f64(bytes >> 10) / 1_024.0;
     let counted = mib(nodes.any().usage().await.expect("it has a usage").size.bytes);
     let grown = store_mib(&nodes) - idle;
     println!(
         "tags     {:5} store: {counted:.0} MiB counted, {grown:.0} MiB resident",
-        store(on_redis)
+        store_name(on_redis)
     );
     if on_redis {
         let keys: Vec<String> = (0..COUNT).map(|number| format!("user:{number:08}")).collect();

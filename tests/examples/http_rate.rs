@@ -1,8 +1,10 @@
-//! What HTTP costs: `http_rate [CLIENTS] [SECONDS] [ETCD]`.
+//! Measures the overhead of HTTP: `http_rate [CLIENTS] [SECONDS] [ETCD]`.
 //!
-//! The same work by the Rust client and over HTTP, in turns, at one node of each role: locks that are taken and
-//! released, jobs that are pushed, popped and acknowledged, and reads of a cached key. With the address of an etcd
-//! node, locks through its JSON gateway too.
+//! Runs each workload alternately with the Rust client and over HTTP, on one node of each role.
+//!
+//! The workloads are acquiring and releasing locks; pushing, popping and acknowledging jobs; and
+//! reading a cached key. Given the address of an etcd node, it also measures locks through etcd's
+//! JSON gateway.
 #![expect(clippy::print_stdout, reason = "a bench prints")]
 #![expect(clippy::expect_used, reason = "a bench fails by panicking")]
 
@@ -35,10 +37,10 @@ async fn main() {
         let (mut own, mut web, mut peer) = (0.0, 0.0, 0.0);
         for _ in 0..3 {
             if let (Some(etcd), "lock") = (etcd, what) {
-                peer += rate(clients, time, |at, until| gateway(etcd, at, until)).await / 3.0;
+                peer += measure_rate(clients, time, |at, until| run_on_etcd(etcd, at, until)).await / 3.0;
             }
-            own += rate(clients, time, |at, until| ours(&dev, what, at, until)).await;
-            web += rate(clients, time, |at, until| http(&dev, what, at, until)).await;
+            own += measure_rate(clients, time, |at, until| run_with_library(&dev, what, at, until)).await;
+            web += measure_rate(clients, time, |at, until| run_over_http(&dev, what, at, until)).await;
         }
         let own = own / 3.0;
         let web = web / 3.0;
@@ -49,8 +51,8 @@ async fn main() {
     }
 }
 
-/// Rounds per second of all clients.
-async fn rate<F: Future<Output = u32>>(
+/// Runs the clients concurrently and returns their combined rounds per second.
+async fn measure_rate<F: Future<Output = u32>>(
     clients: u64,
     time: Duration,
     client: impl Fn(u64, Instant) -> F,
@@ -61,8 +63,9 @@ async fn rate<F: Future<Output = u32>>(
     f64::from(rounds) / begun.elapsed().as_secs_f64()
 }
 
-/// Each client has a connection of its own, as over HTTP.
-async fn ours(dev: &Dev, what: &str, at: u64, until: Instant) -> u32 {
+/// Runs a workload with the Rust client and returns the number of rounds. Each client has its own
+/// connection, as it does over HTTP.
+async fn run_with_library(dev: &Dev, what: &str, at: u64, until: Instant) -> u32 {
     let name = format!("own-{at}");
     let mut rounds = 0;
     let client = |address: &str| client_of(vec![address.to_owned()], &name);
@@ -102,8 +105,9 @@ async fn ours(dev: &Dev, what: &str, at: u64, until: Instant) -> u32 {
     rounds
 }
 
-/// The same lock in etcd. Each client has one lease, as the library has one session.
-async fn gateway(etcd: &str, at: u64, until: Instant) -> u32 {
+/// Runs the lock workload on etcd and returns the number of rounds. Each client uses one lease,
+/// just as the Rust client uses one session.
+async fn run_on_etcd(etcd: &str, at: u64, until: Instant) -> u32 {
     let mut web = Web::open(etcd).await;
     let mut ask = async |route: &str, body: Value| {
         web.ask(&format!("POST /v3/{route}"), &[], body.to_string().as_bytes()).await;
@@ -122,7 +126,7 @@ async fn gateway(etcd: &str, at: u64, until: Instant) -> u32 {
     rounds
 }
 
-async fn http(dev: &Dev, what: &str, at: u64, until: Instant) -> u32 {
+async fn run_over_http(dev: &Dev, what: &str, at: u64, until: Instant) -> u32 {
     let name = format!("web-{at}");
     let mut rounds = 0;
     let address = match what {

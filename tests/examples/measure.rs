@@ -1,4 +1,5 @@
-//! Figures that need a cluster of their own: `measure failover|restart|handoff|sessions|connect [N]`.
+//! Benchmarks that start their own cluster: `measure failover|restart|handoff|sessions|connect
+//! [N]`.
 //!
 //! Run by `tests/bench`, in a release build. Prints one line per figure.
 #![expect(clippy::print_stdout, reason = "a bench prints")]
@@ -30,11 +31,11 @@ async fn main() {
     let what = arguments.next().unwrap_or_default();
     let count = arguments.next().and_then(|text| text.parse().ok());
     match what.as_str() {
-        "failover" => failover(count.unwrap_or(50)).await,
-        "restart" => restart(count.unwrap_or(100_000)).await,
-        "handoff" => handoff(count.unwrap_or(100)).await,
-        "sessions" => sessions(count.unwrap_or(10_000)).await,
-        "connect" => connect(count.unwrap_or(500)).await,
+        "failover" => measure_failover(count.unwrap_or(50)).await,
+        "restart" => measure_restart(count.unwrap_or(100_000)).await,
+        "handoff" => measure_handoff(count.unwrap_or(100)).await,
+        "sessions" => measure_sessions(count.unwrap_or(10_000)).await,
+        "connect" => measure_connect(count.unwrap_or(500)).await,
         _ => {
             println!("usage: measure failover|restart|handoff|sessions|connect [N]");
             std::process::exit(64);
@@ -42,20 +43,20 @@ async fn main() {
     }
 }
 
-/// From the kill of the leader to the next acquire that is acknowledged, again and again.
-async fn failover(kills: u64) {
+/// Kills the leader repeatedly, and measures the time until the next acquire is acknowledged.
+async fn measure_failover(kills: u64) {
     let mut cluster = Cluster::start(3).await;
     let session = holdings::open(&cluster.client("opener"), "failover", TTL_MS).await;
     let mut times = Vec::new();
     for round in 1..=kills {
         let leader = cluster.wait_for_leader().await;
-        // Dials anew, as a client does that was not connected to the leader only.
+        // Use a new client in each round, so that it is not connected to the leader alone.
         let client = cluster.client("failover");
         call(&client, LockRequest::Get { lock: name("warm") }).await;
         let begin = Instant::now();
         cluster.node(leader.at).kill();
         let lock = format!("failover-{round}");
-        until_granted(&client, &request(session, round, acquire(&lock, "x", 0))).await;
+        retry_until_granted(&client, &request(session, round, acquire(&lock, "x", 0))).await;
         times.push(begin.elapsed());
         cluster.node(leader.at).spawn();
         cluster.wait_for_convergence().await;
@@ -71,8 +72,8 @@ async fn failover(kills: u64) {
     );
 }
 
-/// Repeats one request until it is granted: its repetitions are one request.
-async fn until_granted(client: &Client, request: &LockRequest) {
+/// Retries an acquire until it is granted. All attempts use the same request id.
+async fn retry_until_granted(client: &Client, request: &LockRequest) {
     loop {
         let timeout = Duration::from_millis(500);
         let options = CallOptions { timeout, request_id: 1, ..CallOptions::default() };
@@ -85,12 +86,12 @@ async fn until_granted(client: &Client, request: &LockRequest) {
     }
 }
 
-/// How long a cluster takes to come back with so many locks held.
-async fn restart(locks: u64) {
+/// Measures how long a cluster with `locks` held locks takes to answer after a full restart.
+async fn measure_restart(locks: u64) {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client("restart");
     let begin = Instant::now();
-    // A session holds at most 10 000.
+    // A session can hold at most 10 000 locks.
     for part in 0..locks.div_ceil(10_000) {
         let session = holdings::open(&client, "restart", TTL_MS).await;
         let count = 10_000.min(locks - part * 10_000);
@@ -110,8 +111,8 @@ async fn restart(locks: u64) {
     );
 }
 
-/// One lock handed on through a queue of waiters, each of which releases as soon as it holds.
-async fn handoff(waiters: u64) {
+/// Measures how fast a lock passes through a queue of waiters that each release it immediately.
+async fn measure_handoff(waiters: u64) {
     let cluster = Cluster::start(3).await;
     let client = cluster.client("handoff");
     let first = holdings::open(&client, "first", TTL_MS).await;
@@ -134,17 +135,17 @@ async fn handoff(waiters: u64) {
                 let reply = call(&client, LockRequest::Await { key, wait_ms: 5_000 }).await;
                 if let LockReply::Lookup(Lookup::Done(Outcome::Granted(grants))) = reply {
                     let token = grants.first().map(|g| g.token);
-                    call(&client, request(session, 2, release(token))).await;
+                    call(&client, request(session, 2, release_command(token))).await;
                     return;
                 }
             }
         }
     });
     let waits = tokio::spawn(futures::future::join_all(waits));
-    // Time for all of them to be waiting.
+    // Give all waiters time to start waiting.
     sleep(Duration::from_secs(1)).await;
     let begin = Instant::now();
-    call(&client, request(first, 2, release(grants.first().map(|g| g.token)))).await;
+    call(&client, request(first, 2, release_command(grants.first().map(|g| g.token)))).await;
     waits.await.expect("the waiters end");
     let took = begin.elapsed();
     println!(
@@ -154,12 +155,13 @@ async fn handoff(waiters: u64) {
     );
 }
 
-fn release(token: Option<Token>) -> Command {
+fn release_command(token: Option<Token>) -> Command {
     Command::Release { lock: name("h"), token, owner: None, all: true }
 }
 
-/// What so many live sessions cost the leader: each keeps itself alive every third of its lease.
-async fn sessions(count: u64) {
+/// Measures the CPU and memory that `count` sessions cost each node. Each session sends a
+/// keep-alive every third of its lease.
+async fn measure_sessions(count: u64) {
     let cluster = Cluster::start(3).await;
     let client = cluster.client("sessions");
     let ttl_ms = 15_000;
@@ -180,7 +182,7 @@ async fn sessions(count: u64) {
     let keeping = open.into_iter().enumerate().map(|(i, session)| {
         let client = client.clone();
         async move {
-            // Spread over the period, as sessions of many programs are.
+            // Spread the keep-alives over the period, as those of independent programs would be.
             sleep(Duration::from_millis(u64::try_from(i).unwrap_or(0) % (ttl_ms / 3))).await;
             let mut lost = 0;
             while Instant::now() < end {
@@ -197,7 +199,7 @@ async fn sessions(count: u64) {
     tokio::time::sleep_until(end).await;
     let cpu = |pid: u32, before: Usage| {
         let ticks = Usage::of(pid).cpu_ticks - before.cpu_ticks;
-        // Ticks of 10 ms over the seconds are percent of a core.
+        // A tick is 10 ms, so ticks per second equal percent of a core.
         ticks / seconds
     };
     for (at, (pid, before)) in pids.into_iter().zip(before).enumerate() {
@@ -212,8 +214,9 @@ async fn sessions(count: u64) {
     println!("sessions={count} keep-alives that failed: {lost}");
 }
 
-/// A connection that is made and greeted, to an open node and to a closed one: what TLS adds.
-async fn connect(times: u64) {
+/// Measures the overhead of TLS by timing the connection and handshake with and without a cluster
+/// secret.
+async fn measure_connect(times: u64) {
     let secret = ClusterSecret::new([1; 32]);
     let closed = Access::of(std::slice::from_ref(&secret), Right::Reader);
     let open: Net = Arc::new(TcpNetwork);

@@ -1,4 +1,4 @@
-//! Figures of the queue service: `queue_measure wake|waiters|ready STORE …`.
+//! Benchmarks of the queue service: `queue_measure wake|waiters|ready STORE …`.
 //!
 //! Run by `tests/bench`, in a release build. Each run has a cluster (and a Redis) of its own, and
 //! prints one line per figure.

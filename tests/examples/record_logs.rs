@@ -1,4 +1,5 @@
-//! Records what the state machines of this commit make of random logs: `record_logs NAME [FORMAT]`.
+//! Records random logs and the results that this commit's state machines produce for them:
+//! `record_logs NAME [FORMAT]`.
 //!
 //! Run it once for each release, at its commit and with nothing changed, and commit what it writes:
 //!
@@ -20,7 +21,7 @@ use dsync_tests::released::queue::Jobs;
 use dsync_tests::released::recording::folder;
 use dsync_tests::released::{Machine, Source, record};
 
-/// Of the random commands. Another one gives other logs, as good as these.
+/// Seed for the random commands. Any other seed would produce equally good logs.
 const SEED: u64 = 1;
 
 fn main() {
@@ -32,12 +33,12 @@ fn main() {
     };
     let release = folder().join(name);
     std::fs::create_dir_all(&release).expect("the folder can be made");
-    write::<Locks>(&release, format, 50);
-    write::<Jobs>(&release, format, 30);
-    write::<Values>(&release, format, 40);
+    record_and_write_log::<Locks>(&release, format, 50);
+    record_and_write_log::<Jobs>(&release, format, 30);
+    record_and_write_log::<Values>(&release, format, 40);
 }
 
-fn write<S: Source>(release: &Path, format: Format, parts: usize) {
+fn record_and_write_log<S: Source>(release: &Path, format: Format, parts: usize) {
     let name = S::Machine::NAME;
     let log = record::<S>(SEED, format, parts);
     let log = log.unwrap_or_else(|missing| panic!("the {name} log lacks {missing:?}"));

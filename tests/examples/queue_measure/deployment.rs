@@ -1,4 +1,4 @@
-//! Where it is measured: three queue nodes, and a Redis if the jobs are to be in one.
+//! The deployment under measurement: three queue nodes, plus a Redis if that is the store.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use dsync_tests::process::node::Node;
 use dsync_tests::process::stats::Usage;
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
 
-/// For so long after a change of the ring, nodes tell each other of every push.
-const SETTLED: Duration = Duration::from_millis(5_500);
+/// How long nodes notify each other of every push after the ring has changed.
+const RING_SETTLE_TIME: Duration = Duration::from_millis(5_500);
 
-/// Where the jobs are.
+/// The store that holds the jobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Store {
     Redis,
@@ -29,7 +29,7 @@ impl Store {
     }
 }
 
-/// A cluster at work.
+/// A running queue cluster, and its Redis if it has one.
 pub(crate) struct Deployment {
     pub(crate) cluster: Cluster,
     pub(crate) redis: Option<Redis>,
@@ -61,13 +61,13 @@ impl Deployment {
             }
             Store::Redis => {
                 wait_for_ring(&place.cluster, place.cluster.nodes.len()).await;
-                tokio::time::sleep(SETTLED).await;
+                tokio::time::sleep(RING_SETTLE_TIME).await;
             }
         }
         place
     }
 
-    /// A client with connections of its own that begins at the node of that place, and knows all.
+    /// Returns a client that has its own connections and knows all nodes, starting with node `at`.
     pub(crate) fn client_from(&self, at: usize) -> Client {
         let mut all: Vec<String> = self.cluster.nodes.iter().map(|n| n.listen.clone()).collect();
         let by = at % all.len();
@@ -75,17 +75,17 @@ impl Deployment {
         client_of(all, "bench")
     }
 
-    /// What each node has used so far.
+    /// Returns the CPU and memory usage of each node.
     pub(crate) fn usage(&self) -> Vec<Usage> {
         self.cluster.nodes.iter().filter_map(Node::pid).map(Usage::of).collect()
     }
 
-    /// What Redis has used so far.
+    /// Returns the CPU and memory usage of Redis, if there is one.
     pub(crate) fn redis_usage(&self) -> Option<Usage> {
         self.redis.as_ref().and_then(Redis::pid).map(Usage::of)
     }
 
-    /// A number that Redis says of itself.
+    /// Returns a numeric field of Redis's `INFO` output.
     pub(crate) fn redis_info(&self, field: &str) -> u64 {
         let redis = self.redis.as_ref().expect("the store is Redis");
         let info: String =
@@ -95,9 +95,9 @@ impl Deployment {
     }
 }
 
-/// The part of a core that a process used between two looks, in percent.
+/// Returns the CPU usage of a process between two samples, in percent of a core.
 pub(crate) fn cpu_percent(before: Usage, after: Usage, seconds: f64) -> f64 {
     let ticks = u32::try_from(after.cpu_ticks - before.cpu_ticks).unwrap_or(u32::MAX);
-    // Ticks of 10 ms over the seconds are percent of a core.
+    // A tick is 10 ms, so ticks per second equal percent of a core.
     f64::from(ticks) / seconds
 }

@@ -1,4 +1,4 @@
-//! Clients in closed loops: each pushes, pops, acknowledges, and begins again.
+//! A closed-loop load: each client repeatedly pushes, pops and acknowledges a job.
 
 use std::time::Duration;
 
@@ -14,31 +14,31 @@ use tokio::time::Instant;
 
 use super::deployment::Deployment;
 
-/// What a measurement came to.
+/// The results of a measurement.
 pub(crate) struct Figures {
     pub(crate) jobs: u64,
     pub(crate) per_second: f64,
-    /// Times of whole cycles, sorted.
+    /// Durations of complete push, pop and ack cycles, sorted.
     pub(crate) times: Vec<Duration>,
 }
 
-/// How the clients work.
+/// The parameters of a load.
 #[derive(Debug, Clone)]
 pub(crate) struct Load {
     pub(crate) queue: Name,
     pub(crate) clients: usize,
-    /// Bytes of a payload.
+    /// Payload size in bytes.
     pub(crate) bytes: usize,
     pub(crate) warm_up: Duration,
     pub(crate) time: Duration,
 }
 
-/// A name.
+/// Parses a queue or consumer name, and panics if it is invalid.
 pub(crate) fn name(text: &str) -> Name {
     Name::parse("name", text).expect("a name of the bench's own")
 }
 
-/// A job of that size.
+/// Returns a job with a random id and a payload of `bytes` bytes.
 pub(crate) fn job(bytes: usize) -> NewJob {
     NewJob {
         id: JobId::random(rand::random()),
@@ -52,7 +52,7 @@ pub(crate) fn job(bytes: usize) -> NewJob {
     }
 }
 
-/// One command.
+/// Sends one queue command and returns its outcome.
 pub(crate) async fn call(
     client: &Client,
     queue: &Name,
@@ -70,7 +70,7 @@ pub(crate) async fn call(
     Ok(outcome)
 }
 
-/// Pushes jobs, all of them new.
+/// Pushes jobs, and panics unless all of them are created.
 pub(crate) async fn push(client: &Client, queue: &Name, jobs: Vec<NewJob>) {
     match call(client, queue, Command::Push { jobs }, Duration::ZERO).await {
         Ok(Outcome::Pushed(all)) if all.iter().all(|one| *one == Pushed::Created) => {}
@@ -78,7 +78,7 @@ pub(crate) async fn push(client: &Client, queue: &Name, jobs: Vec<NewJob>) {
     }
 }
 
-/// Takes up to `max` jobs, or waits for the first.
+/// Pops up to `max` jobs, waiting up to `wait` if none is ready.
 pub(crate) async fn pop(
     client: &Client,
     queue: &Name,
@@ -94,7 +94,7 @@ pub(crate) async fn pop(
     }
 }
 
-/// Acknowledges, each in time.
+/// Acknowledges jobs, and panics unless every ack succeeds.
 pub(crate) async fn ack(client: &Client, queue: &Name, receipts: Vec<Receipt>) {
     match call(client, queue, Command::Ack { receipts }, Duration::ZERO).await {
         Ok(Outcome::Settled(all)) if all.iter().all(|one| *one == Settled::Done) => {}
@@ -102,10 +102,10 @@ pub(crate) async fn ack(client: &Client, queue: &Name, receipts: Vec<Receipt>) {
     }
 }
 
-/// Lets all clients work, spread over the nodes, each on its own connection.
+/// Runs the load. The clients are spread over the nodes, and each has its own connection.
 pub(crate) async fn run(place: &Deployment, load: &Load) -> Figures {
     let from = Instant::now() + load.warm_up;
-    let start = |at| tokio::spawn(work(place.client_from(at), load.clone(), from));
+    let start = |at| tokio::spawn(run_client(place.client_from(at), load.clone(), from));
     let clients: Vec<_> = (0..load.clients).map(start).collect();
     let mut times = Vec::new();
     let mut jobs = 0;
@@ -119,8 +119,9 @@ pub(crate) async fn run(place: &Deployment, load: &Load) -> Figures {
     Figures { jobs, per_second: counted / load.time.as_secs_f64(), times }
 }
 
-/// Cycles that begin within the time count.
-async fn work(client: Client, load: Load, from: Instant) -> (Vec<Duration>, u64) {
+/// Runs one client. Returns the durations and the number of the cycles that fall entirely within
+/// the measured period.
+async fn run_client(client: Client, load: Load, from: Instant) -> (Vec<Duration>, u64) {
     let until = from + load.time;
     let mut times = Vec::new();
     let mut jobs = 0;
@@ -129,7 +130,7 @@ async fn work(client: Client, load: Load, from: Instant) -> (Vec<Duration>, u64)
         if begun >= until {
             return (times, jobs);
         }
-        cycle(&client, &load).await;
+        push_pop_ack(&client, &load).await;
         let ended = Instant::now();
         if begun >= from && ended <= until {
             times.push(ended - begun);
@@ -138,8 +139,9 @@ async fn work(client: Client, load: Load, from: Instant) -> (Vec<Duration>, u64)
     }
 }
 
-/// One job pushed, taken and acknowledged. Who takes finds one: each has pushed before.
-async fn cycle(client: &Client, load: &Load) {
+/// Pushes, pops and acknowledges one job. The pop always finds a job, because every client pushes
+/// before it pops.
+async fn push_pop_ack(client: &Client, load: &Load) {
     let queue = &load.queue;
     push(client, queue, vec![job(load.bytes)]).await;
     let taken = pop(client, queue, (1, DEFAULT_LEASE_MS), Duration::from_secs(5)).await;
@@ -147,7 +149,7 @@ async fn cycle(client: &Client, load: &Load) {
     ack(client, queue, taken.into_iter().map(|job| job.receipt).collect()).await;
 }
 
-/// A quantile in milliseconds.
+/// Returns a percentile of the sorted durations, in milliseconds.
 pub(crate) fn quantile_ms(sorted: &[Duration], percent: usize) -> f64 {
     let at = sorted.len().saturating_sub(1) * percent / 100;
     sorted.get(at).map_or(0.0, Duration::as_secs_f64) * 1e3

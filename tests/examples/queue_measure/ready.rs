@@ -1,4 +1,4 @@
-//! A queue that is far behind: what its jobs cost in memory and in speed.
+//! Measures the memory use and throughput of a queue with a large backlog.
 
 use std::time::Duration;
 
@@ -8,26 +8,26 @@ use tokio::time::{Instant, sleep};
 use super::deployment::{Deployment, Store};
 use super::load::{self, Load, job, name, push, quantile_ms};
 
-/// Bytes of a payload.
+/// Payload size in bytes.
 const BYTES: usize = 200;
-/// Jobs of one push.
+/// Number of jobs in each push.
 const PUSH: usize = 500;
 
 /// Fills a queue with ready jobs, and compares work on it with work on an empty one.
 pub(crate) async fn run(store: Store, jobs: usize, seconds: usize) {
     let place = Deployment::start(store).await;
     let full = name("full");
-    // In turns, for the machine is not always the same.
+    // Alternate between the empty and the full queue, because the machine's speed varies.
     let mut rates = [Vec::new(), Vec::new()];
-    rates[0].push(measure(&place, "an empty queue", "empty", seconds).await);
-    let before = memory(&place);
+    rates[0].push(measure_throughput(&place, "an empty queue", "empty", seconds).await);
+    let before = memory_usage(&place);
     let begun = Instant::now();
     let clients: Vec<_> = (0..6).map(|at| place.client_from(at)).collect();
     let pushes = clients.iter().cycle().take(jobs / PUSH);
     let pushes = pushes.map(|client| push(client, &full, (0..PUSH).map(|_| job(BYTES)).collect()));
     futures::stream::iter(pushes).buffer_unordered(clients.len()).collect::<Vec<()>>().await;
     let took = begun.elapsed();
-    let after = memory(&place);
+    let after = memory_usage(&place);
     let count = f64::from(u32::try_from(jobs).expect("not so many"));
     for (what, before, after) in before.into_iter().zip(after).map(|((w, b), (_, a))| (w, b, a)) {
         let bytes =
@@ -39,10 +39,10 @@ pub(crate) async fn run(store: Store, jobs: usize, seconds: usize) {
         );
     }
     println!("ready    {}: pushed by {PUSH} in {} ms", store.name(), took.as_millis());
-    settle(&place).await;
+    wait_for_aof_rewrite(&place).await;
     for _ in 0..2 {
-        rates[1].push(measure(&place, "the full queue", "full", seconds).await);
-        rates[0].push(measure(&place, "an empty queue", "empty", seconds).await);
+        rates[1].push(measure_throughput(&place, "the full queue", "full", seconds).await);
+        rates[0].push(measure_throughput(&place, "an empty queue", "empty", seconds).await);
     }
     let best = |all: &[f64]| all.iter().copied().fold(0.0, f64::max);
     let [empty, full] = rates.map(|all| best(&all));
@@ -53,7 +53,7 @@ pub(crate) async fn run(store: Store, jobs: usize, seconds: usize) {
     );
 }
 
-async fn measure(place: &Deployment, what: &str, queue: &str, seconds: usize) -> f64 {
+async fn measure_throughput(place: &Deployment, what: &str, queue: &str, seconds: usize) -> f64 {
     let load = Load {
         queue: name(queue),
         clients: 64,
@@ -72,8 +72,8 @@ async fn measure(place: &Deployment, what: &str, queue: &str, seconds: usize) ->
     figures.per_second
 }
 
-/// Bytes in use: what Redis says, and what is resident of each process.
-fn memory(place: &Deployment) -> Vec<(String, u64)> {
+/// Returns labeled memory figures in bytes: Redis's `used_memory`, and each node's resident size.
+fn memory_usage(place: &Deployment) -> Vec<(String, u64)> {
     let mut all = Vec::new();
     if place.redis.is_some() {
         all.push(("Redis used_memory".to_owned(), place.redis_info("used_memory")));
@@ -84,8 +84,8 @@ fn memory(place: &Deployment) -> Vec<(String, u64)> {
     all
 }
 
-/// Redis rewrites its file after it has grown so much: that is not what is measured.
-async fn settle(place: &Deployment) {
+/// Waits for Redis to finish rewriting its append-only file, which would distort the measurement.
+async fn wait_for_aof_rewrite(place: &Deployment) {
     sleep(Duration::from_secs(2)).await;
     while place.redis.is_some() && place.redis_info("aof_rewrite_in_progress") > 0 {
         sleep(Duration::from_millis(200)).await;

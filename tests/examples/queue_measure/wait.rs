@@ -1,4 +1,4 @@
-//! Consumers that wait: how soon they are woken, and what a thousand of them cost.
+//! Measures how quickly waiting consumers are woken, and what a thousand of them cost.
 
 use std::time::Duration;
 
@@ -14,16 +14,16 @@ use super::load::{ack, job, name, pop, push, quantile_ms};
 const LEASE: Duration = Duration::from_millis(500);
 /// Longest wait of a consumer.
 const WAIT: Duration = Duration::from_secs(15);
-/// Leases that end at about the same time.
+/// Number of redelivery rounds that run concurrently.
 const TOGETHER: usize = 10;
 
-/// From a push at one node to the job at a consumer that waits at another; and from the end of a
-/// lease to the job at the next consumer.
+/// Measures the time from a push at one node to the delivery to a consumer waiting at another, and
+/// from the expiry of a lease to the redelivery.
 pub(crate) async fn wake(store: Store, rounds: usize) {
     let place = Deployment::start(store).await;
     let mut times = Vec::new();
     for round in 0..rounds {
-        // A queue of its own each time, so that nobody knows yet which node is in charge of it.
+        // Use a new queue in each round, so that no client knows yet which node owns it.
         let queue = name(&format!("wake/{round}"));
         let consumer = place.client_from(round);
         let producer = place.client_from(round + 1);
@@ -36,7 +36,7 @@ pub(crate) async fn wake(store: Store, rounds: usize) {
                 woken
             }
         });
-        // Connected, as a producer is that pushes now and then.
+        // Connect the producer beforehand, as a producer that pushes regularly would be.
         push(&producer, &name("wake-warm"), vec![job(100)]).await;
         sleep(Duration::from_millis(30)).await;
         let pushed = Instant::now();
@@ -45,7 +45,7 @@ pub(crate) async fn wake(store: Store, rounds: usize) {
     }
     times.sort();
     print_times(&format!("wake     {}: push to a waiting consumer", store.name()), &times);
-    let late = futures::stream::iter((0..rounds).map(|round| redelivered(&place, round)));
+    let late = futures::stream::iter((0..rounds).map(|round| redelivery_delay(&place, round)));
     let mut late: Vec<Duration> = late.buffer_unordered(TOGETHER).collect().await;
     late.sort();
     print_times(&format!("wake     {}: end of a lease to the next delivery", store.name()), &late);
@@ -61,10 +61,10 @@ fn print_times(what: &str, sorted: &[Duration]) {
     );
 }
 
-/// How late a job comes back whose consumer is silent. The lease is counted from when the pop was
-/// sent, so a little too much is told rather than too little.
-async fn redelivered(place: &Deployment, round: usize) -> Duration {
-    // Not all at the same moment.
+/// Returns how long after its lease expires a job is redelivered. The lease is counted from when
+/// the pop was sent, so the result errs on the high side.
+async fn redelivery_delay(place: &Deployment, round: usize) -> Duration {
+    // Stagger the concurrent rounds.
     sleep(Duration::from_millis(7 * u64::try_from(round % TOGETHER).unwrap_or(0))).await;
     let queue = name(&format!("lease/{round}"));
     let first = place.client_from(round);
@@ -81,7 +81,7 @@ async fn redelivered(place: &Deployment, round: usize) -> Duration {
     late
 }
 
-/// What so many waiting consumers cost, and whether each is woken.
+/// Measures the CPU and memory that `count` waiting consumers cost, and how many of them get a job.
 pub(crate) async fn waiters(store: Store, count: usize, queues: usize) {
     let place = Deployment::start(store).await;
     sleep(Duration::from_secs(2)).await;
@@ -107,15 +107,15 @@ pub(crate) async fn waiters(store: Store, count: usize, queues: usize) {
             store.name(),
             at + 1,
             cpu_percent(before, after, seconds),
-            mib(after.resident_kib),
-            mib(idle.resident_kib)
+            kib_to_mib(after.resident_kib),
+            kib_to_mib(idle.resident_kib)
         );
     }
     if let (Some(redis), Some(before)) = (&place.redis, redis_before) {
         let after = place.redis_usage().expect("Redis runs");
         let list: String =
             redis::cmd("CLIENT").arg("LIST").query(&mut redis.connection()).expect("CLIENT LIST");
-        // The one that asks is none of theirs.
+        // Do not count the connection that ran `CLIENT LIST`.
         let connections = list.lines().count() - 1;
         println!(
             "waiters  redis: {connections} connections of 3 nodes, Redis {:.1} % of a core",
@@ -134,6 +134,6 @@ pub(crate) async fn waiters(store: Store, count: usize, queues: usize) {
     );
 }
 
-pub(crate) fn mib(kib: u64) -> f64 {
+pub(crate) fn kib_to_mib(kib: u64) -> f64 {
     f64::from(u32::try_from(kib).unwrap_or(u32::MAX)) / 1024.0
 }

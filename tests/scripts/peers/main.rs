@@ -1,5 +1,5 @@
-//! Does to etcd, Redis, Valkey, `RabbitMQ` and NATS what `dsctl bench` does to dsync: each client has a connection of its own and repeats
-//! one operation, all on one thread.
+//! Runs the workloads of `dsctl bench` against etcd, Redis, Valkey, `RabbitMQ` and NATS. Each
+//! client has its own connection and repeats one operation. All clients share one thread.
 
 mod rabbitmq;
 mod resp;
@@ -53,7 +53,7 @@ struct Args {
     seconds: u64,
 }
 
-/// When the clock began, and how long each operation took.
+/// The start of the measurement, and the duration of each operation.
 type Times = (Instant, Vec<Duration>);
 
 /// The barrier at which the clients start together, and the duration in seconds.
@@ -75,7 +75,7 @@ async fn repeat(
     Ok((begun, times))
 }
 
-async fn client(args: &Args, number: usize, ready: &tokio::sync::Barrier) -> Result<Times> {
+async fn run_client(args: &Args, number: usize, ready: &tokio::sync::Barrier) -> Result<Times> {
     let server = &args.servers[number % args.servers.len()];
     let name = format!("bench-{number}");
     let run = (ready, args.seconds);
@@ -142,7 +142,7 @@ async fn client(args: &Args, number: usize, ready: &tokio::sync::Barrier) -> Res
 async fn main() -> Result<()> {
     let args = Args::parse();
     let ready = tokio::sync::Barrier::new(args.clients);
-    let all = try_join_all((0..args.clients).map(|number| client(&args, number, &ready))).await?;
+    let all = try_join_all((0..args.clients).map(|number| run_client(&args, number, &ready))).await?;
     let took = all.iter().map(|(begun, _)| begun.elapsed()).max().ok_or("there is no client")?;
     let mut times: Vec<Duration> = all.into_iter().flat_map(|(_, times)| times).collect();
     times.sort_unstable();

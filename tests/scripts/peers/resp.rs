@@ -1,4 +1,4 @@
-//! Loads in the Redis protocol.
+//! Workloads that use the Redis protocol.
 
 use redis::aio::MultiplexedConnection;
 use redis::{Pipeline, cmd, pipe};
@@ -12,7 +12,7 @@ fn random_key(count: u32) -> String {
     format!("key:{:012}", fastrand::u32(..count))
 }
 
-fn synced(commands: &mut Pipeline) -> &mut Pipeline {
+fn append_waitaof(commands: &mut Pipeline) -> &mut Pipeline {
     commands.cmd("WAITAOF").arg(&[1, 1, 0]).ignore()
 }
 
@@ -21,7 +21,7 @@ pub async fn set(mut redis: MultiplexedConnection, is_synced: bool, run: Run<'_>
         let mut commands = pipe();
         commands.set(random_key(100_000), PAYLOAD);
         if is_synced {
-            synced(&mut commands);
+            append_waitaof(&mut commands);
         }
         Ok(commands.exec_async(&mut redis).await?)
     })
@@ -49,8 +49,8 @@ pub async fn stream(mut redis: MultiplexedConnection, name: &str, run: Run<'_>) 
         return Err(error.into());
     }
     let (mut add, mut read) = (pipe(), pipe());
-    synced(add.cmd("XADD").arg(&["jobs", "*", "payload"]).arg(PAYLOAD));
-    synced(
+    append_waitaof(add.cmd("XADD").arg(&["jobs", "*", "payload"]).arg(PAYLOAD));
+    append_waitaof(
         read.cmd("XREADGROUP")
             .arg(&["GROUP", "workers", name, "COUNT", "1", "STREAMS", "jobs", ">"]),
     );
@@ -60,7 +60,7 @@ pub async fn stream(mut redis: MultiplexedConnection, name: &str, run: Run<'_>) 
         let (id, _) = streams.first().and_then(|it| it.1.first()).ok_or("the stream is empty")?;
         let mut ack = pipe();
         ack.cmd("XACK").arg(&["jobs", "workers", id]).cmd("XDEL").arg(&["jobs", id]);
-        Ok(synced(&mut ack).exec_async(&mut redis).await?)
+        Ok(append_waitaof(&mut ack).exec_async(&mut redis).await?)
     })
     .await
 }
