@@ -1,4 +1,4 @@
-//! The cache.
+//! Uses the public cache API.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ async fn read_and_write(client: &Client) -> Result<(), CacheError> {
     cache.delete("user/17").await.map(drop)
 }
 
-async fn many(cache: &CacheClient) -> Result<u64, CacheError> {
+async fn batch_operations(cache: &CacheClient) -> Result<u64, CacheError> {
     let read: Vec<Read> = cache.get_many(&["a", "b"]).await?;
     let set: Vec<Result<Changed, CacheError>> = cache.set_many([("a", "1".into())]).await?;
     let gone: Vec<Result<Deleted, CacheError>> = cache.delete_many(&["a", "b"]).await?;
@@ -39,7 +39,7 @@ async fn many(cache: &CacheClient) -> Result<u64, CacheError> {
     Ok(cache.invalidate_prefix("user/").await? + cache.invalidate_tag("users").await?)
 }
 
-async fn look(cache: &CacheClient) -> Result<(), CacheError> {
+async fn inspect_cache(cache: &CacheClient) -> Result<(), CacheError> {
     let (inspected, line): (Inspected, LineView) =
         (cache.inspect("user/17").await?, cache.line("user/17").await?);
     let page: Page = cache.keys(&Selector::Prefix("user/".to_owned()), None, 100).await?;
@@ -50,7 +50,7 @@ async fn look(cache: &CacheClient) -> Result<(), CacheError> {
     Ok(())
 }
 
-async fn later(cache: &CacheClient, token: Token) -> Result<(), LoadError<std::io::Error>> {
+async fn fences_expiry_and_loads(cache: &CacheClient, token: Token) -> Result<(), LoadError<std::io::Error>> {
     let minute = Duration::from_secs(60);
     cache.clone().fenced(token).set("report", Set::new("x").keep_ttl()).await?;
     let _got: [Option<Changed>; 3] =
@@ -95,7 +95,7 @@ fn may_try_again(error: &CacheError) -> bool {
     error.is_retryable()
 }
 
-fn tags(read: &Read) -> (bool, &'static str) {
+fn tags_and_source(read: &Read) -> (bool, &'static str) {
     (read.tags.len() == TAGS_MAX, read.source.as_str())
 }
 
@@ -200,7 +200,7 @@ fn source() -> [Source; 6] {
     ]
 }
 
-fn sum() -> IncrementResult {
+fn increment_result() -> IncrementResult {
     IncrementResult { number: any::<i64>(), version: any::<u64>(), served_by: any::<String>() }
 }
 

@@ -1,4 +1,4 @@
-//! The names at the crate's root, and what is sent by hand.
+//! Uses the items at the crate root, and the API for sending raw requests.
 
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ use dsync::{
 
 use super::any;
 
-/// Asks each service by hand.
-async fn calls(client: &Client) -> Result<(), Fault> {
+/// Sends a raw request to each service.
+async fn call_each_service(client: &Client) -> Result<(), Fault> {
     let options = CallOptions { timeout: DEFAULT_TIMEOUT, ..CallOptions::default() };
     let answer: Answer<LockReply> = client.lock(any::<LockRequest>(), options.clone()).await?;
     drop(answer.result?);
@@ -30,8 +30,8 @@ async fn calls(client: &Client) -> Result<(), Fault> {
     answer.result.map(drop)
 }
 
-/// Hands on what others have asked.
-async fn proxy(config: ClientConfig, net: Net) -> Result<(), Fault> {
+/// Forwards requests on behalf of other clients.
+async fn forward_requests(config: ClientConfig, net: Net) -> Result<(), Fault> {
     let client = Client::forwarding(config, net);
     let head = RequestHeader { hops: HOPS_MAX, ..RequestHeader::default() };
     let time = DEFAULT_TIMEOUT;
@@ -49,16 +49,16 @@ fn client(config: ClientConfig, net: Net) -> Client {
     client
 }
 
-fn in_one_line() -> Result<Client, Fault> {
+fn client_from_env_or_address() -> Result<Client, Fault> {
     Client::from_env().or_else(|_| Client::connect("127.0.0.1:8001"))
 }
 
-async fn agreed(client: &Client) -> Result<(), Fault> {
+async fn call_agree(client: &Client) -> Result<(), Fault> {
     client.agree().await
 }
 
-/// One connection to one node.
-async fn connection(net: &Net, hail: &ClientHello, limit: Duration) -> Result<bool, CallError> {
+/// Opens a connection to a single node and calls each service over it.
+async fn call_over_node_connection(net: &Net, hail: &ClientHello, limit: Duration) -> Result<bool, CallError> {
     let opened: Result<NodeConnection, ConnectError> =
         NodeConnection::open(net, "127.0.0.1:8001", hail, limit).await;
     let Ok(node) = opened else { return Err(CallError::NotSent) };
@@ -70,7 +70,7 @@ async fn connection(net: &Net, hail: &ClientHello, limit: Duration) -> Result<bo
     Ok(is_usable(&node).await)
 }
 
-/// Of whatever is spoken on it.
+/// Uses the methods that all connections have, whatever their protocol.
 async fn is_usable<C>(connection: &Connection<C>) -> bool {
     let (_, _): (&Greeting, &str) = (connection.greeting(), connection.address());
     if connection.is_closed() {
@@ -79,13 +79,13 @@ async fn is_usable<C>(connection: &Connection<C>) -> bool {
     connection.is_same(connection)
 }
 
-async fn between_nodes(client: &Client, limit: Duration) -> Result<PeerConnection, DialReport> {
+async fn open_peer_connection(client: &Client, limit: Duration) -> Result<PeerConnection, DialReport> {
     let hail = ClientHello { plane: Plane::Peer, ..client.hail().clone() };
     let opened = PeerConnection::open(client.net(), "127.0.0.1:8001", &hail, limit).await;
     opened.map_err(|error: ConnectError| error.report())
 }
 
-fn lines(hail: &ClientHello, greeting: &Greeting) -> Result<(String, String), Malformed> {
+fn encode_handshake_lines(hail: &ClientHello, greeting: &Greeting) -> Result<(String, String), Malformed> {
     let line: String = hail.encode()?;
     let again: ClientHello = ClientHello::parse(line.as_bytes())?;
     if line.len() > LINE_MAX {
@@ -94,15 +94,15 @@ fn lines(hail: &ClientHello, greeting: &Greeting) -> Result<(String, String), Ma
     Ok((line, greeting.encode()?))
 }
 
-fn names(text: &str) -> Result<(Name, Option<Role>, Option<Class>), Fault> {
+fn parse_names(text: &str) -> Result<(Name, Option<Role>, Option<Class>), Fault> {
     let name = Name::parse("lock", text)?;
     let role = Role::parse(name.as_str()).filter(|role| !role.as_str().is_empty());
     let class = Class::parse(text).filter(|class| !class.as_str().is_empty());
     Ok((name, role, class))
 }
 
-/// What a program may make of a dial that failed.
-fn advice(class: Class, error: &CallError) -> [bool; 6] {
+/// Uses the predicates that classify a failed connection attempt or call.
+fn classify_failure(class: Class, error: &CallError) -> [bool; 6] {
     let somebody = [class.is_mute(), class.is_shut(), class.is_other()];
     let [mute, shut, other] = somebody;
     [class.is_wrong(), class.is_nobody(), mute, shut, other, error.not_executed()]
@@ -176,7 +176,7 @@ fn hail() -> ClientHello {
     }
 }
 
-fn head() -> RequestHeader {
+fn request_header() -> RequestHeader {
     RequestHeader { request_id: any::<u128>(), hops: any::<u8>(), target: any::<Option<String>>() }
 }
 

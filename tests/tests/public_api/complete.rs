@@ -1,5 +1,7 @@
-//! The program of this folder uses every promised name: the sources are read as `pub` and `#[doc(hidden)]`
-//! have them. A name counts as used when its word stands anywhere in the program.
+//! Checks that the program in this folder uses every public name of the crate `dsync`.
+//!
+//! Public names are found by scanning the sources for `pub` and `#[doc(hidden)]`. A name counts as
+//! used if it appears as a word anywhere in the program.
 #![expect(clippy::panic, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
@@ -8,19 +10,19 @@ use dsync_tests::source::{Source, sources};
 
 const CLIENT: &str = "shared/rpc/src/";
 const CORE: &str = "shared/core/src/";
-/// What the client library takes from the core.
+/// The file that lists the core items which the client library re-exports.
 const FROM_CORE: &str = "shared/core/src/public_api.rs";
 const PROGRAM: &str = "tests/tests/public_api/";
 
 #[test]
-fn every_promised_name_is_used() {
+fn every_public_name_is_used_by_the_api_program() {
     let sources = sources();
     let is_program = |source: &&Source| {
         source.path.starts_with(PROGRAM) && !source.path.ends_with("complete.rs")
     };
     let program = sources.iter().filter(is_program).flat_map(|source| words(&source.code));
     let used: BTreeSet<&str> = program.collect();
-    let promised = promised(&sources);
+    let promised = public_names(&sources);
     assert!(promised.len() > 500, "names are found: {}", promised.len());
     let unused: Vec<&String> = promised
         .iter()
@@ -30,10 +32,10 @@ fn every_promised_name_is_used() {
 }
 
 #[test]
-fn nobody_needs_what_is_hidden() {
+fn the_public_api_is_usable_without_hidden_modules_or_dsync_core() {
     let sources = sources();
-    let root = &source(&sources, "shared/rpc/src/lib.rs").product;
-    let (shown, hidden) = modules(root);
+    let root = &find_source(&sources, "shared/rpc/src/lib.rs").product;
+    let (shown, hidden) = public_modules(root);
     for Source { path, code, .. } in &sources {
         if path.starts_with(PROGRAM) && !path.ends_with("complete.rs")
             || path.starts_with("examples/")
@@ -46,7 +48,7 @@ fn nobody_needs_what_is_hidden() {
         }
         let promises = shown.iter().any(|module| *path == format!("{CLIENT}{module}.rs"));
         if promises || path == "shared/rpc/src/lib.rs" {
-            for (from, _) in uses(code).filter(|(from, _)| from.starts_with("dsync_core")) {
+            for (from, _) in reexports(code).filter(|(from, _)| from.starts_with("dsync_core")) {
                 let why = "so that it is checked with the promise";
                 assert!(
                     from.starts_with("dsync_core::public_api"),
@@ -57,12 +59,12 @@ fn nobody_needs_what_is_hidden() {
     }
 }
 
-fn source<'a>(sources: &'a [Source], path: &str) -> &'a Source {
+fn find_source<'a>(sources: &'a [Source], path: &str) -> &'a Source {
     sources.iter().find(|source| source.path == path).unwrap_or_else(|| panic!("no {path}"))
 }
 
-/// The public modules that a file declares: those shown, and those hidden.
-fn modules(code: &str) -> (Vec<&str>, Vec<&str>) {
+/// Returns the public modules that a file declares, split into documented and hidden ones.
+fn public_modules(code: &str) -> (Vec<&str>, Vec<&str>) {
     let mut before = "";
     let (mut shown, mut hidden) = (Vec::new(), Vec::new());
     for line in code.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -74,16 +76,16 @@ fn modules(code: &str) -> (Vec<&str>, Vec<&str>) {
     (shown, hidden)
 }
 
-/// Each promised name as `TYPE NAME`, and each type and function itself.
-fn promised(sources: &[Source]) -> BTreeSet<String> {
-    let root = source(sources, "shared/rpc/src/lib.rs");
-    let shown = modules(&root.product).0.into_iter();
-    let mut files = vec![("", root), ("", source(sources, FROM_CORE))];
-    files.extend(shown.map(|name| (name, source(sources, &format!("{CLIENT}{name}.rs")))));
+/// Returns every public type and function by name, and every public member as `TYPE NAME`.
+fn public_names(sources: &[Source]) -> BTreeSet<String> {
+    let root = find_source(sources, "shared/rpc/src/lib.rs");
+    let shown = public_modules(&root.product).0.into_iter();
+    let mut files = vec![("", root), ("", find_source(sources, FROM_CORE))];
+    files.extend(shown.map(|name| (name, find_source(sources, &format!("{CLIENT}{name}.rs")))));
     let mut all = BTreeSet::new();
     for (module, Source { path, product, .. }) in files {
         let folder = if path == FROM_CORE { CORE } else { CLIENT };
-        for (from, name) in uses(product).filter(|(_, name)| *name != "*") {
+        for (from, name) in reexports(product).filter(|(_, name)| *name != "*") {
             let (name, given) = name.split_once(" as ").unwrap_or((name, name));
             all.insert(given.to_owned());
             let place = match from.strip_prefix("crate::") {
@@ -91,22 +93,22 @@ fn promised(sources: &[Source]) -> BTreeSet<String> {
                 None => format!("{module}/{}", from.replace("::", "/")),
             };
             let place = format!("{folder}{}", place.trim_start_matches('/'));
-            members(sources, &place, name, &mut all);
+            collect_members(sources, &place, name, &mut all);
         }
-        for name in product.lines().filter_map(defined) {
+        for name in product.lines().filter_map(defined_item) {
             all.insert(name.to_owned());
-            members(sources, path, name, &mut all);
+            collect_members(sources, path, name, &mut all);
         }
     }
     all
 }
 
-/// What a file hands on: module and name (`A as B`), once for each name.
-fn uses(code: &str) -> impl Iterator<Item = (&str, &str)> {
+/// Returns the module and the name (possibly `A as B`) of each item that a file re-exports.
+fn reexports(code: &str) -> impl Iterator<Item = (&str, &str)> {
     let statements = code.split("pub use ").skip(1).filter_map(|rest| rest.split(';').next());
     statements.flat_map(|statement| {
         let (from, names) = statement.rsplit_once("::").unwrap_or_default();
-        // A list in braces has no paths in it.
+        // This assumes that a list in braces contains only names, not paths.
         let (from, names) = statement.split_once("::{").unwrap_or((from, names));
         let names = names.trim_end_matches('}').split(',').map(str::trim);
         let names = names.filter(|name| !name.is_empty());
@@ -114,15 +116,16 @@ fn uses(code: &str) -> impl Iterator<Item = (&str, &str)> {
     })
 }
 
-/// The name of the public item that begins on this line.
-fn defined(line: &str) -> Option<&str> {
+/// Returns the name of the public item whose definition starts on this line.
+fn defined_item(line: &str) -> Option<&str> {
     let kinds = ["struct ", "enum ", "trait ", "type ", "const ", "fn ", "async fn "];
     let rest = line.strip_prefix("pub ")?;
     words(kinds.iter().find_map(|kind| rest.strip_prefix(kind))?).next()
 }
 
-/// Fields, variants and methods of a type that is defined in that place or below it.
-fn members(sources: &[Source], place: &str, name: &str, all: &mut BTreeSet<String>) {
+/// Adds to `all` the fields, variants and methods of the type `name`, which is defined in or below
+/// `place`.
+fn collect_members(sources: &[Source], place: &str, name: &str, all: &mut BTreeSet<String>) {
     let area = place.splitn(5, '/').take(4).collect::<Vec<_>>().join("/");
     let area = area.trim_end_matches(".rs");
     for Source { path, product, .. } in
@@ -132,10 +135,10 @@ fn members(sources: &[Source], place: &str, name: &str, all: &mut BTreeSet<Strin
         for line in product.split_inclusive('\n') {
             let rest = product.get(at..).unwrap_or_default();
             at += line.len();
-            let found = if defined(line) == Some(name) && path.starts_with(place) {
-                parts(body(rest), line.contains("enum "), line.contains("trait "))
-            } else if implemented(line) == Some(name) {
-                methods(body(rest))
+            let found = if defined_item(line) == Some(name) && path.starts_with(place) {
+                member_names(item_body(rest), line.contains("enum "), line.contains("trait "))
+            } else if inherent_impl_type(line) == Some(name) {
+                public_methods(item_body(rest))
             } else {
                 continue;
             };
@@ -144,15 +147,15 @@ fn members(sources: &[Source], place: &str, name: &str, all: &mut BTreeSet<Strin
     }
 }
 
-/// The type whose own methods begin on this line.
-fn implemented(line: &str) -> Option<&str> {
+/// Returns the type whose inherent `impl` block starts on this line.
+fn inherent_impl_type(line: &str) -> Option<&str> {
     let rest = line.strip_prefix("impl").filter(|rest| !rest.contains(" for "))?;
     let of = if rest.starts_with('<') { rest.split_once("> ")?.1 } else { rest };
     words(of).next()
 }
 
-/// The item that a text begins with, up to its last brace.
-fn body(code: &str) -> &str {
+/// Returns the first item in `code`, up to its closing brace.
+fn item_body(code: &str) -> &str {
     let mut depth = 0;
     for (at, c) in code.char_indices() {
         match c {
@@ -166,8 +169,9 @@ fn body(code: &str) -> &str {
     code
 }
 
-/// Public fields, variants that have fields, those fields, and functions of a trait.
-fn parts(body: &str, is_enum: bool, is_trait: bool) -> Vec<&str> {
+/// Returns the public fields of a struct, the non-unit variants of an enum with their fields, or
+/// the functions of a trait.
+fn member_names(body: &str, is_enum: bool, is_trait: bool) -> Vec<&str> {
     let lines = || body.lines().map(str::trim);
     let shown = lines().zip(lines().skip(1)).filter(|(before, _)| *before != "#[doc(hidden)]");
     let lines = shown.map(|(_, line)| line).filter(|line| !line.starts_with('#'));
@@ -186,7 +190,7 @@ fn is_unit_variant(line: &str) -> bool {
     line.ends_with(',') && !line.contains(['(', '{', ':'])
 }
 
-fn methods(body: &str) -> Vec<&str> {
+fn public_methods(body: &str) -> Vec<&str> {
     let mut before = "";
     let mut found = Vec::new();
     for line in body.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -200,7 +204,7 @@ fn methods(body: &str) -> Vec<&str> {
     found
 }
 
-/// The identifiers of a text.
+/// Splits code into identifiers.
 fn words(code: &str) -> impl Iterator<Item = &str> {
     let letter = |c: char| c.is_alphanumeric() || c == '_';
     code.split(move |c| !letter(c)).filter(|word| !word.is_empty())

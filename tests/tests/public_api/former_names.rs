@@ -1,4 +1,4 @@
-//! Types that were renamed after a release: the former names still mean the same types.
+//! Checks that types renamed after a release are still available under their former names.
 
 use std::any::TypeId;
 
@@ -6,20 +6,20 @@ use dsync::message::{self, admin, lock, queue};
 use dsync::{cache, secure};
 
 #[track_caller]
-fn same<Former: 'static, Current: 'static>() {
+fn assert_same_type<Former: 'static, Current: 'static>() {
     assert_eq!(TypeId::of::<Former>(), TypeId::of::<Current>());
 }
 
 #[test]
 fn former_names_are_aliases() {
-    same::<admin::RedisSeen, admin::RedisObservation>();
-    same::<admin::Surroundings, admin::NodeEnvironment>();
-    same::<cache::Sum, cache::IncrementResult>();
-    same::<lock::Holding, lock::GrantStatus>();
-    same::<lock::Want, lock::LockSpec>();
-    same::<message::Hail, message::ClientHello>();
-    same::<message::Head, message::RequestHeader>();
-    same::<message::cache::Got, message::cache::GetResult>();
-    same::<queue::Seen, queue::QueryResult>();
-    same::<secure::Trouble, secure::TlsError>();
+    assert_same_type::<admin::RedisSeen, admin::RedisObservation>();
+    assert_same_type::<admin::Surroundings, admin::NodeEnvironment>();
+    assert_same_type::<cache::Sum, cache::IncrementResult>();
+    assert_same_type::<lock::Holding, lock::GrantStatus>();
+    assert_same_type::<lock::Want, lock::LockSpec>();
+    assert_same_type::<message::Hail, message::ClientHello>();
+    assert_same_type::<message::Head, message::RequestHeader>();
+    assert_same_type::<message::cache::Got, message::cache::GetResult>();
+    assert_same_type::<queue::Seen, queue::QueryResult>();
+    assert_same_type::<secure::Trouble, secure::TlsError>();
 }

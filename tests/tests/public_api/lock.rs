@@ -1,4 +1,4 @@
-//! Locks.
+//! Uses the public lock API.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use dsync::{Client, Fault, Name};
 
 use super::any;
 
-async fn session(client: &Client) -> Result<(), LockError> {
+async fn use_session(client: &Client) -> Result<(), LockError> {
     let options = SessionOptions::new("billing@host7").ttl(Duration::from_secs(5)).meta("nightly");
     let session: Session = Session::open(client, options).await?;
     let (_, _): (SessionId, &Name) = (session.id(), session.owner());
@@ -40,11 +40,11 @@ async fn session(client: &Client) -> Result<(), LockError> {
     let both = [("a", Mode::Shared), ("b", Mode::Exclusive)];
     let all: Vec<LockGuard> = session.acquire_many(&both, &Acquire::mode(Mode::Shared)).await?;
     drop(all);
-    use_it(guard).await?;
+    use_guard(guard).await?;
     session.close().await
 }
 
-async fn use_it(mut guard: LockGuard) -> Result<(), LockError> {
+async fn use_guard(mut guard: LockGuard) -> Result<(), LockError> {
     let (_, _, _): (&Name, Mode, u32) = (guard.name(), guard.mode(), guard.count());
     guard.convert(Mode::Exclusive, Duration::from_secs(1)).await?;
     if guard.is_valid() {
@@ -55,11 +55,11 @@ async fn use_it(mut guard: LockGuard) -> Result<(), LockError> {
     Ok(())
 }
 
-fn tokens(grants: &[Grant]) -> Vec<Token> {
+fn grant_tokens(grants: &[Grant]) -> Vec<Token> {
     grants.iter().map(|grant| grant.token).collect()
 }
 
-fn resource(token: Token) -> Result<Token, StaleToken> {
+fn check_fencing_token(token: Token) -> Result<Token, StaleToken> {
     FencingGuard::new().check(token)?;
     let stored = FencingGuard::starting_at(Token(7));
     stored.check(token)?;

@@ -1,6 +1,7 @@
-//! Every name that the crate `dsync` promises, used as a program of its users would. It is compiled, not
-//! run: a name that is gone, or has another type, breaks the build. What is new is added here, what is
-//! here is not taken away; `complete.rs` finds what is missing.
+//! Uses every public name of the crate `dsync` as a user's program would.
+//!
+//! The code is compiled but not run, so removing a name or changing its type breaks the build. Add
+//! new names here, and never remove any. `complete.rs` reports the names that are missing.
 //!
 //! Enum variants without fields need not be listed, because `tests/suites/api` checks them.
 #![expect(dead_code, reason = "it is enough that it compiles")]
@@ -15,7 +16,7 @@ mod queue;
 mod schedules;
 mod secure;
 
-/// A value that the program would have from somewhere.
+/// Stands in for a value of any type. It is never called.
 fn any<T>() -> T {
     unreachable!("this program is not run")
 }

@@ -1,4 +1,4 @@
-//! Job queues.
+//! Uses the public queue API.
 
 use std::time::{Duration, SystemTime};
 
@@ -60,13 +60,13 @@ async fn consume(client: &Client) -> Result<(), QueueError> {
         }
     }
     consumer.given_back().await;
-    consumer.drain(work).await?;
+    consumer.drain(handle_job).await?;
     consumer.shutdown();
     consumer.shutdown_now();
-    consumer.run(work).await
+    consumer.run(handle_job).await
 }
 
-async fn work(job: Delivered) -> Result<(), Failure> {
+async fn handle_job(job: Delivered) -> Result<(), Failure> {
     let (_, _, _): (&Name, &JobId, &Receipt) = (job.queue(), job.id(), job.receipt());
     let _: &[(String, String)] = job.headers();
     let _: [Option<&str>; 2] = [job.header("kind"), job.last_error()];
@@ -97,7 +97,7 @@ async fn produce_with_options(producer: &Producer) -> Result<bool, QueueError> {
     Ok(pushed.iter().any(|one| one.status.is_refusal()))
 }
 
-async fn manage(client: &Client) -> Result<(), QueueError> {
+async fn manage_queue_and_jobs(client: &Client) -> Result<(), QueueError> {
     let queue = Queue::new(client, "mails")?;
     let _: &Name = queue.name();
     queue.create().await?;
@@ -114,7 +114,7 @@ async fn manage(client: &Client) -> Result<(), QueueError> {
     queue.force_release("welcome-17", "its host is gone").await
 }
 
-async fn operate(queue: &Queue) -> Result<Option<Totals>, QueueError> {
+async fn pause_and_manage_dead_letters(queue: &Queue) -> Result<Option<Totals>, QueueError> {
     queue.pause("maintenance").await?;
     queue.resume().await?;
     drop::<Vec<JobView>>(queue.dead_letters(10_u32).await?);
@@ -124,7 +124,7 @@ async fn operate(queue: &Queue) -> Result<Option<Totals>, QueueError> {
     Ok(stats.map(|stats| stats.totals))
 }
 
-async fn report(client: &Client, job: Delivered) -> Result<(), QueueError> {
+async fn report_progress_and_result(client: &Client, job: Delivered) -> Result<(), QueueError> {
     let queues = [("mails", 3), ("reports", 1)];
     let consumer = Consumer::weighted(client, &queues, consumer_options())?;
     let _: Option<&Name> = consumer.queues().next();
@@ -146,7 +146,7 @@ fn stop_reason() -> [StopReason; 3] {
     [StopReason::LeaseLost, StopReason::Cancelled, StopReason::TimeLimit(any::<Duration>())]
 }
 
-fn longest(backoff: Backoff) -> Duration {
+fn max_backoff(backoff: Backoff) -> Duration {
     Duration::from_millis(backoff.max_ms)
 }
 

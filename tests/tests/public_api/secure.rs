@@ -1,4 +1,4 @@
-//! Closed clusters, networks and backups.
+//! Uses the public API for TLS, tokens, networks and backups.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,14 +16,14 @@ use dsync::secure::{
 
 use super::any;
 
-/// A client's way into a closed cluster.
-fn way_in(authority: &str, token: &str) -> Result<Net, String> {
+/// Builds the network with which a client connects to a cluster that requires TLS and a token.
+fn secure_client_network(authority: &str, token: &str) -> Result<Net, String> {
     let trust = Trust { keys: vec![Fingerprint::parse(authority)?], ..Trust::default() };
     let net = SecureNetwork::for_client(Arc::new(TcpNetwork), trust, Token::parse(token)?);
     Ok(Arc::new(net))
 }
 
-fn secrets(text: &str) -> Result<Token, String> {
+fn use_cluster_secret(text: &str) -> Result<Token, String> {
     let secret = ClusterSecret::parse(text)?;
     let texts = [secret.print(), secret.redis_password(), secret.redis_password_hash()];
     drop::<[String; 3]>(texts);
@@ -33,7 +33,7 @@ fn secrets(text: &str) -> Result<Token, String> {
     Ok(ClusterSecret::new([7; 32]).token(Right::Admin))
 }
 
-/// A server of its own that lets nodes of the cluster in.
+/// Runs a custom server that accepts TLS connections from the nodes of the cluster.
 async fn serve(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
@@ -55,15 +55,15 @@ async fn serve(
     Ok(member_of(&stream))
 }
 
-fn certificates(pem: &[u8]) -> Result<(Vec<Fingerprint>, String), String> {
+fn parse_certificates(pem: &[u8]) -> Result<(Vec<Fingerprint>, String), String> {
     Ok((authorities_in(pem)?, cluster_in(pem)?))
 }
 
-fn trouble_of(error: &io::Error) -> (String, Option<&'static str>) {
+fn explain_tls_error(error: &io::Error) -> (String, Option<&'static str>) {
     (TlsError::explain(error), TlsError::of(error).map(TlsError::as_str))
 }
 
-/// A network of one's own: all dials go by one that counts them.
+/// A user-defined network that wraps another one, as a program that counts connections would.
 #[derive(Debug)]
 struct Counted(Net);
 
@@ -113,8 +113,8 @@ impl Listener for Never {
     }
 }
 
-/// Whose state a file has.
-fn backup_of(file: &[u8]) -> Result<(Role, &[u8]), String> {
+/// Returns the role that a backup file belongs to, and the state in it.
+fn parse_backup(file: &[u8]) -> Result<(Role, &[u8]), String> {
     let (header, state): (Header, &[u8]) = Header::read(file)?;
     let role = header.role;
     let written: Option<Vec<u8>> = Header { format: FORMAT, ..header }.write();
@@ -124,7 +124,7 @@ fn backup_of(file: &[u8]) -> Result<(Role, &[u8]), String> {
     }
 }
 
-fn names(uri: &str) -> Option<(Member, Right)> {
+fn parse_member_and_right(uri: &str) -> Option<(Member, Right)> {
     let right = Right::ALL.into_iter().find(|right| Right::parse(right.as_str()) == Some(*right));
     Member::parse(uri).zip(right)
 }

@@ -1,4 +1,4 @@
-//! About nodes.
+//! Uses the admin messages, which inspect and manage nodes.
 
 use dsync::message::admin::{
     About, AdminReply, AdminRequest, Departure, DialReport, DirectoryEntry, Format, LOGS_MAX,
@@ -10,14 +10,14 @@ use dsync::{ClusterId, Fault, Name, Role};
 
 use crate::public_api::any;
 
-fn look(line: &LogLine, entry: &DirectoryEntry, id: RaftId) -> bool {
+fn use_accessors(line: &LogLine, entry: &DirectoryEntry, id: RaftId) -> bool {
     let _: Option<&str> = line.event();
     let class = RedisClass::parse(line.level.as_str());
     let limits = u64::from(LOGS_MAX) + LOGS_WAIT_MAX_MS;
     entry.fits() && class.as_str() == "ok" && id < limits
 }
 
-fn upgrade(upgrade: &Upgrade) -> bool {
+fn use_upgrade_status(upgrade: &Upgrade) -> bool {
     let Upgrade { role, in_force, latest, by_itself, members } = upgrade;
     let known = |one: &Upgrading| {
         let Upgrading { role: of, node, address, version, format, up } = one;
@@ -238,7 +238,7 @@ fn setting() -> Setting {
     Setting { key: any::<String>(), value: any::<String>(), source: any::<String>() }
 }
 
-fn surroundings() -> NodeEnvironment {
+fn node_environment() -> NodeEnvironment {
     NodeEnvironment {
         container: any::<bool>(),
         host_name: any::<String>(),
@@ -260,7 +260,7 @@ fn directory_entry() -> DirectoryEntry {
     }
 }
 
-fn redis_seen() -> RedisObservation {
+fn redis_observation() -> RedisObservation {
     RedisObservation {
         address: any::<String>(),
         class: any::<RedisClass>(),

@@ -1,4 +1,4 @@
-//! Of the cache service.
+//! Uses the messages of the cache service.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use dsync::message::cache::{
 
 use crate::public_api::any;
 
-fn fits(value: &Value) -> bool {
+fn use_size_limits(value: &Value) -> bool {
     let limits = [VALUE_MAX, TAGS_MAX, KEYS_MAX];
     limits.contains(&value.bytes.as_slice().len()) && TTL_MAX_MS > 0
 }
@@ -55,7 +55,7 @@ fn changed() -> Changed {
     Changed { outcome: any::<Outcome>(), version: any::<u64>() }
 }
 
-fn got() -> GetResult {
+fn get_result() -> GetResult {
     GetResult {
         value: any::<Option<Value>>(),
         version: any::<u64>(),
@@ -139,7 +139,7 @@ fn key_request() -> [KeyRequest; 9] {
     ]
 }
 
-fn since_format_3() -> ([CacheRequest; 3], [CacheReply; 4], [Outcome; 3], [LoadTurn; 3]) {
+fn messages_added_in_format_3() -> ([CacheRequest; 3], [CacheReply; 4], [Outcome; 3], [LoadTurn; 3]) {
     let _got: Option<(Vec<LongKeyView>, bool)> = any::<CacheReply>().into_page();
     (
         [CacheRequest::Key(any()), CacheRequest::Usage, CacheRequest::SetPolicy(any::<Policy>())],

@@ -1,4 +1,4 @@
-//! Of the lock service.
+//! Uses the messages of the lock service.
 
 use dsync::Name;
 use dsync::message::lock::{
@@ -9,7 +9,7 @@ use dsync::message::lock::{
 
 use crate::public_api::any;
 
-fn numbers(token: Token, SessionId(session): SessionId) -> [u64; 2] {
+fn unwrap_token_and_session(token: Token, SessionId(session): SessionId) -> [u64; 2] {
     [token.0, session]
 }
 
@@ -111,7 +111,7 @@ fn command() -> [Command; 11] {
     ]
 }
 
-fn command_of_levels() -> [Command; 4] {
+fn reentrancy_commands() -> [Command; 4] {
     [
         Command::TakeAndKeep {
             wants: any::<Vec<LockSpec>>(),
@@ -230,7 +230,7 @@ fn holder() -> Holder {
     }
 }
 
-fn holding() -> [GrantStatus; 3] {
+fn grant_status() -> [GrantStatus; 3] {
     [
         GrantStatus::Held,
         GrantStatus::Revoked { by: any::<Name>(), grace_ms: any::<u64>() },
@@ -328,6 +328,6 @@ fn waiter() -> Waiter {
     }
 }
 
-fn want() -> LockSpec {
+fn lock_spec() -> LockSpec {
     LockSpec { lock: any::<Name>(), mode: any::<Mode>() }
 }

@@ -1,4 +1,4 @@
-//! What the calls of a `Client` send and get, value by value.
+//! Constructs the request and reply types of a `Client`, field by field.
 
 mod admin;
 mod cache;

@@ -1,4 +1,4 @@
-//! Of the queue service.
+//! Uses the messages of the queue service.
 
 use dsync::message::queue::{
     Backoff, Command, Delivery, Durability, JobChange, JobDetails, JobId, JobLookup, JobResult,
@@ -10,7 +10,7 @@ use dsync::{Code, Fault, Name};
 
 use crate::public_api::any;
 
-fn ids(text: &str) -> Result<(JobId, Receipt), Fault> {
+fn parse_id_and_receipt(text: &str) -> Result<(JobId, Receipt), Fault> {
     let random = JobId::random(17);
     if random.bits() == 17 && JobId::parse(text)?.as_str() == text {
         return Ok((random, Receipt::parse(text)?));
@@ -18,7 +18,7 @@ fn ids(text: &str) -> Result<(JobId, Receipt), Fault> {
     Err(Fault::new(Code::InvalidArgument, State::Dead.as_str()))
 }
 
-fn sizes(command: &Command, job: &NewJob, query: &Query, popped: &mut Popped) -> bool {
+fn use_size_methods(command: &Command, job: &NewJob, query: &Query, popped: &mut Popped) -> bool {
     popped.shorten_errors();
     let sizes: [usize; 4] = [command.items(), command.touches(), command.size(), job.size()];
     let names = Durability::ALL.map(Durability::as_str);
@@ -234,7 +234,7 @@ fn receipt() -> Receipt {
     Receipt { id: any::<JobId>(), token: any::<u64>() }
 }
 
-fn seen() -> [QueryResult; 10] {
+fn query_result() -> [QueryResult; 10] {
     [
         QueryResult::Queues { items: any::<Vec<Stats>>(), more: any::<bool>() },
         QueryResult::Stats(any::<Option<Stats>>()),

@@ -1,4 +1,4 @@
-//! Of the options of jobs, the settings of queues and the records of schedules.
+//! Uses the messages for job options, queue settings and stored schedules.
 
 use dsync::Name;
 use dsync::message::queue::{
@@ -9,7 +9,7 @@ use dsync::message::queue::{
 
 use crate::public_api::any;
 
-fn methods(job: NewJob, pushed: &Pushed) -> (usize, bool) {
+fn use_submission_and_pushed_methods(job: NewJob, pushed: &Pushed) -> (usize, bool) {
     (Submission::from(job).size(), pushed.is_accepted())
 }
 
