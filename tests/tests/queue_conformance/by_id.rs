@@ -1,4 +1,4 @@
-//! One job by its id: cancelled, moved, taken away, waited for.
+//! Operations on a single job by its id: cancel, reschedule, force-release and wait.
 
 use std::time::{Duration, SystemTime};
 
@@ -11,9 +11,9 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::cluster::{Deployment, LONG, NONE, SOON};
-use crate::library::{Library, attentive, consumer, job};
+use crate::library::{Library, short_lease_options, consumer, job};
 
-pub(crate) async fn waiting_jobs_are_cancelled_and_moved(place: &Deployment) {
+pub(crate) async fn waiting_jobs_can_be_cancelled_and_rescheduled(place: &Deployment) {
     let it = Library::of(place);
     let jobs = [job("ready", ""), job("delayed", "").delay(LONG), job("moved", "")];
     it.producer.push_many(&jobs).await.unwrap();
@@ -23,10 +23,10 @@ pub(crate) async fn waiting_jobs_are_cancelled_and_moved(place: &Deployment) {
     }
     assert!(matches!(it.queue.cancel("other").await, Err(QueueError::NoSuchJob { .. })));
     assert_eq!(it.queue.lookup("other").await, Ok(JobLookup::Unknown));
-    is_moved(&it).await;
+    check_rescheduling(&it).await;
 }
 
-async fn is_moved(it: &Library) {
+async fn check_rescheduling(it: &Library) {
     it.queue.reschedule("moved", LONG).await.unwrap();
     assert!(it.has_none_ready().await);
     it.queue.reschedule_at("moved", SystemTime::now() + LONG * 10).await.unwrap();
@@ -38,7 +38,7 @@ async fn is_moved(it: &Library) {
     running.ack().await.unwrap();
 }
 
-pub(crate) async fn a_job_is_taken_from_its_consumer(place: &Deployment) {
+pub(crate) async fn a_forced_release_revokes_the_lease_and_redelivers_the_job(place: &Deployment) {
     let it = Library::of(place);
     it.push(job("a", "").max_attempts(1)).await;
     let first = it.take("a").await;
@@ -98,11 +98,11 @@ pub(crate) async fn a_cancellation_and_a_time_limit_stop_the_handler(place: &Dep
         begun.try_send(job).unwrap();
         std::future::pending::<Result<(), Failure>>()
     };
-    let worker = consumer(place, 2, attentive());
+    let worker = consumer(place, 2, short_lease_options());
     let cancelling = async {
         let endless = seen.recv().await.unwrap();
         assert_eq!(it.queue.cancel("endless").await, Ok(State::Leased));
-        // The worker has one place, so the first handler has ended.
+        // The worker runs one job at a time, so the first handler has ended by now.
         let slow = seen.recv().await.unwrap();
         assert_eq!(endless.stop_reason(), Some(StopReason::Cancelled));
         slow.lost().await;
@@ -114,7 +114,7 @@ pub(crate) async fn a_cancellation_and_a_time_limit_stop_the_handler(place: &Dep
     assert_eq!(place.at(0).stats().await.totals.expired, 0, "the worker has settled both");
 }
 
-pub(crate) async fn a_wait_ends_with_its_own_push(place: &Deployment) {
+pub(crate) async fn push_and_wait_never_reports_another_job_with_the_same_id(place: &Deployment) {
     let it = Library::of(place);
     it.push(job("x", "old")).await;
     let old = it.take("x").await;
@@ -130,7 +130,7 @@ pub(crate) async fn a_wait_ends_with_its_own_push(place: &Deployment) {
     let (waiter, ()) = tokio::join!(place.cluster.dsctl(&push), cancel);
     assert_eq!((waiter.code, waiter.stdout.as_str()), (83, ""));
 
-    // Another job takes the id before the waiter has looked.
+    // Another job reuses the id before the waiter has fetched its result.
     let first = job("y", "first");
     let work = async {
         let running = it.take("y").await;
@@ -142,7 +142,7 @@ pub(crate) async fn a_wait_ends_with_its_own_push(place: &Deployment) {
     assert_eq!(end, Ok(Some(Finished::Done(Some(b"own".to_vec())))));
 }
 
-pub(crate) async fn a_result_that_is_gone_is_no_success(place: &Deployment) {
+pub(crate) async fn waiting_for_a_job_whose_result_has_expired_exits_66(place: &Deployment) {
     let it = Library::of(place);
     it.producer.push_many(&[job("with", "").retention(NONE), job("without", "")]).await.unwrap();
     let with = it.take("with").await;
@@ -154,7 +154,7 @@ pub(crate) async fn a_result_that_is_gone_is_no_success(place: &Deployment) {
     }
 }
 
-pub(crate) async fn a_replacement_takes_over_after_a_failure(place: &Deployment) {
+pub(crate) async fn a_replacement_takes_over_when_the_running_job_fails(place: &Deployment) {
     let it = Library::of(place);
     for (mode, next) in [(IfExists::Replace, "good"), (IfExists::Again, "bad")] {
         it.push(job("x", "bad").if_exists(IfExists::Replace)).await;
@@ -167,7 +167,7 @@ pub(crate) async fn a_replacement_takes_over_after_a_failure(place: &Deployment)
     }
 }
 
-pub(crate) async fn a_job_is_given_back_for_later(place: &Deployment) {
+pub(crate) async fn a_release_with_a_delay_postpones_the_job_without_using_an_attempt(place: &Deployment) {
     let it = Library::of(place);
     it.push(job("x", "").max_attempts(1)).await;
     it.take("x").await.release_after(LONG).await.unwrap();
@@ -180,12 +180,12 @@ pub(crate) async fn a_job_is_given_back_for_later(place: &Deployment) {
     assert_eq!((view.state, view.attempts), (State::Delayed, 0));
 }
 
-pub(crate) async fn a_release_tells_the_next_consumer_why(place: &Deployment) {
+pub(crate) async fn the_reason_for_a_release_reaches_the_next_consumer(place: &Deployment) {
     let it = Library::of(place);
     it.push(job("x", "").max_attempts(1)).await;
     let receipt = place.at(0).take(LONG, SOON).await.receipt;
     let release = format!("POST /v1/queue/release/{}?receipt={receipt}&reason=busy", place.queue);
-    // A repetition is answered as the first, and adds nothing.
+    // A repeated release gets the same answer as the first, and records no second error.
     for node in &place.cluster.nodes {
         ask(&node.listen, &release, b"").await.expect(200);
     }
@@ -194,7 +194,7 @@ pub(crate) async fn a_release_tells_the_next_consumer_why(place: &Deployment) {
     assert_eq!(it.details("x").await.view.errors.len(), 1);
 }
 
-pub(crate) async fn a_result_travels_with_the_next_pop(place: &Deployment) {
+pub(crate) async fn an_http_pop_can_carry_the_results_of_earlier_jobs(place: &Deployment) {
     let it = Library::of(place);
     let mut receipts = Vec::new();
     for id in ["plain", "with"] {

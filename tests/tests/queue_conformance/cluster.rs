@@ -1,4 +1,4 @@
-//! Three nodes on one store.
+//! The test deployment: three queue nodes that share one store.
 
 use std::time::Duration;
 
@@ -7,15 +7,15 @@ use dsync_tests::jobs::{QueueTestClient, ring};
 use dsync_tests::process::cluster::client_of;
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
 
-/// Long enough that it does not end by itself.
+/// A lease or delay that never expires during a test.
 pub(crate) const LONG: Duration = Duration::from_secs(600);
-/// For a job that must come: it comes at once, or the test fails.
+/// How long to wait for a job that must arrive. Only a failing test waits this long.
 pub(crate) const SOON: Duration = Duration::from_secs(15);
-/// What a loaded machine may take longer than was promised.
+/// Extra time that timing assertions allow for a busy machine.
 pub(crate) const SLACK: Duration = Duration::from_secs(3);
 pub(crate) const NONE: Duration = Duration::ZERO;
 
-/// The nodes, and the Redis below them if there is one.
+/// The queue nodes, and their Redis if that is the store.
 pub(crate) struct Deployment {
     pub(crate) cluster: Cluster,
     pub(crate) queue: &'static str,
@@ -47,19 +47,19 @@ impl Deployment {
         Self { cluster: Cluster::start_plan(plan).await, queue, _redis: None }
     }
 
-    /// A user of the test's queue, at that node alone.
+    /// Returns a client for the test's queue that connects only to the given node.
     pub(crate) fn at(&self, node: usize) -> QueueTestClient {
         let listen = self.cluster.nodes[node].listen.clone();
         QueueTestClient::new(client_of(vec![listen], &format!("hand-{node}")), self.queue)
     }
 
-    /// Users at all three nodes.
-    pub(crate) fn hands(&self) -> [QueueTestClient; 3] {
+    /// Returns one client for each of the three nodes.
+    pub(crate) fn clients(&self) -> [QueueTestClient; 3] {
         [self.at(0), self.at(1), self.at(2)]
     }
 
-    /// What must hold after every scenario.
-    pub(crate) async fn check(&self) {
+    /// Audits the queue's invariants, which must hold after every scenario.
+    pub(crate) async fn audit_queue(&self) {
         QueueTestClient::new(self.cluster.client("audit"), self.queue).audit().await;
     }
 }

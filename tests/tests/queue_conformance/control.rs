@@ -1,4 +1,4 @@
-//! What operators do, and what happens to nodes.
+//! Operator commands on queues, and node failures.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
 
-pub(crate) async fn paused_and_resumed(place: &Deployment) {
-    let [one, two, three] = place.hands();
+pub(crate) async fn a_paused_queue_delivers_nothing_until_it_is_resumed(place: &Deployment) {
+    let [one, two, three] = place.clients();
     one.create([job("a", "")]).await;
     let held = one.take(LONG, NONE).await;
     one.set(Command::Pause { reason: "deploying".to_owned() }).await;
@@ -26,7 +26,7 @@ pub(crate) async fn paused_and_resumed(place: &Deployment) {
     assert_eq!(three.ack(vec![held.receipt]).await, [Settled::Done], "what was taken goes on");
     let begun = Instant::now();
     let waiter = tokio::spawn(async move {
-        // A paused queue may be told at once: whoever wants a job asks again.
+        // A pop on a paused queue may return without waiting, so keep polling.
         while begun.elapsed() < SOON {
             if let Some(job) = two.pop(1, LONG, SOON).await.pop() {
                 return Some((job, Instant::now()));
@@ -45,8 +45,8 @@ pub(crate) async fn paused_and_resumed(place: &Deployment) {
     assert_within(at - resumed, SLACK);
 }
 
-pub(crate) async fn purged(place: &Deployment) {
-    let [one, two, three] = place.hands();
+pub(crate) async fn a_purge_removes_all_jobs_except_dead_letters(place: &Deployment) {
+    let [one, two, three] = place.clients();
     one.create(["dead", "leased", "ready"].map(|id| job(id, ""))).await;
     let dead = one.take(LONG, NONE).await.receipt;
     let reject = Command::Reject { receipts: vec![dead], error: String::new() };
@@ -61,8 +61,8 @@ pub(crate) async fn purged(place: &Deployment) {
     assert_eq!(one.stats().await.totals.purged, 2);
 }
 
-/// A dead letter, a job that is done, one that is leased, whose receipt it gives, and a ready one.
-async fn four_kinds(hand: &QueueTestClient) -> Receipt {
+/// Creates a dead, a done, a leased and a ready job. Returns the receipt of the leased one.
+async fn create_jobs_in_four_states(hand: &QueueTestClient) -> Receipt {
     hand.create(["dead", "done", "leased", "ready"].map(|id| job(id, ""))).await;
     let dead = hand.take(LONG, NONE).await.receipt;
     let reject = Command::Reject { receipts: vec![dead], error: String::new() };
@@ -72,26 +72,26 @@ async fn four_kinds(hand: &QueueTestClient) -> Receipt {
     hand.take(LONG, NONE).await.receipt
 }
 
-/// A queue that is not used any more goes for good, with all that is known of it.
-pub(crate) async fn deleted(place: &Deployment) {
-    let [one, two, three] = place.hands();
-    let leased = four_kinds(&one).await;
+/// Deleting a queue permanently removes everything that is stored about it.
+pub(crate) async fn deleting_a_queue_removes_its_jobs_limits_and_statistics(place: &Deployment) {
+    let [one, two, three] = place.clients();
+    let leased = create_jobs_in_four_states(&one).await;
     one.limit(Limits { max_jobs: 7, ..Limits::default() }).await;
     one.set(Command::Pause { reason: "for ever".to_owned() }).await;
     assert_eq!(two.moved(Command::Delete).await, 3);
     assert!(three.try_stats().await.is_none(), "it is not there");
     assert_eq!(two.moved(Command::Delete).await, 0, "nor a second time");
     assert_eq!(three.ack(vec![leased]).await, [Settled::Stale]);
-    // Made anew it is like any other.
+    // A queue that is recreated under the same name starts from scratch.
     three.create(["dead", "done", "leased", "ready"].map(|id| job(id, ""))).await;
     let stats = one.stats().await;
     assert_eq!((stats.limits, stats.paused, stats.totals.pushed), (Limits::default(), None, 4));
     assert_eq!(one.pop(9, LONG, NONE).await.len(), 4);
 }
 
-/// A key can be used while its owner is down, as long as Redis is there.
-pub(crate) async fn a_node_less(place: &Deployment) {
-    // So many queues that the killed node is in charge of some.
+/// A queue stays usable while the node that owns it is down.
+pub(crate) async fn queues_stay_available_when_a_node_is_killed(place: &Deployment) {
+    // Use enough queues that the killed node owns some of them.
     let names: Vec<String> = (0..24).map(|number| format!("less-{number}")).collect();
     let hand = |node: usize, name: &str| place.at(node).at(name);
     for name in &names {
@@ -115,13 +115,13 @@ pub(crate) async fn a_node_less(place: &Deployment) {
     };
     join_all(names.iter().map(|name| use_it(name))).await;
     let took = begun.elapsed();
-    // An election or a change of the ring, at most 3 s each, and work on 24 queues.
+    // Allow up to 3 s each for an election and a ring change, plus the work on 24 queues.
     assert_within(took, Duration::from_secs(6) + SLACK);
 }
 
-/// The limits of a queue are what was set last, whole.
-pub(crate) async fn limits_are_kept(place: &Deployment) {
-    let [one, two, _] = place.hands();
+/// A queue has exactly the limits that were last set successfully.
+pub(crate) async fn limits_are_stored_and_invalid_limits_change_nothing(place: &Deployment) {
+    let [one, two, _] = place.clients();
     let limits = Limits { max_jobs: 9, max_in_flight: 8, dedup_ms: 7, ..Limits::default() };
     one.limit(limits.clone()).await;
     assert_eq!(two.stats().await.limits, limits);
@@ -132,7 +132,7 @@ pub(crate) async fn limits_are_kept(place: &Deployment) {
     assert!(JobId::parse("").is_err());
 }
 
-pub(crate) async fn settings_at_the_same_time_all_stay(place: &Deployment) {
+pub(crate) async fn concurrent_changes_to_different_settings_all_take_effect(place: &Deployment) {
     let sqs = [("X-Amz-Target", "AmazonSQS.CreateQueue")];
     for round in 0..8 {
         let name = format!("q{round}");

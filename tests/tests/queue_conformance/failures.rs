@@ -1,4 +1,4 @@
-//! Deliveries that fail, and the dead letters.
+//! Failed deliveries and dead letters.
 
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
 
-/// The pause that was wanted, then the job's own, doubled each time.
-pub(crate) async fn nacked_with_a_pause(place: &Deployment) {
-    let [one, two, three] = place.hands();
+/// The first retry uses the delay given in the nack. Later ones use the job's exponential backoff.
+pub(crate) async fn a_nacked_job_is_redelivered_after_its_delay_or_backoff(place: &Deployment) {
+    let [one, two, three] = place.clients();
     let backoff = Backoff { base_ms: 400, max_ms: 500 };
     one.create([NewJob { backoff, ..job("a", "") }]).await;
     let id = JobId::parse("a").unwrap();
@@ -43,8 +43,8 @@ pub(crate) async fn nacked_with_a_pause(place: &Deployment) {
     assert_eq!(one.stats().await.totals.failed, 3);
 }
 
-/// Four dead letters, and a job that lives.
-async fn bury(client: &QueueTestClient) {
+/// Creates the dead letters `a` to `d`, and the ready job `live`.
+async fn create_dead_letters(client: &QueueTestClient) {
     for name in ["a", "b", "c", "d"] {
         client.create([NewJob { max_attempts: 1, ..job(name, name) }]).await;
         let taken = client.take(LONG, NONE).await;
@@ -54,12 +54,13 @@ async fn bury(client: &QueueTestClient) {
     assert_eq!(client.ids(State::Dead).await, ["a", "b", "c", "d"]);
 }
 
-fn some(ids: &[&str]) -> Vec<JobId> {
+fn job_ids(ids: &[&str]) -> Vec<JobId> {
     ids.iter().map(|id| JobId::parse(id).unwrap()).collect()
 }
 
-/// What happens without a command is in the figures too, once for all nodes.
-pub(crate) async fn deaths_are_counted(place: &Deployment) {
+/// Events that no command causes, such as expiries, also appear in the metrics, on exactly one
+/// node.
+pub(crate) async fn metrics_count_expired_leases_and_dead_letters_once(place: &Deployment) {
     let client = place.at(0);
     let once = |name: &str| NewJob { max_attempts: 1, ..job(name, "") };
     let dying = NewJob { ttl_ms: 300, ..job("ttl", "") };
@@ -81,9 +82,9 @@ pub(crate) async fn deaths_are_counted(place: &Deployment) {
     assert_eq!(sums, [2, 1, 1, 1], "dead, of them by their time, expired, acked");
 }
 
-/// A job that cannot be carried out ends as a dead letter.
-pub(crate) async fn dead_after_the_last_attempt(place: &Deployment) {
-    let [one, two, three] = place.hands();
+/// A job that fails on every attempt becomes a dead letter.
+pub(crate) async fn dead_after_the_last_attempt_fails(place: &Deployment) {
+    let [one, two, three] = place.clients();
     one.create([NewJob { max_attempts: 2, ..job("nacked", "n") }]).await;
     let first = one.take(LONG, NONE).await;
     assert_eq!(one.nack(&first.receipt, None, "one").await, Settled::Done);
@@ -100,8 +101,8 @@ pub(crate) async fn dead_after_the_last_attempt(place: &Deployment) {
     assert_eq!((stats.dead, stats.totals.died, stats.totals.failed), (1, 1, 2), "once");
 }
 
-pub(crate) async fn dead_after_the_last_lease(place: &Deployment) {
-    let [one, two, _] = place.hands();
+pub(crate) async fn a_job_becomes_a_dead_letter_when_its_last_lease_expires(place: &Deployment) {
+    let [one, two, _] = place.clients();
     let lease = Duration::from_millis(300);
     one.create([NewJob { max_attempts: 2, ..job("forgotten", "") }]).await;
     one.take(lease, NONE).await;
@@ -123,8 +124,8 @@ async fn reject(client: &QueueTestClient, receipt: Receipt) -> Vec<Settled> {
     client.settle(Command::Reject { receipts: vec![receipt], error: "never".to_owned() }).await
 }
 
-pub(crate) async fn rejected(place: &Deployment) {
-    let [one, two, three] = place.hands();
+pub(crate) async fn a_rejected_job_becomes_a_dead_letter_immediately(place: &Deployment) {
+    let [one, two, three] = place.clients();
     one.create([job("bad", "")]).await;
     let bad = one.take(LONG, NONE).await.receipt;
     assert_eq!(
@@ -137,8 +138,8 @@ pub(crate) async fn rejected(place: &Deployment) {
     assert_eq!((dead.cause.as_deref(), dead.errors), (Some("rejected"), vec!["never".to_owned()]));
 }
 
-pub(crate) async fn expired_in_its_time(place: &Deployment) {
-    let [one, two, three] = place.hands();
+pub(crate) async fn a_job_past_its_ttl_becomes_a_dead_letter_unless_it_is_leased(place: &Deployment) {
+    let [one, two, three] = place.clients();
     let ttl = |id| NewJob { ttl_ms: 2_000, ..job(id, "") };
     one.create([ttl("held")]).await;
     let held = one.take(LONG, NONE).await.receipt;
@@ -155,10 +156,10 @@ pub(crate) async fn expired_in_its_time(place: &Deployment) {
     assert_eq!(one.nack(&held, Some(0), "late").await, Settled::Dead);
 }
 
-pub(crate) async fn dead_letters_are_moved(place: &Deployment) {
-    let [one, two, three] = place.hands();
-    bury(&one).await;
-    let redrive = Command::Redrive { ids: some(&["c", "c", "nobody", "live"]), max: 10 };
+pub(crate) async fn redriven_dead_letters_go_to_the_tail_with_their_attempts_reset(place: &Deployment) {
+    let [one, two, three] = place.clients();
+    create_dead_letters(&one).await;
+    let redrive = Command::Redrive { ids: job_ids(&["c", "c", "nobody", "live"]), max: 10 };
     assert_eq!(two.moved(redrive).await, 1);
     assert_eq!(three.ids(State::Ready).await, ["live", "c"], "at the tail");
     assert_eq!(three.moved(Command::Redrive { ids: Vec::new(), max: 1 }).await, 1, "the oldest");
@@ -170,10 +171,10 @@ pub(crate) async fn dead_letters_are_moved(place: &Deployment) {
     assert_eq!((totals.died, totals.redriven), (4, 2));
 }
 
-pub(crate) async fn dead_letters_are_purged(place: &Deployment) {
-    let [one, two, three] = place.hands();
-    bury(&one).await;
-    let purge = Command::PurgeDead { ids: some(&["d", "live"]), max: 10 };
+pub(crate) async fn dead_letters_are_purged_by_id_or_oldest_first(place: &Deployment) {
+    let [one, two, three] = place.clients();
+    create_dead_letters(&one).await;
+    let purge = Command::PurgeDead { ids: job_ids(&["d", "live"]), max: 10 };
     assert_eq!(two.moved(purge).await, 1, "what is not dead is not touched");
     assert_eq!(one.ids(State::Dead).await, ["a", "b", "c"]);
     assert_eq!(one.push([job("d", "")]).await, [Pushed::Created], "its id is free");

@@ -1,4 +1,4 @@
-//! Groups: at most so many of their jobs at once.
+//! Job groups, which limit how many of their jobs run at the same time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,19 +13,19 @@ use tokio::sync::Barrier;
 use crate::cluster::{Deployment, LONG, NONE};
 use crate::library::{Library, consumer, job};
 
-async fn limited(place: &Deployment, max_per_group: u32) -> Library {
+async fn with_group_limit(place: &Deployment, max_per_group: u32) -> Library {
     let it = Library::of(place);
     it.queue.configure(Settings { max_per_group, ..Settings::default() }).await.unwrap();
     it
 }
 
-fn of(group: &str, id: &str) -> Job {
+fn group_job(group: &str, id: &str) -> Job {
     job(id, "").group(group).unwrap()
 }
 
-pub(crate) async fn one_of_a_group_at_a_time_in_order(place: &Deployment) {
-    let it = limited(place, 1).await;
-    let jobs = [of("g", "a"), of("g", "b"), of("g", "c").priority(9), of("g", "d"), of("g", "e")];
+pub(crate) async fn a_group_limit_of_one_delivers_jobs_serially_in_push_order(place: &Deployment) {
+    let it = with_group_limit(place, 1).await;
+    let jobs = [group_job("g", "a"), group_job("g", "b"), group_job("g", "c").priority(9), group_job("g", "d"), group_job("g", "e")];
     it.producer.push_many(&jobs).await.unwrap();
     let first = it.take("a").await;
     assert_eq!(first.group(), Some("g"));
@@ -51,12 +51,12 @@ async fn cancelled_jobs_free_the_group(it: &Library) {
     it.take("e").await.ack().await.unwrap();
 }
 
-pub(crate) async fn three_of_a_group_among_many_consumers(place: &Deployment) {
-    let it = limited(place, 3).await;
-    let jobs: Vec<_> = (0..48).map(|n| of(["x", "y"][n % 2], &n.to_string())).collect();
+pub(crate) async fn a_group_limit_of_three_holds_across_many_consumers(place: &Deployment) {
+    let it = with_group_limit(place, 3).await;
+    let jobs: Vec<_> = (0..48).map(|n| group_job(["x", "y"][n % 2], &n.to_string())).collect();
     it.producer.push_many(&jobs).await.unwrap();
     let running = Arc::new(Mutex::new(BTreeMap::<String, (u32, u32)>::new()));
-    // It opens only if both groups use all their places.
+    // The barrier opens only if both groups run three jobs at once.
     let together = Arc::new(Barrier::new(6));
     let handler = |job: Delivered, running: Arc<Mutex<BTreeMap<_, _>>>, together: Arc<Barrier>| async move {
         let count = |change: fn(u32) -> u32| {
@@ -89,20 +89,20 @@ pub(crate) async fn three_of_a_group_among_many_consumers(place: &Deployment) {
 }
 
 pub(crate) async fn a_large_group_does_not_hold_up_a_small_one(place: &Deployment) {
-    let it = limited(place, 1).await;
-    let mut jobs: Vec<_> = (0..5_000).map(|n| of("large", &n.to_string())).collect();
-    jobs.extend([of("small", "small"), job("none", "")]);
+    let it = with_group_limit(place, 1).await;
+    let mut jobs: Vec<_> = (0..5_000).map(|n| group_job("large", &n.to_string())).collect();
+    jobs.extend([group_job("small", "small"), job("none", "")]);
     it.producer.push_many(&jobs).await.unwrap();
     let taken = it.consumer.next_batch(10, NONE).await.unwrap();
     let ids: Vec<_> = taken.iter().map(|job| job.id().as_str()).collect();
     assert_eq!(ids, ["0", "small", "none"]);
 }
 
-pub(crate) async fn who_holds_a_place(place: &Deployment) {
-    // A limit comes when all have failed once, and the last one waits for its retry.
-    let it = limited(place, 0).await;
+pub(crate) async fn a_group_limit_also_applies_to_jobs_that_failed_before_it_was_set(place: &Deployment) {
+    // Set the limit after every job has failed once, while the last one still waits for its retry.
+    let it = with_group_limit(place, 0).await;
     let ids = ["1", "2", "3", "4", "5"];
-    it.producer.push_many(&ids.map(|id| of("g", id))).await.unwrap();
+    it.producer.push_many(&ids.map(|id| group_job("g", id))).await.unwrap();
     for job in it.consumer.next_batch(5, NONE).await.unwrap().into_iter().rev() {
         let delay = if job.id().as_str() == "5" { LONG } else { NONE };
         job.nack(Some(delay), "no").await.unwrap();
@@ -118,28 +118,28 @@ pub(crate) async fn who_holds_a_place(place: &Deployment) {
         let shown = place.cluster.dsctl(&show).await.ok();
         assert_eq!([&shown["state"], &shown["waits_for"]], ["delayed", why]);
     }
-    a_purged_lease_keeps_it(place, &it, running).await;
+    a_purged_lease_still_blocks_its_group(place, &it, running).await;
 }
 
-async fn a_purged_lease_keeps_it(place: &Deployment, it: &Library, running: JobGuard) {
+async fn a_purged_lease_still_blocks_its_group(place: &Deployment, it: &Library, running: JobGuard) {
     place.at(0).moved(Command::Purge).await;
-    it.push(of("g", "after")).await;
+    it.push(group_job("g", "after")).await;
     assert!(it.has_none_ready().await, "the consumer of the purged job is still at work");
     running.ack().await.unwrap_err();
     it.take("after").await.ack().await.unwrap();
 }
 
 pub(crate) async fn a_full_queue_drops_from_the_group_that_has_waited_longest(place: &Deployment) {
-    let it = limited(place, 1).await;
+    let it = with_group_limit(place, 1).await;
     place
         .at(0)
         .limit(Limits { max_jobs: 10, overflow: Overflow::DropOldest, ..Limits::default() })
         .await;
-    let big: Vec<_> = (0..9).map(|n| of("big", &n.to_string())).collect();
+    let big: Vec<_> = (0..9).map(|n| group_job("big", &n.to_string())).collect();
     it.producer.push_many(&big).await.unwrap();
     let _running = it.take("0").await;
     for (group, id) in [("small", "s"), ("big", "9"), ("small", "t")] {
-        it.push(of(group, id)).await;
+        it.push(group_job(group, id)).await;
     }
     assert_eq!(place.at(0).ids(State::Dead).await, ["1", "2"]);
     it.take("s").await.ack().await.unwrap();

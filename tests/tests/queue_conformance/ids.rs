@@ -1,4 +1,4 @@
-//! An id names a job, a receipt one delivery of it.
+//! Job ids, which identify a job, and receipts, which identify one delivery of it.
 
 use std::time::Duration;
 
@@ -13,27 +13,27 @@ const fn duplicate(state: State) -> Pushed {
     Pushed::Duplicate { state }
 }
 
-/// A push that is repeated makes no second job.
-pub(crate) async fn one_id_is_one_job(place: &Deployment) {
-    let hands = place.hands();
-    let at_once = join_all(hands.iter().map(|hand| hand.push([job("a", "first")]))).await;
+/// A repeated push does not create a second job.
+pub(crate) async fn one_id_is_one_job_even_if_pushed_repeatedly(place: &Deployment) {
+    let clients = place.clients();
+    let at_once = join_all(clients.iter().map(|hand| hand.push([job("a", "first")]))).await;
     let created = at_once.concat().iter().filter(|one| **one == Pushed::Created).count();
     assert_eq!(created, 1, "{at_once:?}");
-    assert_eq!(hands[1].push([job("a", "other")]).await, [duplicate(State::Ready)]);
-    let taken = hands[2].take(LONG, NONE).await;
+    assert_eq!(clients[1].push([job("a", "other")]).await, [duplicate(State::Ready)]);
+    let taken = clients[2].take(LONG, NONE).await;
     assert_eq!((taken.payload.as_slice(), taken.attempt), (&b"first"[..], 1));
-    assert_eq!(hands[0].push([job("a", "first")]).await, [duplicate(State::Leased)]);
-    assert!(hands[1].pop(1, LONG, NONE).await.is_empty(), "there is one job");
-    assert_eq!(hands[0].ack(vec![taken.receipt.clone()]).await, [Settled::Done]);
-    let again = hands[2].push([job("a", "first"), job("b", ""), job("b", "")]).await;
+    assert_eq!(clients[0].push([job("a", "first")]).await, [duplicate(State::Leased)]);
+    assert!(clients[1].pop(1, LONG, NONE).await.is_empty(), "there is one job");
+    assert_eq!(clients[0].ack(vec![taken.receipt.clone()]).await, [Settled::Done]);
+    let again = clients[2].push([job("a", "first"), job("b", ""), job("b", "")]).await;
     assert_eq!(again, [duplicate(State::Done), Pushed::Created, duplicate(State::Ready)]);
-    assert_eq!(hands[1].ack(vec![taken.receipt]).await, [Settled::Done], "as before");
-    let stats = hands[0].stats().await;
+    assert_eq!(clients[1].ack(vec![taken.receipt]).await, [Settled::Done], "as before");
+    let stats = clients[0].stats().await;
     assert_eq!((stats.totals.pushed, stats.totals.duplicates, stats.totals.acked), (2, 6, 1));
 }
 
-pub(crate) async fn an_id_is_free_after_the_window(place: &Deployment) {
-    let [one, two, _] = place.hands();
+pub(crate) async fn a_job_id_can_be_reused_after_the_dedup_window(place: &Deployment) {
+    let [one, two, _] = place.clients();
     one.limit(Limits { dedup_ms: 400, ..Limits::default() }).await;
     one.create([job("a", "")]).await;
     let taken = one.take(LONG, NONE).await;
@@ -42,9 +42,9 @@ pub(crate) async fn an_id_is_free_after_the_window(place: &Deployment) {
     assert_eq!(two.push([job("a", "")]).await, [Pushed::Created]);
 }
 
-/// Two jobs with one payload are told apart.
-pub(crate) async fn equal_payloads_are_two_jobs(place: &Deployment) {
-    let [one, two, three] = place.hands();
+/// Jobs are identified by their ids, not by their payloads.
+pub(crate) async fn jobs_with_equal_payloads_are_settled_independently(place: &Deployment) {
+    let [one, two, three] = place.clients();
     one.create(["a", "b", "c"].map(|id| job(id, "the same"))).await;
     let taken = two.pop(3, LONG, NONE).await;
     assert_eq!(ids(&taken), ["a", "b", "c"]);
@@ -60,9 +60,10 @@ pub(crate) async fn equal_payloads_are_two_jobs(place: &Deployment) {
     assert_eq!(one.counts().await, [0; 4]);
 }
 
-/// Bytes of any kind and number come back as they were; too many are refused by name.
-pub(crate) async fn all_bytes_and_sizes(place: &Deployment) {
-    let [one, two, three] = place.hands();
+/// Any payload up to the size limit is delivered unchanged. The error for a larger one names the
+/// job.
+pub(crate) async fn all_bytes_round_trip_and_oversized_or_invalid_jobs_are_refused(place: &Deployment) {
+    let [one, two, three] = place.clients();
     let every: Vec<u8> = (0..=u8::MAX).collect();
     let largest: Vec<u8> = every.iter().copied().cycle().take(PAYLOAD_MAX).collect();
     let payloads = [Vec::new(), b"\0".to_vec(), b"\r\n$5\r\n".to_vec(), every, largest];

@@ -1,4 +1,4 @@
-//! A job that was taken belongs to one consumer, for a time.
+//! Leases: a popped job belongs to one consumer for a limited time.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
 
-/// A consumer that dies loses its job with the lease; an ack names its delivery.
-pub(crate) async fn a_dead_consumers_job_comes_back(place: &Deployment) {
-    let [one, two, three] = place.hands();
+/// A consumer that dies loses its job when the lease expires, and its receipt becomes stale.
+pub(crate) async fn a_dead_consumers_job_is_redelivered_when_its_lease_expires(place: &Deployment) {
+    let [one, two, three] = place.clients();
     one.create([job("a", "x"), job("b", "y")]).await;
     let lease = Duration::from_secs(3);
     let begun = Instant::now();
@@ -31,27 +31,27 @@ pub(crate) async fn a_dead_consumers_job_comes_back(place: &Deployment) {
     assert_eq!(settled, [Settled::Done, Settled::Done, Settled::Stale]);
 }
 
-/// An answer that is lost loses no job.
+/// A client that lost the reply to a pop can repeat it without losing jobs.
 pub(crate) async fn a_repeated_pop_gives_the_same_jobs(place: &Deployment) {
-    let hands = place.hands();
-    hands[0].create(["a", "b", "c", "d"].map(|id| job(id, id))).await;
+    let clients = place.clients();
+    clients[0].create(["a", "b", "c", "d"].map(|id| job(id, id))).await;
     let pop = || QueueTestClient::pop_command(7, 3, LONG, false);
-    let first = hands[0].popped(pop(), NONE).await.jobs;
+    let first = clients[0].popped(pop(), NONE).await.jobs;
     assert_eq!(ids(&first), ["a", "b", "c"]);
-    for client in &hands {
+    for client in &clients {
         let again = client.popped(pop(), NONE).await.jobs;
         assert_eq!(receipts(&again), receipts(&first));
         assert!(again.iter().all(|job| job.attempt == 1 && job.payload.len() == 1));
     }
-    let settled = hands[1].ack(vec![first[1].receipt.clone()]).await;
+    let settled = clients[1].ack(vec![first[1].receipt.clone()]).await;
     assert_eq!(settled, [Settled::Done]);
-    let left = hands[2].popped(pop(), NONE).await.jobs;
+    let left = clients[2].popped(pop(), NONE).await.jobs;
     assert_eq!(ids(&left), ["a", "c"], "what is still leased");
-    assert_eq!(ids(&hands[2].pop(9, LONG, NONE).await), ["d"], "another request, another job");
+    assert_eq!(ids(&clients[2].pop(9, LONG, NONE).await), ["d"], "another request, another job");
 }
 
-pub(crate) async fn given_back(place: &Deployment) {
-    let [one, two, three] = place.hands();
+pub(crate) async fn giving_back_a_pop_requeues_its_jobs_unless_the_pop_was_retried(place: &Deployment) {
+    let [one, two, three] = place.clients();
     one.create(["a", "b", "c"].map(|id| job(id, ""))).await;
     let taken = one.popped(QueueTestClient::pop_command(1, 2, LONG, false), NONE).await.jobs;
     assert_eq!(two.moved(Command::GiveBack { request: 1 }).await, 2);
@@ -66,8 +66,8 @@ pub(crate) async fn given_back(place: &Deployment) {
     assert_eq!(three.ack(receipts(&taken)).await, [Settled::Done]);
 }
 
-pub(crate) async fn released_is_not_counted(place: &Deployment) {
-    let [one, two, three] = place.hands();
+pub(crate) async fn releasing_a_job_does_not_count_as_an_attempt(place: &Deployment) {
+    let [one, two, three] = place.clients();
     one.create([job("a", ""), job("b", "")]).await;
     let taken = one.pop(1, LONG, NONE).await;
     let receipts = receipts(&taken);
@@ -80,8 +80,8 @@ pub(crate) async fn released_is_not_counted(place: &Deployment) {
     assert_eq!(one.ack(receipts).await, [Settled::Stale]);
 }
 
-pub(crate) async fn returned_together_in_their_order(place: &Deployment) {
-    let [one, two, three] = place.hands();
+pub(crate) async fn jobs_released_or_nacked_in_one_batch_keep_their_order(place: &Deployment) {
+    let [one, two, three] = place.clients();
     one.create((100..700).map(|number| job(&number.to_string(), ""))).await;
     let all: Vec<String> = (100..700).map(|number| number.to_string()).collect();
     for delay_ms in [None, Some(0)] {
@@ -95,10 +95,10 @@ pub(crate) async fn returned_together_in_their_order(place: &Deployment) {
     assert_eq!(ids(&one.pop(600, LONG, NONE).await), all);
 }
 
-pub(crate) async fn extended_in_time(place: &Deployment) {
-    let [one, two, three] = place.hands();
+pub(crate) async fn extending_a_lease_prevents_redelivery(place: &Deployment) {
+    let [one, two, three] = place.clients();
     one.create([job("a", "")]).await;
-    // Long enough that a busy machine extends it in time.
+    // The lease is long enough for even a busy machine to extend it in time.
     let lease = Duration::from_secs(4);
     let begun = Instant::now();
     let taken = one.take(lease, NONE).await;
@@ -116,9 +116,9 @@ pub(crate) async fn extended_in_time(place: &Deployment) {
     assert!(fault.message.contains("a lease cannot be 99 ms long"), "{fault:?}");
 }
 
-/// A pop that acknowledges: at most once, and no lease.
-pub(crate) async fn acknowledged_as_it_is_taken(place: &Deployment) {
-    let [one, two, three] = place.hands();
+/// A pop that acknowledges its jobs delivers them at most once.
+pub(crate) async fn a_pop_with_ack_removes_jobs_without_leasing_them(place: &Deployment) {
+    let [one, two, three] = place.clients();
     one.create(["a", "b", "c"].map(|id| job(id, id))).await;
     let taken = two.popped(QueueTestClient::pop_command(1, 2, LONG, true), NONE).await.jobs;
     assert_eq!(ids(&taken), ["a", "b"]);

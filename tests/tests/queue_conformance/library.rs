@@ -1,4 +1,4 @@
-//! The handles of the Rust client for the queue of a test, at different nodes.
+//! The Rust client's producer, queue and consumer handles for a test, each on a different node.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use crate::cluster::{Deployment, NONE, SOON};
 pub(crate) struct Library {
     pub(crate) producer: Producer,
     pub(crate) queue: Queue,
-    /// It leaves the lease to the queue.
+    /// A consumer that uses the queue's default lease.
     pub(crate) consumer: Consumer,
 }
 
-/// A job whose retries are due at once.
+/// Returns a job that is retried without backoff.
 pub(crate) fn job(id: &str, payload: &str) -> Job {
     Job::new(payload).id(id).unwrap().backoff(NONE, NONE)
 }
@@ -24,8 +24,8 @@ pub(crate) fn consumer(place: &Deployment, node: usize, options: ConsumerOptions
     Consumer::new(place.at(node).client(), place.queue, options).unwrap()
 }
 
-/// Options with which a consumer hears of a cancellation within a second.
-pub(crate) fn attentive() -> ConsumerOptions {
+/// Returns options with a short lease, so that the consumer notices a cancellation within a second.
+pub(crate) fn short_lease_options() -> ConsumerOptions {
     ConsumerOptions::new("tester").lease(Duration::from_secs(3))
 }
 
@@ -42,7 +42,7 @@ impl Library {
         self.producer.push(job).await.unwrap().status
     }
 
-    /// The next job, which must have this id.
+    /// Pops the next job and asserts that it has this id.
     pub(crate) async fn take(&self, id: &str) -> JobGuard {
         let job = self.consumer.next(SOON).await.unwrap().expect(id);
         assert_eq!(job.id().as_str(), id);

@@ -1,4 +1,4 @@
-//! Queues with limits.
+//! Limits on a queue's length, delivery rate and jobs in flight.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
 
-pub(crate) async fn a_full_queue_refuses(place: &Deployment) {
-    let [one, two, three] = place.hands();
+pub(crate) async fn a_full_queue_refuses_new_jobs(place: &Deployment) {
+    let [one, two, three] = place.clients();
     one.limit(Limits { max_jobs: 3, ..Limits::default() }).await;
     let delayed = NewJob { delay_ms: 60_000, ..job("delayed", "") };
     two.create([NewJob { priority: 5, ..job("leased", "") }, delayed]).await;
@@ -25,8 +25,8 @@ pub(crate) async fn a_full_queue_refuses(place: &Deployment) {
     assert_eq!(one.stats().await.totals.refused, 1);
 }
 
-pub(crate) async fn a_full_queue_drops_the_oldest(place: &Deployment) {
-    let [one, two, three] = place.hands();
+pub(crate) async fn a_full_queue_with_drop_oldest_dead_letters_the_oldest_ready_job(place: &Deployment) {
+    let [one, two, three] = place.clients();
     let high = |id| NewJob { priority: 9, ..job(id, "") };
     one.create([NewJob { delay_ms: 60_000, ..job("delayed", "") }, high("b"), job("a", "")]).await;
     one.limit(Limits { max_jobs: 3, overflow: Overflow::DropOldest, ..Limits::default() }).await;
@@ -43,11 +43,11 @@ pub(crate) async fn a_full_queue_drops_the_oldest(place: &Deployment) {
     assert_eq!(one.stats().await.totals.refused, 1);
 }
 
-pub(crate) async fn rate_and_jobs_in_flight(place: &Deployment) {
-    let [one, two, three] = place.hands();
+pub(crate) async fn rate_and_in_flight_limits_throttle_delivery(place: &Deployment) {
+    let [one, two, three] = place.clients();
     one.limit(Limits { rate_per_s: 5, burst: 2, ..Limits::default() }).await;
     one.create((0..7).map(|number| job(&number.to_string(), ""))).await;
-    // The bucket is full by then.
+    // Wait for the rate limiter's token bucket to fill.
     sleep(Duration::from_millis(500)).await;
     let begun = Instant::now();
     let mut taken = 0;
@@ -57,7 +57,7 @@ pub(crate) async fn rate_and_jobs_in_flight(place: &Deployment) {
         taken += jobs.len();
     }
     let took = begun.elapsed();
-    // Two at once, then five a second: 1 s for the rest.
+    // The burst covers two jobs. The other five take 1 s at five per second.
     assert!(took >= Duration::from_millis(950), "{took:?}");
     assert_within(took, Duration::from_secs(1) + SLACK);
 
@@ -74,9 +74,9 @@ pub(crate) async fn rate_and_jobs_in_flight(place: &Deployment) {
     assert_within(acked.elapsed(), SLACK);
 }
 
-/// Each of those who wait has its turn as soon as the rate allows it.
-pub(crate) async fn a_rate_and_many_who_wait(place: &Deployment) {
-    let [one, two, three] = place.hands();
+/// Each waiting consumer gets a job as soon as the rate limit allows it.
+pub(crate) async fn waiting_consumers_are_served_as_fast_as_the_rate_limit_allows(place: &Deployment) {
+    let [one, two, three] = place.clients();
     one.limit(Limits { rate_per_s: 10, burst: 1, ..Limits::default() }).await;
     let wait = |client: &QueueTestClient| {
         let client = client.clone();
@@ -95,7 +95,7 @@ pub(crate) async fn a_rate_and_many_who_wait(place: &Deployment) {
 }
 
 pub(crate) async fn jobs_with_many_headers_fit_into_their_replies(place: &Deployment) {
-    let [one, two, _] = place.hands();
+    let [one, two, _] = place.clients();
     let headers: Vec<_> = (100..290).map(|name| (name.to_string(), "x".to_owned())).collect();
     for part in 0..10 {
         let new = |at| NewJob { headers: headers.clone(), ..job(&format!("{part}-{at}"), "") };

@@ -1,4 +1,4 @@
-//! What a push can ask for, and what it leaves to the queue.
+//! Job options, and the queue settings that supply their defaults.
 
 use std::time::{Duration, SystemTime};
 
@@ -9,7 +9,7 @@ use dsync_core::queue::{Limits, Settled};
 use crate::cluster::{Deployment, LONG, NONE};
 use crate::library::{Library, job};
 
-pub(crate) async fn a_taken_id_is_kept_refused_replaced_or_followed(place: &Deployment) {
+pub(crate) async fn if_exists_decides_what_a_push_with_an_existing_id_does(place: &Deployment) {
     let it = Library::of(place);
     let push = async |mode, payload| it.push(job("a", payload).if_exists(mode)).await;
     assert_eq!(push(IfExists::Refuse, "first").await, Status::Created);
@@ -19,11 +19,11 @@ pub(crate) async fn a_taken_id_is_kept_refused_replaced_or_followed(place: &Depl
     assert!(matches!(error.error, QueueError::Exists { state: State::Ready, .. }), "{error}");
     assert_eq!(error.pushed[1].status, Status::Created);
     assert_eq!(push(IfExists::Replace, "second").await, Status::Replaced);
-    while_it_runs(&it).await;
-    after_its_end(&it).await;
+    check_push_while_job_is_leased(&it).await;
+    check_push_after_job_has_ended(&it).await;
 }
 
-async fn while_it_runs(it: &Library) {
+async fn check_push_while_job_is_leased(it: &Library) {
     let push = async |mode, payload| it.push(job("a", payload).if_exists(mode)).await;
     let running = it.take("a").await;
     assert_eq!(running.payload(), b"second");
@@ -36,7 +36,7 @@ async fn while_it_runs(it: &Library) {
     follower.reject("no").await.unwrap();
 }
 
-async fn after_its_end(it: &Library) {
+async fn check_push_after_job_has_ended(it: &Library) {
     let push = async |mode, payload| it.push(job("a", payload).if_exists(mode)).await;
     assert_eq!(push(IfExists::Keep, "lost").await, Status::Duplicate(State::Dead));
     assert_eq!(push(IfExists::Again, "fourth").await, Status::Replaced);
@@ -45,7 +45,7 @@ async fn after_its_end(it: &Library) {
     assert_eq!(push(IfExists::Replace, "fifth").await, Status::Created);
 }
 
-pub(crate) async fn a_replacement_begins_the_delay_anew(place: &Deployment) {
+pub(crate) async fn replacing_a_delayed_job_restarts_its_delay(place: &Deployment) {
     let it = Library::of(place);
     let debounced = |payload, delay| job("a", payload).delay(delay).if_exists(IfExists::Replace);
     it.push(debounced("first", LONG)).await;
@@ -56,7 +56,7 @@ pub(crate) async fn a_replacement_begins_the_delay_anew(place: &Deployment) {
     assert_eq!(place.at(0).counts().await, [0, 0, 1, 0]);
 }
 
-pub(crate) async fn a_year_ahead_and_an_instant(place: &Deployment) {
+pub(crate) async fn jobs_can_be_delayed_by_a_year_or_until_an_absolute_time(place: &Deployment) {
     const YEAR: Duration = Duration::from_secs(365 * 86_400);
     let it = Library::of(place);
     it.push(job("delay", "").delay(YEAR)).await;
@@ -75,7 +75,7 @@ pub(crate) async fn a_year_ahead_and_an_instant(place: &Deployment) {
     assert!(it.has_none_ready().await);
 }
 
-pub(crate) async fn defaults_fill_what_is_left_out(place: &Deployment) {
+pub(crate) async fn queue_settings_supply_the_options_that_a_job_omits(place: &Deployment) {
     let it = Library::of(place);
     it.queue.create().await.unwrap();
     assert_eq!(place.at(0).counts().await, [0; 4], "it exists while it is empty");
@@ -98,7 +98,7 @@ pub(crate) async fn defaults_fill_what_is_left_out(place: &Deployment) {
     assert_eq!(it.take("plain").await.lease(), Duration::from_secs(90));
 }
 
-pub(crate) async fn a_stale_fence_adds_nothing(place: &Deployment) {
+pub(crate) async fn a_push_with_a_stale_fencing_token_is_refused(place: &Deployment) {
     let it = Library::of(place);
     for id in ["a", "b"] {
         assert_eq!(it.push(job(id, "").fence(Token(7))).await, Status::Created);
@@ -112,7 +112,7 @@ pub(crate) async fn a_stale_fence_adds_nothing(place: &Deployment) {
     assert_eq!(it.push(late).await, Status::Created);
 }
 
-pub(crate) async fn a_rate_below_one_a_second(place: &Deployment) {
+pub(crate) async fn a_rate_limit_below_one_job_per_second_is_enforced(place: &Deployment) {
     let it = Library::of(place);
     let rate = |per_ms| Settings { rate: Some(Rate { jobs: 1, per_ms }), ..Settings::default() };
     it.queue.configure(rate(3_600_000)).await.unwrap();
@@ -126,8 +126,8 @@ pub(crate) async fn a_rate_below_one_a_second(place: &Deployment) {
     }
 }
 
-pub(crate) async fn an_ack_is_repeated_without_a_dedup_window(place: &Deployment) {
-    let [one, two, _] = place.hands();
+pub(crate) async fn a_repeated_ack_succeeds_even_without_a_dedup_window(place: &Deployment) {
+    let [one, two, _] = place.clients();
     one.limit(Limits { dedup_ms: 0, ..Limits::default() }).await;
     Library::of(place).push(job("a", "")).await;
     let receipt = one.take(LONG, NONE).await.receipt;

@@ -1,4 +1,4 @@
-//! Which job comes next, and when.
+//! The order and timing of deliveries.
 
 use std::time::Duration;
 
@@ -10,32 +10,33 @@ use tokio::time::Instant;
 
 use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
 
-/// By priority, then by push, wherever it was pushed; what failed goes first within its priority.
-pub(crate) async fn priorities_and_then_first_in_first_out(place: &Deployment) {
-    let hands = place.hands();
+/// Jobs are delivered by priority and then in push order, whichever node took the push. A nacked
+/// job goes first within its priority.
+pub(crate) async fn priorities_and_then_push_order_decide_the_delivery_order(place: &Deployment) {
+    let clients = place.clients();
     let mut wanted = Vec::new();
     for number in 0..30_u8 {
         let id = format!("p{}-{:02}", number * 7 % 10, number);
         let priority = number * 7 % 10;
-        hands[usize::from(number % 3)].create([NewJob { priority, ..job(&id, "") }]).await;
+        clients[usize::from(number % 3)].create([NewJob { priority, ..job(&id, "") }]).await;
         wanted.push((9 - priority, id));
     }
     wanted.sort();
     let wanted: Vec<String> = wanted.into_iter().map(|(_, id)| id).collect();
-    assert_eq!(hands[2].ids(State::Ready).await, wanted);
-    let mut first = hands[1].pop(4, LONG, NONE).await;
+    assert_eq!(clients[2].ids(State::Ready).await, wanted);
+    let mut first = clients[1].pop(4, LONG, NONE).await;
     assert_eq!(ids(&first), wanted[..4]);
-    // Of priority 8: back to its head, though others of 8 wait for longer.
+    // This job has priority 8. The nack puts it ahead of the other jobs of that priority.
     let failed = first.pop().map(|job| job.receipt);
-    assert_eq!(hands[0].nack(&failed.unwrap(), Some(0), "").await, Settled::Done);
-    hands[0].create([NewJob { priority: 9, ..job("late", "") }]).await;
-    let rest = hands[2].pop(100, LONG, NONE).await;
+    assert_eq!(clients[0].nack(&failed.unwrap(), Some(0), "").await, Settled::Done);
+    clients[0].create([NewJob { priority: 9, ..job("late", "") }]).await;
+    let rest = clients[2].pop(100, LONG, NONE).await;
     assert_eq!(ids(&rest)[..2], ["late", wanted[3].as_str()]);
     assert_eq!(ids(&rest)[2..], wanted[4..]);
 }
 
-pub(crate) async fn a_thousand_at_once(place: &Deployment) {
-    let [one, two, three] = place.hands();
+pub(crate) async fn batches_of_1000_jobs_work_and_larger_pushes_are_refused(place: &Deployment) {
+    let [one, two, three] = place.clients();
     let id = |number: usize| format!("job-{number:04}");
     let many = |count: usize| (0..count).map(move |number| job(&id(number), id(number)));
     let fault = one.refused(Command::Push { jobs: many(BATCH_MAX + 1).collect() }).await;
@@ -52,8 +53,8 @@ pub(crate) async fn a_thousand_at_once(place: &Deployment) {
     assert_eq!(one.counts().await, [0; 4]);
 }
 
-pub(crate) async fn delays_are_never_early(place: &Deployment) {
-    let [one, two, _] = place.hands();
+pub(crate) async fn delayed_jobs_are_never_delivered_early(place: &Deployment) {
+    let [one, two, _] = place.clients();
     let delays = [2_200, 1_400, 1_800, 1_401];
     let begun = Instant::now();
     one.create(delays.map(|delay_ms| NewJob { delay_ms, ..job(&delay_ms.to_string(), "") })).await;
@@ -66,7 +67,8 @@ pub(crate) async fn delays_are_never_early(place: &Deployment) {
         for job in two.pop(4, LONG, std::mem::replace(&mut wait, SOON)).await {
             let delay: u64 = job.receipt.id.as_str().parse().unwrap();
             let due = Duration::from_millis(delay);
-            // The clock of the store counts whole milliseconds, from after the push was sent.
+            // Allow 1 ms, because the store's clock counts whole milliseconds. The delay starts
+            // after the push was sent.
             assert!(begun.elapsed() + Duration::from_millis(1) >= due, "{delay} came early");
             lateness = lateness.max(pushed.elapsed().saturating_sub(due));
             seen.push(delay);

@@ -1,4 +1,4 @@
-//! What looking shows, and that it changes nothing.
+//! Read-only queries: peek, show, statistics and the list of queues.
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{
@@ -8,8 +8,8 @@ use dsync_tests::jobs::test_client::job;
 
 use crate::cluster::{Deployment, LONG, NONE};
 
-pub(crate) async fn looks_show_what_is_there(place: &Deployment) {
-    let [one, two, three] = place.hands();
+pub(crate) async fn peek_and_show_return_the_stored_jobs(place: &Deployment) {
+    let [one, two, three] = place.clients();
     let delayed = NewJob { delay_ms: 600_000, ..job("later", "12345") };
     let headers = vec![("lang".to_owned(), "en".to_owned())];
     let long = NewJob { priority: 3, headers: headers.clone(), ..job("long", [7; 5_000]) };
@@ -30,8 +30,8 @@ pub(crate) async fn looks_show_what_is_there(place: &Deployment) {
     assert!((500_000..=600_000).contains(&later.time_ms), "{later:?}");
 }
 
-pub(crate) async fn counts_follow_a_job(place: &Deployment) {
-    let [one, two, three] = place.hands();
+pub(crate) async fn queue_statistics_reflect_pops_and_acks(place: &Deployment) {
+    let [one, two, three] = place.clients();
     one.create([job("long", [7; 5_000]), job("short", "12345")]).await;
     let taken = one.take(LONG, NONE).await;
     let leased = two.show("long").await.unwrap();
@@ -48,7 +48,7 @@ pub(crate) async fn counts_follow_a_job(place: &Deployment) {
 }
 
 pub(crate) async fn queues_are_listed_by_name(place: &Deployment) {
-    let [one, _, three] = place.hands();
+    let [one, _, three] = place.clients();
     for name in ["list/a", "list/b", "list/c"] {
         one.at(name).create([job("x", "")]).await;
     }
@@ -60,7 +60,7 @@ pub(crate) async fn queues_are_listed_by_name(place: &Deployment) {
 }
 
 pub(crate) async fn an_unknown_queue_is_empty(place: &Deployment) {
-    let [one, two, three] = place.hands();
+    let [one, two, three] = place.clients();
     let receipt = Receipt { id: JobId::parse("nobody").unwrap(), token: 1 };
     assert_eq!(one.try_stats().await, None);
     assert!(two.pop(1, LONG, NONE).await.is_empty());

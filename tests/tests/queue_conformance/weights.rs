@@ -1,4 +1,4 @@
-//! One consumer of several queues.
+//! A consumer that reads from several queues, by weight.
 
 use std::time::Duration;
 

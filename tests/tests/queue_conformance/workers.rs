@@ -1,4 +1,4 @@
-//! Requests that the tasks of one program share, and jobs that a worker fetches ahead.
+//! Batching of requests from concurrent tasks, and prefetching of jobs by workers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::sync::{Notify, mpsc};
 use crate::cluster::{Deployment, LONG, SOON};
 use crate::library::{Library, consumer, job};
 
-pub(crate) async fn pushes_of_many_tasks_keep_their_own_answers(place: &Deployment) {
+pub(crate) async fn concurrent_pushes_each_get_their_own_result(place: &Deployment) {
     let it = Library::of(place);
     let push_all = async |jobs: &[Job]| {
         let answers = join_all(jobs.iter().map(|job| it.producer.push(job))).await;
@@ -33,7 +33,7 @@ pub(crate) async fn pushes_of_many_tasks_keep_their_own_answers(place: &Deployme
     assert_eq!(place.at(0).counts().await, [8, 0, 0, 0]);
 }
 
-pub(crate) async fn acks_of_many_tasks_keep_their_own_answers(place: &Deployment) {
+pub(crate) async fn concurrent_acks_each_get_their_own_result(place: &Deployment) {
     let it = Library::of(place);
     it.producer.push_many(&[job("a", ""), job("b", ""), job("c", "")]).await.unwrap();
     let jobs = it.consumer.next_batch(3, SOON).await.unwrap();
@@ -44,7 +44,7 @@ pub(crate) async fn acks_of_many_tasks_keep_their_own_answers(place: &Deployment
     assert_eq!(place.at(0).counts().await, [1, 0, 0, 0]);
 }
 
-pub(crate) async fn an_ack_that_travels_with_a_pop_counts_whatever_becomes_of_that(
+pub(crate) async fn an_ack_sent_with_a_pop_succeeds_even_if_the_pop_fails_or_waits(
     place: &Deployment,
 ) {
     let it = Library::of(place);
@@ -65,7 +65,7 @@ pub(crate) async fn an_ack_that_travels_with_a_pop_counts_whatever_becomes_of_th
     assert_eq!(place.at(0).counts().await, [0, 0, 0, 0]);
 }
 
-pub(crate) async fn each_job_of_a_pop_is_renewed_until_its_own_guard_is_gone(place: &Deployment) {
+pub(crate) async fn each_job_of_a_batch_is_renewed_until_its_guard_is_dropped(place: &Deployment) {
     let it = Library::of(place);
     let ids = ["acked", "dropped-at-once", "dropped-later", "kept"];
     it.producer.push_many(&ids.map(|id| job(id, ""))).await.unwrap();
@@ -73,7 +73,7 @@ pub(crate) async fn each_job_of_a_pop_is_renewed_until_its_own_guard_is_gone(pla
     let worker = consumer(place, 1, ConsumerOptions::new("w").lease(Duration::from_secs(4)));
     let jobs: [JobGuard; 4] = worker.next_batch(4, SOON).await.unwrap().try_into().unwrap();
     let [acked, at_once, later, kept] = jobs;
-    // What is left of a job without its guard does not keep the lease up.
+    // Keeping a job's `Delivered` handle without its guard does not renew the lease.
     let _seen = [at_once.delivered(), later.delivered()];
     drop(at_once);
     acked.ack().await.unwrap();
@@ -86,7 +86,7 @@ pub(crate) async fn each_job_of_a_pop_is_renewed_until_its_own_guard_is_gone(pla
     kept.ack().await.unwrap();
 }
 
-pub(crate) async fn jobs_that_were_fetched_ahead_go_back_in_order(place: &Deployment) {
+pub(crate) async fn prefetched_jobs_are_returned_to_the_queue_in_order(place: &Deployment) {
     let it = Library::of(place);
     let jobs: Vec<_> = (0..60).map(|n| job(&n.to_string(), "")).collect();
     it.producer.push_many(&jobs).await.unwrap();
@@ -108,7 +108,8 @@ pub(crate) async fn jobs_that_were_fetched_ahead_go_back_in_order(place: &Deploy
         for n in 0..=40 {
             assert_eq!(starts.recv().await, Some(n.to_string()));
         }
-        // The slow job keeps none from others, and those before it are acknowledged meanwhile.
+        // While the slow job runs, prefetched jobs return to the queue and finished ones are
+        // acknowledged.
         let is_alone = async || (place.at(0).counts().await == [19, 0, 1, 0]).then_some(());
         place.cluster.wait_until("the return of the other jobs", is_alone).await;
         worker.shutdown();
