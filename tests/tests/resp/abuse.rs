@@ -1,4 +1,4 @@
-//! Clients that misbehave get a clear refusal, and the others are served.
+//! Misbehaving clients get a clear error, and other clients are still served.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::resp::frame;
 use rustix::process::Signal;
 
-use super::at;
+use super::connect;
 
 async fn broken_frames_end_the_connection(nodes: &Nodes) {
     let million = [&b"*1000000\r\n"[..], &b"$0\r\n\r\n".repeat(1_000_000)].concat();
@@ -18,19 +18,19 @@ async fn broken_frames_end_the_connection(nodes: &Nodes) {
         (b"get \"k\r\n", "unbalanced quotes in request"),
     ];
     for (bytes, why) in cases {
-        let mut client = at(nodes, 0).await;
+        let mut client = connect(nodes, 0).await;
         client.send(&[b"SET before 1\r\n", bytes].concat()).await;
         assert_eq!(client.reply().await, "+OK");
         assert_eq!(client.reply().await, format!("-ERR Protocol error: {why}"));
         assert_eq!(client.reply().await, "");
     }
-    let mut browser = at(nodes, 0).await;
+    let mut browser = connect(nodes, 0).await;
     browser.send(b"PING\r\nPOST / HTTP/1.1\r\nSET posted 1\r\n").await;
     assert_eq!([browser.reply().await, browser.reply().await], ["+PONG", ""]);
 }
 
-async fn long_commands_are_refused_and_the_connection_goes_on(nodes: &Nodes) {
-    let mut client = at(nodes, 0).await;
+async fn long_commands_are_refused_without_closing_the_connection(nodes: &Nodes) {
+    let mut client = connect(nodes, 0).await;
     for bytes in [600_000, 3_000_000] {
         let refusal = format!("-ERR value is {bytes} bytes long: at most 524288 are allowed");
         assert_eq!(client.call(["SET", "long", &"x".repeat(bytes), "EX", "5"]).await, refusal);
@@ -42,21 +42,21 @@ async fn long_commands_are_refused_and_the_connection_goes_on(nodes: &Nodes) {
     assert_eq!(client.call(mset(20)).await, "+OK");
 }
 
-/// Far more than the buffers of the sockets hold, in both directions.
-async fn a_pipeline_is_sent_before_anything_is_read(nodes: &Nodes) {
+/// Sends far more data than the socket buffers hold in either direction.
+async fn a_large_pipeline_can_be_sent_before_reading_replies(nodes: &Nodes) {
     let echo = format!("ECHO {}", "x".repeat(4_000));
-    let replies = at(nodes, 0).await.pipeline(&vec![echo; 6_000]).await;
+    let replies = connect(nodes, 0).await.pipeline(&vec![echo; 6_000]).await;
     assert!(replies.iter().all(|reply| reply.starts_with("$4000 x")));
 }
 
 async fn a_reader_that_never_reads_is_disconnected(nodes: &Nodes) {
-    let (mut deaf, mut other) = (at(nodes, 0).await, at(nodes, 0).await);
+    let (mut deaf, mut other) = (connect(nodes, 0).await, connect(nodes, 0).await);
     let gets = frame(["GET", "long"]).repeat(50_000);
     let flooding = async {
         let mut sent = 0;
         while deaf.send(&gets).await {
             sent += gets.len();
-            // The sockets of loopback may hold tens of megabytes themselves.
+            // Loopback sockets can buffer tens of megabytes on their own.
             assert!(sent < 128 << 20, "the node reads without a limit");
         }
     };
@@ -64,7 +64,7 @@ async fn a_reader_that_never_reads_is_disconnected(nodes: &Nodes) {
 }
 
 #[tokio::test]
-async fn abuse_is_refused_and_the_others_are_served() {
+async fn misbehaving_clients_are_refused_while_others_are_served() {
     let nodes = Nodes::start(
         false,
         false,
@@ -72,15 +72,15 @@ async fn abuse_is_refused_and_the_others_are_served() {
     )
     .await;
     let (mut silent, mut idle, mut half) =
-        (at(&nodes, 0).await, at(&nodes, 0).await, at(&nodes, 0).await);
+        (connect(&nodes, 0).await, connect(&nodes, 0).await, connect(&nodes, 0).await);
     idle.ask("PING").await;
     half.send(b"*3\r\n$3\r\nSET\r\n$4\r\nhalf\r\n$100000\r\nabc").await;
     broken_frames_end_the_connection(&nodes).await;
-    long_commands_are_refused_and_the_connection_goes_on(&nodes).await;
-    a_pipeline_is_sent_before_anything_is_read(&nodes).await;
+    long_commands_are_refused_without_closing_the_connection(&nodes).await;
+    a_large_pipeline_can_be_sent_before_reading_replies(&nodes).await;
     a_reader_that_never_reads_is_disconnected(&nodes).await;
     assert!(half.reply().await.contains("the rest of the command did not arrive"));
-    // As at a Redis, these two may be silent for any time.
+    // As with Redis, a new or idle connection may stay silent indefinitely.
     silent.expect(&[("EXISTS half", ":0")]).await;
     idle.expect(&[("PING", "+PONG")]).await;
     nodes.cluster.nodes[0].assert_no_panic();
@@ -88,10 +88,10 @@ async fn abuse_is_refused_and_the_others_are_served() {
 
 /// A client that has timed out writes at another node. Its first attempt must not undo that.
 #[tokio::test]
-async fn a_paused_node_drops_the_command_of_a_client_that_has_gone() {
+async fn a_resumed_node_drops_the_command_of_a_disconnected_client() {
     let nodes = Nodes::start(false, false, "").await;
-    let mut first = at(&nodes, 0).await;
-    let mut second = at(&nodes, 1).await;
+    let mut first = connect(&nodes, 0).await;
+    let mut second = connect(&nodes, 1).await;
     first.ask("PING").await;
     nodes.cluster.nodes[0].signal(Signal::STOP);
     first.send(&frame(["SET", "k", "old"])).await;
@@ -107,8 +107,8 @@ async fn a_paused_node_drops_the_command_of_a_client_that_has_gone() {
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert_eq!(nodes.at(0).get("k").await.unwrap().as_deref(), Some("new"));
 
-    // A script closes its side too, and is answered.
-    let mut script = at(&nodes, 0).await;
+    // A shell script also half-closes its connection, and must still get its replies.
+    let mut script = connect(&nodes, 0).await;
     script.send(b"set k 'by script'\nget k\n").await;
     script.half_close().await;
     assert_eq!([script.reply().await, script.reply().await], ["+OK", "$9 by script"]);
@@ -117,7 +117,7 @@ async fn a_paused_node_drops_the_command_of_a_client_that_has_gone() {
 #[tokio::test]
 async fn a_flush_is_answered_while_redis_is_down() {
     let mut nodes = Nodes::start(true, false, "").await;
-    let mut client = at(&nodes, 0).await;
+    let mut client = connect(&nodes, 0).await;
     nodes.redis.as_mut().unwrap().kill9();
     let reply = client.ask("FLUSHDB").await;
     assert!(reply.starts_with('-'), "{reply:?}");

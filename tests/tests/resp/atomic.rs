@@ -1,26 +1,27 @@
-//! What is done to one key is atomic, from any node; what cannot be is refused, or says so.
+//! Operations on one key are atomic from any node. Operations that cannot be atomic are refused
+//! with an explanation.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::resp::Resp;
 use futures::future::join_all;
 
-use super::at;
+use super::connect;
 
 const RELEASE: &str = "if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end";
 const CLIENTS: usize = 6;
 const ROUNDS: usize = 8;
 
-fn number(reply: &str) -> usize {
+fn parse_number(reply: &str) -> usize {
     reply.rsplit(' ').next().unwrap().parse().unwrap_or(0)
 }
 
-/// Adds one to three keys: by a transaction, by `WATCH`, and under a lock.
-async fn add_one(client: &mut Resp, me: &str) {
+/// Updates three keys: one in a transaction, one with `WATCH`, and one under a lock.
+async fn update_three_keys(client: &mut Resp, me: &str) {
     let done = client.pipeline(&["MULTI", "APPEND log (", "APPEND log )", "EXEC"]).await;
     assert!(done[3].starts_with("*2 :"), "{done:?}");
     loop {
-        let next = number(&client.pipeline(&["WATCH watched", "GET watched"]).await[1]) + 1;
+        let next = parse_number(&client.pipeline(&["WATCH watched", "GET watched"]).await[1]) + 1;
         let done = client.pipeline(&["MULTI", &format!("SET watched {next}"), "EXEC"]).await;
         if done[2] != "*-1" {
             assert_eq!(done[2], "*1 +OK");
@@ -30,7 +31,7 @@ async fn add_one(client: &mut Resp, me: &str) {
     while client.ask(&format!("SET lock {me} NX PX 600000")).await != "+OK" {
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
-    let next = number(&client.ask("GET guarded").await) + 1;
+    let next = parse_number(&client.ask("GET guarded").await) + 1;
     assert_eq!(client.ask(&format!("SET guarded {next}")).await, "+OK");
     assert_eq!(client.call(["EVAL", RELEASE, "1", "lock", "another"]).await, ":0");
     assert_eq!(client.call(["EVAL", RELEASE, "1", "lock", me]).await, ":1");
@@ -38,22 +39,22 @@ async fn add_one(client: &mut Resp, me: &str) {
 
 async fn no_change_is_lost(nodes: &Nodes) {
     join_all((0..CLIENTS).map(async |number| {
-        let mut client = at(nodes, number % 3).await;
+        let mut client = connect(nodes, number % 3).await;
         for _ in 0..ROUNDS {
-            add_one(&mut client, &number.to_string()).await;
+            update_three_keys(&mut client, &number.to_string()).await;
         }
     }))
     .await;
-    let mut client = at(nodes, 0).await;
+    let mut client = connect(nodes, 0).await;
     let all = CLIENTS * ROUNDS;
     assert_eq!(client.ask("GET log").await, format!("${} {}", 2 * all, "()".repeat(all)));
-    assert_eq!(number(&client.ask("GET watched").await), all);
-    assert_eq!(number(&client.ask("GET guarded").await), all);
+    assert_eq!(parse_number(&client.ask("GET watched").await), all);
+    assert_eq!(parse_number(&client.ask("GET guarded").await), all);
 }
 
-async fn several_keys_keep_their_order(nodes: &Nodes) {
-    let mut writer = at(nodes, 0).await;
-    let mut reader = at(nodes, 1).await;
+async fn transaction_writes_become_visible_in_order(nodes: &Nodes) {
+    let mut writer = connect(nodes, 0).await;
+    let mut reader = connect(nodes, 1).await;
     let writing = async {
         for n in 1..=50 {
             writer.pipeline(&["MULTI", &format!("SET z {n}"), &format!("SET a {n}"), "EXEC"]).await;
@@ -62,14 +63,14 @@ async fn several_keys_keep_their_order(nodes: &Nodes) {
     let reading = async {
         let mut second = 0;
         while second < 50 {
-            second = number(&reader.ask("GET a").await);
-            assert!(number(&reader.ask("GET z").await) >= second);
+            second = parse_number(&reader.ask("GET a").await);
+            assert!(parse_number(&reader.ask("GET z").await) >= second);
         }
     };
     tokio::join!(writing, reading);
 }
 
-async fn what_cannot_be_atomic_is_refused(client: &mut Resp) {
+async fn non_atomic_commands_are_refused(client: &mut Resp) {
     let several = "-ERR WATCH of several keys is not supported";
     let spoiled = "-EXECABORT Transaction discarded because of previous errors.";
     client.expect(&[("WATCH x", "+OK"), ("WATCH y", several), ("MULTI", "+OK")]).await;
@@ -93,8 +94,8 @@ async fn what_cannot_be_atomic_is_refused(client: &mut Resp) {
 async fn changes_are_atomic(on_redis: bool) {
     let nodes = Nodes::start(on_redis, false, "").await;
     no_change_is_lost(&nodes).await;
-    several_keys_keep_their_order(&nodes).await;
-    what_cannot_be_atomic_is_refused(&mut at(&nodes, 2).await).await;
+    transaction_writes_become_visible_in_order(&nodes).await;
+    non_atomic_commands_are_refused(&mut connect(&nodes, 2).await).await;
 }
 
 #[tokio::test]
@@ -108,7 +109,7 @@ async fn changes_are_atomic_on_redis() {
 }
 
 #[tokio::test]
-async fn writes_share_calls_of_redis_unless_it_is_full() {
+async fn writes_to_redis_are_batched_without_bypassing_its_memory_limit() {
     let nodes = Nodes::start(true, false, "").await;
     let redis = nodes.redis.as_ref().unwrap();
     let calls = || -> usize {
@@ -124,20 +125,21 @@ async fn writes_share_calls_of_redis_unless_it_is_full() {
             .parse()
             .unwrap()
     };
-    let mut client = at(&nodes, 0).await;
+    let mut client = connect(&nodes, 0).await;
     let before = calls();
     let sets: Vec<String> = (0..2_000).map(|n| format!("SET k{n} {n}")).collect();
     assert!(client.pipeline(&sets).await.iter().all(|reply| reply == "+OK"));
     assert!(calls() - before < 1_000, "{} calls", calls() - before);
     let keys = (0..2_000).map(|n| format!("k{n}"));
-    let values = at(&nodes, 1).await.call(["MGET".to_owned()].into_iter().chain(keys)).await;
+    let values = connect(&nodes, 1).await.call(["MGET".to_owned()].into_iter().chain(keys)).await;
     assert!(values.split(' ').skip(2).step_by(2).eq((0..2_000).map(|n| n.to_string())));
 
-    // Redis checks its memory only at the first write of a call, which a delete would pass for the sets behind it.
+    // Redis checks its memory limit only at the first write of a script call. A delete would pass
+    // that check for any sets batched behind it.
     redis::cmd("CONFIG").arg(&["SET", "maxmemory", "1"]).exec(&mut redis.connection()).unwrap();
     let deletes: Vec<String> = (0..200).map(|n| format!("DEL k{n}")).collect();
     let sets: Vec<String> = (0..200).map(|n| format!("SET new{n} v")).collect();
-    let mut other = at(&nodes, 0).await;
+    let mut other = connect(&nodes, 0).await;
     let (deleted, set) = tokio::join!(client.pipeline(&deletes), other.pipeline(&sets));
     assert!(deleted.iter().all(|reply| reply == ":1"), "{deleted:?}");
     assert!(set.iter().all(|reply| reply.starts_with("-OOM")), "{set:?}");

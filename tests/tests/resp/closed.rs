@@ -9,13 +9,13 @@ use dsync_tests::process::resp::{Resp, frame};
 use dsync_tests::process::{Access, Cluster, Plan, dsctl};
 use tempfile::TempDir;
 
-async fn with(token: &str, address: &str) -> Resp {
+async fn connect_with_token(token: &str, address: &str) -> Resp {
     let mut client = Resp::open(address).await;
     assert_eq!(client.call(["AUTH", token]).await, "+OK");
     client
 }
 
-async fn strangers_get_nothing(address: &str, token: &str) {
+async fn unauthenticated_clients_are_refused(address: &str, token: &str) {
     let mut client = Resp::open(address).await;
     let wrong = "-WRONGPASS invalid username-password pair or user is disabled.";
     let no_auth = "-NOAUTH Authentication required.";
@@ -31,7 +31,7 @@ async fn strangers_get_nothing(address: &str, token: &str) {
     );
 }
 
-async fn a_prefix_holds(client: &mut Resp) {
+async fn a_prefix_token_reaches_only_its_own_keys(client: &mut Resp) {
     let denied = "-NOPERM this token is only for names that begin with web/, not for pay";
     for command in ["GET pay", "MGET web/a pay", "MSET web/b 1 pay 1", "TTL pay", "DEL pay"] {
         assert_eq!(client.ask(command).await, denied, "{command}");
@@ -45,7 +45,7 @@ async fn a_prefix_holds(client: &mut Resp) {
 }
 
 #[tokio::test]
-async fn tokens_hold_as_they_do_by_http() {
+async fn token_rights_prefixes_and_revocation_are_enforced() {
     let folder = TempDir::new().unwrap();
     let secret = ClusterSecret::new([1; 32]);
     let file = |name| folder.path().join(name).display().to_string();
@@ -60,23 +60,24 @@ async fn tokens_hold_as_they_do_by_http() {
     let address = &cluster.nodes[0].listen;
     let [reader, writer] = [Right::Reader, Right::Writer].map(|right| secret.token(right));
 
-    let mut client = with(writer.expose(), address).await;
-    // Read twice, so that the node has a copy which it could give away.
+    let mut client = connect_with_token(writer.expose(), address).await;
+    // Read twice, so that the node has a cached copy which it could leak to other clients.
     client.expect(&[("SET pay 9", "+OK"), ("GET pay", "$1 9"), ("GET pay", "$1 9")]).await;
     assert!(client.ask("FLUSHDB").await.starts_with("-NOPERM"));
     let no_set = "-NOPERM this user has no permissions to run the 'set' command";
-    with(reader.expose(), address)
+    connect_with_token(reader.expose(), address)
         .await
         .expect(&[("GET pay", "$1 9"), ("SET pay 1", no_set)])
         .await;
-    strangers_get_nothing(address, reader.expose()).await;
-    let mut web = with(limited["token"].as_str().unwrap(), address).await;
-    a_prefix_holds(&mut web).await;
+    unauthenticated_clients_are_refused(address, reader.expose()).await;
+    let mut web = connect_with_token(limited["token"].as_str().unwrap(), address).await;
+    a_prefix_token_reaches_only_its_own_keys(&mut web).await;
     assert!(cluster.nodes[0].logged().contains("admin action: FLUSHALL"));
-    let mut slow = with(limited["token"].as_str().unwrap(), address).await;
+    let mut slow = connect_with_token(limited["token"].as_str().unwrap(), address).await;
     slow.call(["SET", "web/big", &"x".repeat(100_000)]).await;
     slow.ask("GET web/big").await;
-    // More than the sockets hold, so that the node is still answering these when the token is revoked.
+    // The replies exceed the socket buffers, so the node is still sending them when the token is
+    // revoked.
     slow.send(&frame(["GET", "web/big"]).repeat(1_500)).await;
     dsctl::run("", &token("revoke web").split(' ').collect::<Vec<_>>()).await.expect(0);
     assert_eq!(web.reply().await, "", "a revoked token is disconnected");

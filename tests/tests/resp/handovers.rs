@@ -1,17 +1,17 @@
-//! Commands that arrive while the leader of the cache hands over.
+//! Commands that arrive while the cache's Raft leadership is being transferred.
 
 use std::pin::pin;
 
 use dsync_tests::cache::nodes::Nodes;
 use futures::future::{join_all, select};
 
-use super::at;
+use super::connect;
 
 #[tokio::test]
 async fn clients_that_poll_a_taken_lock_get_no_error_during_handovers() {
     let nodes = Nodes::start(false, false, "").await;
     let poll = async |number: usize| {
-        let mut client = at(&nodes, number % 3).await;
+        let mut client = connect(&nodes, number % 3).await;
         let take = format!("SET lock{number} x NX");
         assert_eq!(client.ask(&take).await, "+OK");
         loop {

@@ -8,15 +8,15 @@ use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::resp::Resp;
 use dsync_tests::process::{Cluster, Plan};
 
-use super::at;
+use super::connect;
 
-/// More than one answer of `SCAN` has.
+/// More keys than fit in one `SCAN` reply.
 const KEYS: usize = 11_500;
 
 #[tokio::test]
 async fn a_scan_skips_no_key_while_keys_are_deleted() {
     let nodes = Nodes::start(true, false, "").await;
-    let mut client = at(&nodes, 0).await;
+    let mut client = connect(&nodes, 0).await;
     let all: BTreeSet<String> = (0..KEYS).map(|n| format!("k{n}")).collect();
     let pairs = all.iter().flat_map(|key| [key.as_str(), "v"]);
     assert_eq!(client.call(["MSET", "other", "v"].into_iter().chain(pairs)).await, "+OK");
@@ -31,16 +31,16 @@ async fn a_scan_skips_no_key_while_keys_are_deleted() {
     let some = seen.iter().take(500).map(String::as_str);
     assert_eq!(client.call(["DEL"].into_iter().chain(some)).await, ":500");
     let next = format!("SCAN {cursor} MATCH k*");
-    let last = at(&nodes, 1).await.ask(&next).await;
+    let last = connect(&nodes, 1).await.ask(&next).await;
     assert!(last.starts_with("*2 $1 0 "), "it has ended");
     seen.extend(keys(&last));
     assert_eq!((seen.len(), BTreeSet::from_iter(seen)), (KEYS, all));
 }
 
 #[tokio::test]
-async fn keys_are_those_of_the_other_clients() {
+async fn redis_clients_and_native_clients_share_the_same_keys() {
     let nodes = Nodes::start(false, false, "").await;
-    let mut client = at(&nodes, 0).await;
+    let mut client = connect(&nodes, 0).await;
     let native = nodes.at(1);
     let tagged = Set::new("a").tag("t").unwrap();
     nodes.client(2).set("tagged", tagged).await.unwrap();
@@ -68,7 +68,7 @@ async fn keys_are_those_of_the_other_clients() {
     assert!(years > 3_000, "{years}");
     client.expect(&[("EXISTS first", ":0"), ("FLUSHALL", "+OK"), ("RANDOMKEY", "$-1")]).await;
 
-    // A node of another role passes commands on.
+    // A node without the cache role forwards commands.
     let lines = format!("CLUSTER_ADDRESSES={}", nodes.cluster.endpoints());
     let lock =
         Cluster::start_plan(Plan { size: 1, role: Some(Role::Lock), lines, ..Plan::default() })
@@ -79,7 +79,7 @@ async fn keys_are_those_of_the_other_clients() {
 }
 
 #[tokio::test]
-async fn a_node_does_not_take_another_for_its_redis() {
+async fn a_node_exits_if_its_redis_address_points_to_a_dsync_node() {
     for lines in ["", "RESP=false"] {
         let target =
             Cluster::start_plan(Plan { size: 1, lines: lines.to_owned(), ..Plan::default() }).await;

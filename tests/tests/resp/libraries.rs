@@ -10,7 +10,7 @@ use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::source::root;
 use redis::{Commands, Value};
 
-/// Each Python program, after the name under which `tests/scripts/servers` has its libraries.
+/// Pairs of a library set, as named in `tests/scripts/servers`, and a Python program that uses it.
 const PROGRAMS: [(&str, &str); 9] = [
     ("redis-clients", "with_redis_py.py"),
     ("redis-py5", "with_redis_py.py"),
@@ -23,8 +23,9 @@ const PROGRAMS: [(&str, &str); 9] = [
     ("redis-clients", "with_limiters.py"),
 ];
 
-/// Without the tester's environment, which could name other libraries.
-fn interpreted(interpreter: &Path, program: &str) -> Command {
+/// Returns a command that runs a client program. The environment is cleared, because it could
+/// select other libraries.
+fn interpreter_command(interpreter: &Path, program: &str) -> Command {
     let mut command = Command::new(interpreter);
     command.arg(root().join("tests/suites/redis_clients").join(program));
     command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
@@ -32,7 +33,7 @@ fn interpreted(interpreter: &Path, program: &str) -> Command {
 }
 
 fn python(libraries: &str, program: &str) -> Command {
-    let mut command = interpreted(&dsync_tests::process::python::with(libraries), program);
+    let mut command = interpreter_command(&dsync_tests::process::python::with(libraries), program);
     command.env("PYTHONDONTWRITEBYTECODE", "1");
     command
 }
@@ -40,41 +41,41 @@ fn python(libraries: &str, program: &str) -> Command {
 fn node_js(program: &str) -> Command {
     let found = Command::new("node").arg("--version").output();
     assert!(found.is_ok(), "node is missing: apt-get install nodejs node-redis");
-    let mut command = interpreted(Path::new("node"), program);
-    // Only Debian's own node looks there by itself.
+    let mut command = interpreter_command(Path::new("node"), program);
+    // Only Debian's build of Node.js searches this folder by default.
     command.env("NODE_PATH", "/usr/share/nodejs");
     command
 }
 
-fn require(interpreter: &str, check: [&str; 2], packages: &str) {
+fn assert_installed(interpreter: &str, check: [&str; 2], packages: &str) {
     let is_there =
         Command::new(interpreter).args(check).output().is_ok_and(|it| it.status.success());
     assert!(is_there, "{interpreter} or a library is missing: apt-get install {packages}");
 }
 
 fn ruby(program: &str) -> Command {
-    require(
+    assert_installed(
         "ruby",
         ["-e", "gem 'activesupport'; gem 'redis'"],
         "ruby ruby-activesupport ruby-redis",
     );
-    interpreted(Path::new("ruby"), program)
+    interpreter_command(Path::new("ruby"), program)
 }
 
 fn php(program: &str) -> Command {
-    require("php", ["-r", "require 'Predis/autoload.php';"], "php-cli php-nrk-predis");
-    interpreted(Path::new("php"), program)
+    assert_installed("php", ["-r", "require 'Predis/autoload.php';"], "php-cli php-nrk-predis");
+    interpreter_command(Path::new("php"), program)
 }
 
 async fn every_library_works(on_redis: bool) {
     let programs = PROGRAMS.map(|(libraries, program)| python(libraries, program));
-    all_work(programs.into_iter().chain([node_js("with_node_redis.js")]), on_redis).await;
+    assert_programs_succeed(programs.into_iter().chain([node_js("with_node_redis.js")]), on_redis).await;
 }
 
-async fn all_work(programs: impl IntoIterator<Item = Command>, on_redis: bool) {
+async fn assert_programs_succeed(programs: impl IntoIterator<Item = Command>, on_redis: bool) {
     let nodes = Nodes::start(on_redis, false, "").await;
     let mut failures = Vec::new();
-    // One after the other, as each empties the cache.
+    // Run the programs sequentially, because each one flushes the cache.
     for (mut program, node) in programs.into_iter().zip(nodes.cluster.nodes.iter().cycle()) {
         let output = program.arg(format!("redis://{}", node.listen)).output().unwrap();
         if !output.status.success() {
@@ -96,30 +97,31 @@ async fn the_libraries_of_python_and_node_work_on_redis() {
 
 #[tokio::test]
 async fn rails_and_predis_work_on_raft() {
-    all_work([ruby("with_rails.rb"), php("with_predis.php")], false).await;
+    assert_programs_succeed([ruby("with_rails.rb"), php("with_predis.php")], false).await;
 }
 
 #[tokio::test]
 async fn rails_and_predis_work_on_redis() {
-    all_work([ruby("with_rails.rb"), php("with_predis.php")], true).await;
+    assert_programs_succeed([ruby("with_rails.rb"), php("with_predis.php")], true).await;
 }
 
 #[tokio::test]
-async fn redis_rb_and_predis_get_past_a_sentinel_that_cannot_serve() {
+async fn redis_rb_and_predis_skip_a_sentinel_that_cannot_serve() {
     let programs = [("redis-rb", ruby("by_sentinel.rb")), ("predis", php("by_sentinel.php"))];
     let mut sick = Nodes::start(false, false, "").await;
     sick.cluster.node(1).kill();
     sick.cluster.node(2).kill();
     let healthy = Nodes::start(false, false, "").await;
     let is_down = async || {
-        super::at(&sick, 0).await.ask("PING").await.starts_with("-MASTERDOWN").then_some(())
+        super::connect(&sick, 0).await.ask("PING").await.starts_with("-MASTERDOWN").then_some(())
     };
     sick.cluster.wait_until("the last node to say that it is down", is_down).await;
     for (name, mut program) in programs {
         program.args([&sick, &healthy].map(|nodes| &nodes.cluster.nodes[0].listen));
-        // On a busy machine the healthy node may miss a question too. Each try begins at the sick one.
+        // Retry, because on a busy machine the healthy node may also time out. Each attempt starts
+        // at the node that is down.
         assert!((0..3).any(|_| program.status().unwrap().success()), "{name} failed: see above");
-        assert_eq!(super::at(&healthy, 1).await.call(["GET", name]).await, "$7 through");
+        assert_eq!(super::connect(&healthy, 1).await.call(["GET", name]).await, "$7 through");
     }
 }
 
@@ -165,7 +167,7 @@ async fn the_redis_crate_works_with_both_versions_of_the_protocol() {
     }
 }
 
-/// The Django project of `django_by_sentinel.py`, which writes and reads all the time.
+/// The Django project in `django_by_sentinel.py`, which writes and reads continuously.
 struct Project {
     process: Child,
     reports: BufReader<ChildStdout>,
@@ -179,9 +181,9 @@ impl Project {
         Self { process, reports }
     }
 
-    /// Waits until it has written and read all its keys anew.
+    /// Waits until the project has written and read all its keys again.
     #[expect(clippy::print_stdout, reason = "a busy machine allows no assertion on these times")]
-    fn works(&mut self, when: &str) {
+    fn assert_progress(&mut self, when: &str) {
         let mut gaps = String::new();
         let asked = self.process.stdin.as_mut().unwrap().write_all(b"\n");
         let answered = asked.and_then(|()| self.reports.read_line(&mut gaps));
@@ -192,34 +194,34 @@ impl Project {
 
 impl Drop for Project {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may already have exited.
         drop(self.process.kill());
         drop(self.process.wait());
     }
 }
 
-async fn django_outlives_each_node(on_redis: bool) {
+async fn run_django_while_killing_each_node(on_redis: bool) {
     let program = python("redis-clients", "django_by_sentinel.py");
     let mut nodes = Nodes::start(on_redis, false, "").await;
     let mut project = Project::start(program, &nodes);
-    project.works("at the start");
+    project.assert_progress("at the start");
     for at in 0..3 {
         nodes.cluster.node(at).kill();
-        project.works(&format!("after the kill of node {}", at + 1));
+        project.assert_progress(&format!("after the kill of node {}", at + 1));
         nodes.cluster.node(at).spawn();
         nodes.all_serve(3).await;
-        project.works(&format!("after the return of node {}", at + 1));
+        project.assert_progress(&format!("after the return of node {}", at + 1));
     }
 }
 
 #[tokio::test]
 async fn django_by_sentinel_is_never_stale_while_each_node_is_killed_on_raft() {
-    django_outlives_each_node(false).await;
+    run_django_while_killing_each_node(false).await;
 }
 
 #[tokio::test]
 async fn django_by_sentinel_is_never_stale_while_each_node_is_killed_on_redis() {
-    django_outlives_each_node(true).await;
+    run_django_while_killing_each_node(true).await;
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! The same random commands go to a Redis and to a node, and get the same replies.
+//! Sends the same random commands to Redis and to a node, and checks that the replies match.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_tests::cache::nodes::Nodes;
@@ -8,9 +8,9 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::at;
+use super::connect;
 
-/// Each letter stands for a random word: see [`word`].
+/// Command templates. Each lowercase letter is a placeholder for a random argument: see [`word`].
 const COMMANDS: &str = "GET k|GET k|SET k v|SET k v|SET k v o|SET k v o o|SET k v o EX t|\
     SET k v PX m o|SET k v EXAT a|SET k v o EX t o|SETEX k t v|PSETEX k m v|SETNX k v|GETSET k v|\
     GETDEL k|GETEX k|GETEX k PERSIST|GETEX k EX 7000|GETEX k o|MGET k k k|MSET k v k v|MSETNX k v|\
@@ -22,7 +22,7 @@ const IF_OWNED: &str = "if redis.call('GET', KEYS[1]) == ARGV[1] then return red
 type Words = Vec<Vec<u8>>;
 
 fn word(rng: &mut StdRng, kind: &str) -> Vec<u8> {
-    // No two times are so near that it matters how long the test takes.
+    // Use multiples of 1 000 seconds, so that the test's own duration does not affect the replies.
     let seconds = rng.random_range(1..1_000_000_i64) * 1_000;
     let time = |positive: i64| [positive, positive, positive, 0, -5].map(|it| it.to_string());
     let choices: &[&[u8]] = match kind {
@@ -42,7 +42,7 @@ fn word(rng: &mut StdRng, kind: &str) -> Vec<u8> {
     choices.choose(rng).unwrap().to_vec()
 }
 
-fn command(rng: &mut StdRng) -> Words {
+fn random_command(rng: &mut StdRng) -> Words {
     if rng.random_ratio(1, 12) {
         let call = ["'del',KEYS[1]", "'EXPIRE', KEYS[1], ARGV[2]", "\"persist\", KEYS[1]"];
         let script = format!("{IF_OWNED}{}) else return 0 end -- x", call.choose(rng).unwrap());
@@ -52,8 +52,8 @@ fn command(rng: &mut StdRng) -> Words {
     all.choose(rng).unwrap().split(' ').map(|kind| word(rng, kind)).collect()
 }
 
-/// Without the order of keys, and with times to the nearest thousand seconds.
-fn comparable(command: &Words, reply: String) -> String {
+/// Normalizes a reply for comparison: sorts keys, and rounds TTLs to the nearest thousand seconds.
+fn normalize_reply(command: &Words, reply: String) -> String {
     match (&command[0][..], reply.trim_start_matches(':').parse::<i64>()) {
         (b"TTL", Ok(ttl @ 1..)) if ttl < 1_000_000_000 => ((ttl + 500) / 1_000).to_string(),
         (b"TTL", Ok(1..)) => "at a moment".to_owned(),
@@ -66,9 +66,9 @@ fn comparable(command: &Words, reply: String) -> String {
     }
 }
 
-/// A pipeline, which may be a transaction.
-fn pipeline(rng: &mut StdRng) -> Vec<Words> {
-    let mut commands: Vec<Words> = (0..rng.random_range(1..6)).map(|_| command(rng)).collect();
+/// Generates a random pipeline, which is sometimes a transaction.
+fn random_pipeline(rng: &mut StdRng) -> Vec<Words> {
+    let mut commands: Vec<Words> = (0..rng.random_range(1..6)).map(|_| random_command(rng)).collect();
     if rng.random_ratio(1, 3) {
         commands.retain(|command| ![&b"TTL"[..], b"KEYS"].contains(&&command[0][..]));
         commands.insert(0, vec![b"MULTI".to_vec()]);
@@ -77,40 +77,40 @@ fn pipeline(rng: &mut StdRng) -> Vec<Words> {
     commands
 }
 
-async fn replies(server: &mut Resp, commands: &[Words]) -> Vec<String> {
+async fn normalized_replies(server: &mut Resp, commands: &[Words]) -> Vec<String> {
     server.send(&commands.iter().flat_map(frame).collect::<Vec<u8>>()).await;
     let mut all = Vec::new();
     for command in commands {
-        all.push(comparable(command, server.reply().await));
+        all.push(normalize_reply(command, server.reply().await));
     }
     all
 }
 
-async fn replies_are_those_of_redis(on_redis: bool, hello: &str) {
+async fn assert_replies_match_redis(on_redis: bool, hello: &str) {
     let (nodes, redis) =
         tokio::join!(Nodes::start(on_redis, false, ""), Redis::start(RedisPlan::default()));
     let mut theirs = Resp::open(&format!("127.0.0.1:{}", redis.port())).await;
-    let mut ours = at(&nodes, 0).await;
+    let mut ours = connect(&nodes, 0).await;
     theirs.ask(hello).await;
     ours.ask(hello).await;
     let mut rng = StdRng::seed_from_u64(u64::from(on_redis));
     let mut history = Vec::new();
     for _ in 0..800 {
-        let commands = pipeline(&mut rng);
+        let commands = random_pipeline(&mut rng);
         history.extend(commands.iter().map(|words| words.join(&b' ').escape_ascii().to_string()));
         let (got, wanted) =
-            tokio::join!(replies(&mut ours, &commands), replies(&mut theirs, &commands));
+            tokio::join!(normalized_replies(&mut ours, &commands), normalized_replies(&mut theirs, &commands));
         let last = &history[history.len().saturating_sub(25)..];
         assert_eq!(got, wanted, "after {last:#?}");
     }
 }
 
 #[tokio::test]
-async fn replies_are_those_of_redis_with_raft_and_resp2() {
-    replies_are_those_of_redis(false, "HELLO 2").await;
+async fn random_commands_match_real_redis_on_raft_with_resp2() {
+    assert_replies_match_redis(false, "HELLO 2").await;
 }
 
 #[tokio::test]
-async fn replies_are_those_of_redis_on_redis_with_resp3() {
-    replies_are_those_of_redis(true, "HELLO 3").await;
+async fn random_commands_match_real_redis_on_redis_with_resp3() {
+    assert_replies_match_redis(true, "HELLO 3").await;
 }

@@ -1,15 +1,15 @@
-//! No limit leaves an old value, or an ordinary key uncached.
+//! Size limits must not leave a stale value behind, or keep an ordinary key from being cached.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync::cache::Policy;
 use dsync::lock::Token;
 use dsync_tests::cache::nodes::Nodes;
 
-use super::at;
+use super::connect;
 
 async fn a_value_that_is_too_long_evicts_the_old_one(nodes: &Nodes, bytes: usize) {
-    let mut client = at(nodes, 0).await;
-    let mut other = at(nodes, 1).await;
+    let mut client = connect(nodes, 0).await;
+    let mut other = connect(nodes, 1).await;
     let refusal = format!("-ERR value is {bytes} bytes long: at most 524288 are allowed");
     let cases = [
         ("SET a ? EX 600", "?", "$-1 $3 old"),
@@ -29,8 +29,8 @@ async fn a_value_that_is_too_long_evicts_the_old_one(nodes: &Nodes, bytes: usize
     }
 }
 
-async fn what_is_never_evicted_stays(nodes: &Nodes) {
-    let mut client = at(nodes, 0).await;
+async fn unevictable_keys_survive_an_oversized_write(nodes: &Nodes) {
+    let mut client = connect(nodes, 0).await;
     let long = "x".repeat(600_000);
     client.expect(&[("SET lock 1 NX EX 600", "+OK"), ("SET plain 1", "+OK")]).await;
     nodes.client(0).fenced(Token(1)).set("fenced", "1").await.unwrap();
@@ -45,7 +45,7 @@ async fn what_is_never_evicted_stays(nodes: &Nodes) {
 }
 
 async fn long_keys_are_cached_and_scanned(nodes: &Nodes) {
-    let mut client = at(nodes, 0).await;
+    let mut client = connect(nodes, 0).await;
     client.ask("SELECT 15").await;
     let [one, other] = ["1", "2"].map(|end| "k".repeat(1_023) + end);
     assert_eq!(client.call(["MSET", &one, "1", &other, "2"]).await, "+OK");
@@ -59,7 +59,7 @@ async fn long_keys_are_cached_and_scanned(nodes: &Nodes) {
 }
 
 async fn long_commands_leave_no_old_value(nodes: &Nodes) {
-    let mut client = at(nodes, 0).await;
+    let mut client = connect(nodes, 0).await;
     let absent: Vec<_> = (0..150).map(|n| format!("{n:060000}")).collect();
     let delete = format!("DEL a {} b", absent.join(" "));
     let replies =
@@ -73,22 +73,22 @@ async fn long_commands_leave_no_old_value(nodes: &Nodes) {
     client.expect(&[("EXISTS a b c", ":0")]).await;
 }
 
-async fn no_limit_leaves_an_old_value(on_redis: bool) {
+async fn oversized_writes_leave_no_stale_value(on_redis: bool) {
     let nodes = Nodes::start(on_redis, false, "").await;
     for bytes in [600_000, 1_100_000] {
         a_value_that_is_too_long_evicts_the_old_one(&nodes, bytes).await;
     }
-    what_is_never_evicted_stays(&nodes).await;
+    unevictable_keys_survive_an_oversized_write(&nodes).await;
     long_keys_are_cached_and_scanned(&nodes).await;
     long_commands_leave_no_old_value(&nodes).await;
 }
 
 #[tokio::test]
-async fn no_limit_leaves_an_old_value_on_raft() {
-    no_limit_leaves_an_old_value(false).await;
+async fn oversized_writes_leave_no_stale_value_on_raft() {
+    oversized_writes_leave_no_stale_value(false).await;
 }
 
 #[tokio::test]
-async fn no_limit_leaves_an_old_value_on_redis() {
-    no_limit_leaves_an_old_value(true).await;
+async fn oversized_writes_leave_no_stale_value_on_redis() {
+    oversized_writes_leave_no_stale_value(true).await;
 }

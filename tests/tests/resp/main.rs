@@ -1,4 +1,4 @@
-//! The Redis protocol on real nodes.
+//! Tests of the Redis protocol against real nodes.
 #![recursion_limit = "256"]
 
 mod abuse;
@@ -22,8 +22,8 @@ mod times;
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::resp::Resp;
 
-/// A connection to one of the nodes.
-async fn at(nodes: &Nodes, node: usize) -> Resp {
+/// Opens a Redis protocol connection to the node with this index.
+async fn connect(nodes: &Nodes, node: usize) -> Resp {
     let address = nodes.cluster.nodes.get(node).map(|node| node.listen.as_str());
     Resp::open(address.unwrap_or_default()).await
 }

@@ -1,13 +1,13 @@
-//! Redis commands beside the cache's other features: loads, eviction, and the limits of a node.
+//! How Redis commands interact with other cache features: loads, eviction and node limits.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync::cache::Load;
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::resp::Resp;
 
-use super::at;
+use super::connect;
 
-async fn every_delete_ends_a_load(nodes: &Nodes, client: &mut Resp) {
+async fn every_kind_of_delete_invalidates_a_running_load(nodes: &Nodes, client: &mut Resp) {
     client.expect(&[("SELECT 1", "+OK"), ("SET k other", "+OK"), ("SELECT 0", "+OK")]).await;
     let deletes: [&[&str]; 5] = [
         &["FLUSHDB"],
@@ -28,7 +28,7 @@ async fn every_delete_ends_a_load(nodes: &Nodes, client: &mut Resp) {
     assert_eq!(replies[1], "$5 other", "FLUSHDB has left the other database alone");
 }
 
-async fn only_what_is_taken_is_a_lock(nodes: &Nodes, client: &mut Resp) {
+async fn only_lock_style_writes_pin_their_key(nodes: &Nodes, client: &mut Resp) {
     let pinned = async || nodes.at(0).usage().await.unwrap().pinned_bytes;
     let before = pinned().await;
     client.expect(&[("SET a v EX 600 GET", "$-1")]).await;
@@ -42,7 +42,7 @@ async fn only_what_is_taken_is_a_lock(nodes: &Nodes, client: &mut Resp) {
     assert!(no_number[3].ends_with("out of range :1") && no_number[4].len() == 5, "{no_number:?}");
 }
 
-async fn a_transaction_is_bounded(client: &mut Resp) {
+async fn transaction_work_and_reply_size_are_limited(client: &mut Resp) {
     client.call(["SET", "big", &"x".repeat(500_000)]).await;
     let rewrites = [vec!["MULTI"], vec!["SETRANGE big 0 y"; 100], vec!["EXEC"]].concat();
     assert!(client.pipeline(&rewrites).await[101].contains("rewrites its value too often"));
@@ -51,7 +51,7 @@ async fn a_transaction_is_bounded(client: &mut Resp) {
     assert!(client.pipeline(&reads).await[161].ends_with("the replies are too long"));
 }
 
-async fn a_long_transaction_is_done_whole(client: &mut Resp) {
+async fn a_long_transaction_is_applied_completely(client: &mut Resp) {
     let sets = (0..600).map(|n| format!("SET bulk{} {n}", n % 300));
     let all: Vec<String> =
         ["MULTI".into()].into_iter().chain(sets).chain(["EXEC".into()]).collect();
@@ -59,13 +59,13 @@ async fn a_long_transaction_is_done_whole(client: &mut Resp) {
     client.expect(&[("MGET bulk0 bulk299", "*2 $3 300 $3 599")]).await;
 }
 
-async fn features_hold(on_redis: bool) {
+async fn check_feature_interactions(on_redis: bool) {
     let nodes = Nodes::start(on_redis, false, "").await;
-    let mut client = at(&nodes, 0).await;
-    every_delete_ends_a_load(&nodes, &mut client).await;
-    only_what_is_taken_is_a_lock(&nodes, &mut client).await;
-    a_transaction_is_bounded(&mut client).await;
-    a_long_transaction_is_done_whole(&mut client).await;
+    let mut client = connect(&nodes, 0).await;
+    every_kind_of_delete_invalidates_a_running_load(&nodes, &mut client).await;
+    only_lock_style_writes_pin_their_key(&nodes, &mut client).await;
+    transaction_work_and_reply_size_are_limited(&mut client).await;
+    a_long_transaction_is_applied_completely(&mut client).await;
     client.ask("HSET h f v").await;
     let metrics =
         dsync_tests::process::node::http_get(&nodes.cluster.nodes[0].metrics, "/metrics").await;
@@ -73,11 +73,11 @@ async fn features_hold(on_redis: bool) {
 }
 
 #[tokio::test]
-async fn features_hold_on_raft() {
-    features_hold(false).await;
+async fn commands_respect_loads_pins_and_transaction_limits_on_raft() {
+    check_feature_interactions(false).await;
 }
 
 #[tokio::test]
-async fn features_hold_on_redis() {
-    features_hold(true).await;
+async fn commands_respect_loads_pins_and_transaction_limits_on_redis() {
+    check_feature_interactions(true).await;
 }

@@ -17,7 +17,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
-use super::at;
+use super::connect;
 
 const WRITERS: u64 = 6;
 /// The clients give up long before an election is over.
@@ -26,13 +26,13 @@ const TIMEOUT: Duration = Duration::from_millis(300);
 /// What a writer has sent. Each of its writes appends its own number to a key.
 #[derive(Default)]
 struct Sent {
-    /// The first number of each connection.
+    /// The number of the first write on each connection.
     connections: Vec<usize>,
     acknowledged: Vec<usize>,
 }
 
 /// Returns a pipeline whose writes have the numbers `first` to `first + 2`.
-fn pipeline(writer: u64, first: usize) -> Vec<String> {
+fn numbered_pipeline(writer: u64, first: usize) -> Vec<String> {
     let append = |key, offset| format!("APPEND {key}{writer} {},", first + offset);
     let transaction = [
         "MULTI".to_owned(),
@@ -44,7 +44,7 @@ fn pipeline(writer: u64, first: usize) -> Vec<String> {
     [vec![append("log", 0)], transaction.into(), vec![append("log", 2)]].concat()
 }
 
-async fn write(addresses: &[String], writer: u64, seed: u64, is_over: &Cell<bool>) -> Sent {
+async fn run_writer(addresses: &[String], writer: u64, seed: u64, is_over: &Cell<bool>) -> Sent {
     let mut random = StdRng::seed_from_u64(seed + writer);
     let mut sent = Sent::default();
     let mut next = 0;
@@ -55,7 +55,7 @@ async fn write(addresses: &[String], writer: u64, seed: u64, is_over: &Cell<bool
         sent.connections.push(next);
         let mut is_healthy = true;
         while is_healthy && !is_over.get() {
-            let replies = timeout(TIMEOUT, client.pipeline(&pipeline(writer, next))).await;
+            let replies = timeout(TIMEOUT, client.pipeline(&numbered_pipeline(writer, next))).await;
             let replies = replies.unwrap_or_default();
             let is_done = |at: usize| {
                 replies.get(at).is_some_and(|it| it.starts_with([':', '*']) && !it.contains('-'))
@@ -70,7 +70,7 @@ async fn write(addresses: &[String], writer: u64, seed: u64, is_over: &Cell<bool
 }
 
 /// Reads the two keys of a transaction again and again, and returns how often that succeeded.
-async fn read(addresses: &[String], is_over: &Cell<bool>) -> usize {
+async fn run_reader(addresses: &[String], is_over: &Cell<bool>) -> usize {
     let mut reads = 0;
     for (address, writer) in addresses.iter().cycle().zip((0..WRITERS).cycle()) {
         if is_over.get() {
@@ -89,7 +89,7 @@ async fn read(addresses: &[String], is_over: &Cell<bool>) -> usize {
     reads
 }
 
-async fn check(client: &mut Resp, writer: u64, sent: &Sent) {
+async fn check_writer_history(client: &mut Resp, writer: u64, sent: &Sent) {
     let reply = client.ask(&format!("MGET log{writer} left{writer} right{writer}")).await;
     let numbers = |text: &str| text.split(',').filter_map(|it| it.parse().ok()).collect();
     let values: Vec<Vec<usize>> = reply.split(' ').skip(2).step_by(2).map(numbers).collect();
@@ -122,7 +122,7 @@ async fn no_write_is_lost_repeated_reordered_or_half_applied_while_nodes_are_kil
         nodes.cluster.nodes.iter().map(|node| node.listen.clone()).collect();
     for writer in 0..WRITERS {
         let create = format!("MSET log{writer} , left{writer} , right{writer} ,");
-        assert_eq!(at(&nodes, 0).await.ask(&create).await, "+OK");
+        assert_eq!(connect(&nodes, 0).await.ask(&create).await, "+OK");
     }
     let mut random = StdRng::seed_from_u64(seed);
     let is_over = Cell::new(false);
@@ -140,12 +140,12 @@ async fn no_write_is_lost_repeated_reordered_or_half_applied_while_nodes_are_kil
         is_over.set(true);
     };
     let writers =
-        join_all((0..WRITERS).map(|writer| write(&addresses, writer, seed << 8, &is_over)));
-    let (sent, reads, ()) = tokio::join!(writers, read(&addresses, &is_over), kill);
+        join_all((0..WRITERS).map(|writer| run_writer(&addresses, writer, seed << 8, &is_over)));
+    let (sent, reads, ()) = tokio::join!(writers, run_reader(&addresses, &is_over), kill);
     assert!(reads > 30, "{reads} reads");
-    let mut client = at(&nodes, 0).await;
+    let mut client = connect(&nodes, 0).await;
     for (writer, sent) in (0..).zip(&sent) {
-        check(&mut client, writer, sent).await;
+        check_writer_history(&mut client, writer, sent).await;
     }
 }
 
@@ -154,7 +154,7 @@ async fn an_mget_never_sees_half_of_an_mset_from_a_node_without_the_cache_role()
     let nodes = Nodes::start(false, false, "").await;
     let other = nodes.start_lock_node().await;
     let mut writer = Resp::open(&other.nodes[0].listen).await;
-    let mut reader = at(&nodes, 1).await;
+    let mut reader = connect(&nodes, 1).await;
     let keys: Vec<String> = (0..50).map(|n| format!("k{n}")).collect();
     let mset = |value: usize| format!("MSET {} {value}", keys.join(&format!(" {value} ")));
     other
@@ -183,7 +183,7 @@ async fn an_mget_never_sees_half_of_an_mset_from_a_node_without_the_cache_role()
 #[tokio::test]
 async fn write_back_can_be_turned_on_and_off_under_load() {
     let mut nodes = Nodes::start(false, false, "WRITE_POLICY=through\n").await;
-    let mut client = at(&nodes, 0).await;
+    let mut client = connect(&nodes, 0).await;
     let is_over = Cell::new(false);
     let count = async {
         let (mut acknowledged, mut unknown) = (0, 0);

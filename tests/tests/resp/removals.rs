@@ -1,4 +1,5 @@
-//! Deletes, writes and flushes of a client that gives up after a second and ignores errors, as cache adapters do.
+//! Deletes, writes and flushes from a client that times out after a second and ignores errors, as
+//! cache adapters do.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -9,71 +10,73 @@ use futures::future::join_all;
 use rustix::process::Signal;
 use tokio::time::timeout;
 
-use super::at;
+use super::connect;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-async fn fill(nodes: &Nodes, prefix: &str, count: usize) -> Vec<String> {
+async fn fill_keys(nodes: &Nodes, prefix: &str, count: usize) -> Vec<String> {
     let keys: Vec<String> = (0..count).map(|n| format!("{prefix}{n}")).collect();
     let pairs = keys.iter().flat_map(|key| [key.as_str(), "7"]);
-    assert_eq!(at(nodes, 0).await.call(["MSET"].into_iter().chain(pairs)).await, "+OK");
+    assert_eq!(connect(nodes, 0).await.call(["MSET"].into_iter().chain(pairs)).await, "+OK");
     keys
 }
 
-async fn swallow(nodes: &Nodes, commands: &[String]) {
-    drop(timeout(SECOND, at(nodes, 0).await.pipeline(commands)).await);
+async fn send_and_forget(nodes: &Nodes, commands: &[String]) {
+    drop(timeout(SECOND, connect(nodes, 0).await.pipeline(commands)).await);
 }
 
-/// Repeats a command at the second node until it has this reply.
+/// Repeats a command on the second node until it returns `reply`.
 #[expect(clippy::print_stdout, reason = "a test that fails shows what it got")]
-async fn until(nodes: &Nodes, command: &str, reply: &str) {
+async fn wait_for_reply(nodes: &Nodes, command: &str, reply: &str) {
     let is_so = async || {
-        let got = at(nodes, 1).await.ask(command).await;
+        let got = connect(nodes, 1).await.ask(command).await;
         println!("{command:.12}: {got}");
         (got == reply).then_some(())
     };
     nodes.cluster.wait_until(command, is_so).await;
 }
 
-/// While the third node fails, each key is deleted in one of several ways, and some are then set anew or touched.
+/// Deletes each key in one of several ways while the third node is failing. Some keys are then set
+/// again or given a TTL.
 async fn delete_in_all_ways(nodes: &Nodes, keys: &[String], homes: &[usize]) {
     let delete = async |(way, key): (usize, &String)| {
         let del = format!("DEL {key}");
         let stalls = (0..20).map(|n| format!("SET stalls{n} x"));
         match way % 6 {
-            0 => swallow(nodes, &stalls.chain([del]).collect::<Vec<_>>()).await,
+            0 => send_and_forget(nodes, &stalls.chain([del]).collect::<Vec<_>>()).await,
             1 => {
                 let last = [format!("GET {key}"), del, "EXEC".into()];
                 let all = ["MULTI".to_owned()].into_iter().chain(stalls).chain(last);
-                swallow(nodes, &all.collect::<Vec<_>>()).await;
+                send_and_forget(nodes, &all.collect::<Vec<_>>()).await;
             }
             2 => drop(timeout(SECOND, nodes.client(0).delete(key)).await),
             3 => {
-                swallow(nodes, &[del]).await;
-                at(nodes, 1).await.ask(&format!("EXPIRE {key} 600")).await;
+                send_and_forget(nodes, &[del]).await;
+                connect(nodes, 1).await.ask(&format!("EXPIRE {key} 600")).await;
             }
-            // On the way to a home that does not answer, a write that was given up may land at any time.
+            // Skip keys whose home is the failing node: an abandoned write that is on its way there
+            // may take effect at any time.
             4 if homes[way] != 2 => {
                 let set = [format!("SET {key} earlier")];
-                drop(timeout(SECOND / 2, swallow(nodes, &set)).await);
-                swallow(nodes, &[del]).await;
+                drop(timeout(SECOND / 2, send_and_forget(nodes, &set)).await);
+                send_and_forget(nodes, &[del]).await;
             }
-            _ => swallow(nodes, &[del]).await,
+            _ => send_and_forget(nodes, &[del]).await,
         }
         if way % 6 == 5 {
-            until(nodes, &format!("SET {key} new"), "+OK").await;
+            wait_for_reply(nodes, &format!("SET {key} new"), "+OK").await;
         }
     };
     join_all(keys.iter().enumerate().map(delete)).await;
 }
 
-async fn deletes_outlive_their_callers(on_redis: bool) {
+async fn check_abandoned_deletes(on_redis: bool) {
     let mut nodes = Nodes::start(on_redis, true, "").await;
     let names: Vec<String> = nodes.cluster.nodes.iter().map(|node| node.name.clone()).collect();
     for fault in ["kill", "pause", "cut"] {
-        let keys = fill(&nodes, fault, 60).await;
+        let keys = fill_keys(&nodes, fault, 60).await;
         let homes = join_all(keys.iter().map(|key| nodes.home_of(key))).await;
-        at(&nodes, 2).await.ask(&format!("MGET {}", keys[..30].join(" "))).await;
+        connect(&nodes, 2).await.ask(&format!("MGET {}", keys[..30].join(" "))).await;
         if !on_redis && fault == "kill" {
             nodes.make_leader(2).await;
         }
@@ -93,83 +96,83 @@ async fn deletes_outlive_their_callers(on_redis: bool) {
         nodes.cluster.spawn_all().await;
         nodes.all_serve(3).await;
         let wanted = format!("*60{}", " $-1 $-1 $-1 $-1 $-1 $3 new".repeat(10));
-        until(&nodes, &format!("MGET {}", keys.join(" ")), &wanted).await;
+        wait_for_reply(&nodes, &format!("MGET {}", keys.join(" ")), &wanted).await;
     }
 }
 
 #[tokio::test]
-async fn deletes_outlive_their_callers_and_take_no_later_value_on_raft() {
-    deletes_outlive_their_callers(false).await;
+async fn abandoned_deletes_complete_and_spare_later_writes_on_raft() {
+    check_abandoned_deletes(false).await;
 }
 
 #[tokio::test]
-async fn deletes_outlive_their_callers_and_take_no_later_value_on_redis() {
-    deletes_outlive_their_callers(true).await;
+async fn abandoned_deletes_complete_and_spare_later_writes_on_redis() {
+    check_abandoned_deletes(true).await;
 }
 
-async fn writes_outlive_their_callers(on_redis: bool) {
+async fn check_abandoned_writes(on_redis: bool) {
     let mut nodes = Nodes::start(on_redis, false, "").await;
     if !on_redis {
         nodes.cluster.dsctl(&["raft", "transfer", &nodes.cluster.nodes[2].name]).await;
     }
-    let keys = fill(&nodes, "k", 30).await;
+    let keys = fill_keys(&nodes, "k", 30).await;
     let pinned: Vec<_> = (0..15).map(|n| format!("pinned{n}")).collect();
     let adds: Vec<_> = pinned.iter().map(|key| format!("SET {key} 7 NX EX 600")).collect();
-    assert_eq!(at(&nodes, 1).await.pipeline(&adds).await, ["+OK"; 15]);
+    assert_eq!(connect(&nodes, 1).await.pipeline(&adds).await, ["+OK"; 15]);
     nodes.cluster.node(2).kill();
     let sets = keys.iter().map(|key| [format!("SET {key} new")]);
     let commands: Vec<_> = sets.chain(pinned.iter().map(|key| [format!("DEL {key}")])).collect();
-    join_all(commands.iter().map(|command| swallow(&nodes, command))).await;
-    until(&nodes, &format!("MGET {}", keys.join(" ")), &format!("*30{}", " $3 new".repeat(30)))
+    join_all(commands.iter().map(|command| send_and_forget(&nodes, command))).await;
+    wait_for_reply(&nodes, &format!("MGET {}", keys.join(" ")), &format!("*30{}", " $3 new".repeat(30)))
         .await;
-    until(&nodes, &format!("EXISTS {}", pinned.join(" ")), ":0").await;
+    wait_for_reply(&nodes, &format!("EXISTS {}", pinned.join(" ")), ":0").await;
 }
 
 #[tokio::test]
 async fn no_old_value_stays_after_a_write_has_timed_out_on_raft() {
-    writes_outlive_their_callers(false).await;
+    check_abandoned_writes(false).await;
 }
 
 #[tokio::test]
 async fn no_old_value_stays_after_a_write_has_timed_out_on_redis() {
-    writes_outlive_their_callers(true).await;
+    check_abandoned_writes(true).await;
 }
 
-/// A client saves a session and gives up, while a parallel request prolongs the session.
-async fn a_renewal_does_not_cost_a_session_whose_save_has_timed_out(on_redis: bool) {
+/// A client times out while saving a session, and a concurrent request extends the session's TTL.
+async fn a_timed_out_save_survives_a_concurrent_expire(on_redis: bool) {
     let mut nodes = Nodes::start(on_redis, false, "").await;
     if !on_redis {
         nodes.make_leader(2).await;
     }
-    let keys = fill(&nodes, "session", 36).await;
+    let keys = fill_keys(&nodes, "session", 36).await;
     let read = format!("MGET {}", keys.join(" "));
-    at(&nodes, 2).await.ask(&read).await;
+    connect(&nodes, 2).await.ask(&read).await;
     nodes.cluster.node(2).kill();
     let save_and_renew = async |key| {
         let save = [format!("SET {key} new EX 600")];
         let renew = format!("EXPIRE {key} 900");
-        tokio::join!(timeout(SECOND / 2, swallow(&nodes, &save)), until(&nodes, &renew, ":1")).0
+        tokio::join!(timeout(SECOND / 2, send_and_forget(&nodes, &save)), wait_for_reply(&nodes, &renew, ":1")).0
     };
     join_all(keys.iter().map(save_and_renew)).await;
-    until(&nodes, &read, &format!("*36{}", " $3 new".repeat(36))).await;
+    wait_for_reply(&nodes, &read, &format!("*36{}", " $3 new".repeat(36))).await;
 }
 
 #[tokio::test]
-async fn a_renewal_does_not_cost_a_session_whose_save_has_timed_out_on_raft() {
-    a_renewal_does_not_cost_a_session_whose_save_has_timed_out(false).await;
+async fn a_timed_out_save_survives_a_concurrent_expire_on_raft() {
+    a_timed_out_save_survives_a_concurrent_expire(false).await;
 }
 
 #[tokio::test]
-async fn a_renewal_does_not_cost_a_session_whose_save_has_timed_out_with_the_directory() {
-    a_renewal_does_not_cost_a_session_whose_save_has_timed_out(true).await;
+async fn a_timed_out_save_survives_a_concurrent_expire_with_the_directory() {
+    a_timed_out_save_survives_a_concurrent_expire(true).await;
 }
 
 #[tokio::test]
-async fn conditional_writes_and_pipelines_that_time_out_leave_no_old_or_endless_value_on_raft() {
+async fn timed_out_conditional_writes_and_pipelines_apply_values_and_ttls_on_raft() {
     let mut nodes = Nodes::start(false, false, "").await;
     nodes.make_leader(2).await;
-    let keys = fill(&nodes, "k", 18).await;
-    let many = fill(&nodes, "many", 400).await;
+    let keys = fill_keys(&nodes, "k", 18).await;
+    let many = fill_keys(&nodes, "many", 400).await;
     nodes.cluster.node(2).kill();
     let write = |(at, key): (usize, &String)| match at % 3 {
         0 => vec![format!("SET {key} new XX")],
@@ -180,12 +183,12 @@ async fn conditional_writes_and_pipelines_that_time_out_leave_no_old_or_endless_
     let expiries = many.iter().map(|key| format!("EXPIRE {key} 600"));
     let mut pipelines: Vec<_> = keys.iter().enumerate().map(write).collect();
     pipelines.push([mset].into_iter().chain(expiries).collect());
-    join_all(pipelines.iter().map(|commands| timeout(SECOND / 2, swallow(&nodes, commands)))).await;
-    until(&nodes, &format!("MGET {}", keys.join(" ")), &format!("*18{}", " $3 new".repeat(18)))
+    join_all(pipelines.iter().map(|commands| timeout(SECOND / 2, send_and_forget(&nodes, commands)))).await;
+    wait_for_reply(&nodes, &format!("MGET {}", keys.join(" ")), &format!("*18{}", " $3 new".repeat(18)))
         .await;
     let ttls: Vec<String> = many.iter().map(|key| format!("TTL {key}")).collect();
     let none_is_endless = async || {
-        let replies = at(&nodes, 1).await.pipeline(&ttls).await;
+        let replies = connect(&nodes, 1).await.pipeline(&ttls).await;
         replies.iter().all(|ttl| ttl.starts_with(':') && ttl != ":-1").then_some(())
     };
     nodes.cluster.wait_until("a time to live for every value", none_is_endless).await;
@@ -195,28 +198,28 @@ async fn conditional_writes_and_pipelines_that_time_out_leave_no_old_or_endless_
 async fn a_session_survives_two_saves_that_time_out_on_raft() {
     let mut nodes = Nodes::start(false, false, "").await;
     nodes.make_leader(2).await;
-    let keys = fill(&nodes, "session", 10).await;
+    let keys = fill_keys(&nodes, "session", 10).await;
     nodes.cluster.node(2).kill();
     // Without a majority, both saves are certain to time out.
     nodes.cluster.nodes[1].signal(Signal::STOP);
     let save_twice = async |key| {
         for value in ["first", "second"] {
-            drop(timeout(SECOND / 5, swallow(&nodes, &[format!("SET {key} {value}")])).await);
+            drop(timeout(SECOND / 5, send_and_forget(&nodes, &[format!("SET {key} {value}")])).await);
         }
     };
     join_all(keys.iter().map(save_twice)).await;
     tokio::time::sleep(SECOND / 2).await;
     nodes.cluster.nodes[1].signal(Signal::CONT);
     let wanted = format!("*10{}", " $6 second".repeat(10));
-    until(&nodes, &format!("MGET {}", keys.join(" ")), &wanted).await;
+    wait_for_reply(&nodes, &format!("MGET {}", keys.join(" ")), &wanted).await;
 }
 
 #[tokio::test]
-async fn a_pipeline_that_outwaits_an_outage_still_gets_its_times_to_live_on_raft() {
+async fn expire_commands_that_time_out_in_an_outage_still_take_effect_on_raft() {
     let nodes = Nodes::start(false, false, "").await;
     nodes.make_leader(2).await;
-    let keys = fill(&nodes, "k", 600).await;
-    let (mut first, mut second) = (at(&nodes, 0).await, at(&nodes, 0).await);
+    let keys = fill_keys(&nodes, "k", 600).await;
+    let (mut first, mut second) = (connect(&nodes, 0).await, connect(&nodes, 0).await);
     let others = &nodes.cluster.nodes[1..];
     for node in others {
         node.signal(Signal::STOP);
@@ -230,7 +233,7 @@ async fn a_pipeline_that_outwaits_an_outage_still_gets_its_times_to_live_on_raft
     }
     assert!(replies[0].starts_with("-ERR outcome unknown"), "{}", replies[0]);
     for key in [&keys[0], &keys[599]] {
-        until(&nodes, &format!("PERSIST {key}"), ":1").await;
+        wait_for_reply(&nodes, &format!("PERSIST {key}"), ":1").await;
     }
 }
 
@@ -238,41 +241,42 @@ async fn a_pipeline_that_outwaits_an_outage_still_gets_its_times_to_live_on_raft
 async fn an_abandoned_write_spares_a_later_write_at_the_same_node_on_raft() {
     let mut nodes = Nodes::start(false, false, "").await;
     nodes.cluster.dsctl(&["raft", "transfer", &nodes.cluster.nodes[2].name]).await;
-    let keys = fill(&nodes, "k", 30).await;
+    let keys = fill_keys(&nodes, "k", 30).await;
     nodes.cluster.node(2).kill();
     let write_twice = async |key| {
-        drop(timeout(SECOND / 3, swallow(&nodes, &[format!("SET {key} first")])).await);
-        while at(&nodes, 0).await.ask(&format!("SET {key} later")).await != "+OK" {}
+        drop(timeout(SECOND / 3, send_and_forget(&nodes, &[format!("SET {key} first")])).await);
+        while connect(&nodes, 0).await.ask(&format!("SET {key} later")).await != "+OK" {}
     };
     join_all(keys.iter().map(write_twice)).await;
     // Give the node time to finish the abandoned writes.
     tokio::time::sleep(SECOND).await;
     let wanted = format!("*30{}", " $5 later".repeat(30));
-    until(&nodes, &format!("MGET {}", keys.join(" ")), &wanted).await;
+    wait_for_reply(&nodes, &format!("MGET {}", keys.join(" ")), &wanted).await;
 }
 
 #[tokio::test]
 async fn an_abandoned_delete_removes_an_earlier_write_that_was_still_in_flight_on_redis() {
     let nodes = Nodes::start(true, false, "CACHE_LEASE_MS=10000\n").await;
-    let keys = fill(&nodes, "k", 12).await;
-    at(&nodes, 0).await.ask(&format!("MGET {}", keys.join(" "))).await;
+    let keys = fill_keys(&nodes, "k", 12).await;
+    connect(&nodes, 0).await.ask(&format!("MGET {}", keys.join(" "))).await;
     let redis = nodes.redis.as_ref().unwrap();
     redis.stop();
     let set_then_delete = async |key| {
         for command in [format!("SET {key} late"), format!("DEL {key}")] {
-            drop(timeout(SECOND * 7 / 20, swallow(&nodes, &[command])).await);
+            drop(timeout(SECOND * 7 / 20, send_and_forget(&nodes, &[command])).await);
         }
     };
     join_all(keys.iter().map(set_then_delete)).await;
     tokio::time::sleep(SECOND * 7 / 20).await;
     redis.cont();
-    until(&nodes, &format!("EXISTS {}", keys.join(" ")), ":0").await;
+    wait_for_reply(&nodes, &format!("EXISTS {}", keys.join(" ")), ":0").await;
 }
 
-/// The lease is so long that the pipeline stalls until the end of the test.
-async fn a_stalled_pipeline_hands_over_its_delete(has_rival: bool) {
+/// Checks that the delete at the end of an abandoned pipeline runs while an earlier write is
+/// stalled. The long lease keeps that write stalled until the test ends.
+async fn check_delete_behind_stalled_write(has_rival: bool) {
     let nodes = Nodes::start(true, false, "CACHE_LEASE_MS=10000\n").await;
-    let mut keys = fill(&nodes, "k", 30).await.into_iter();
+    let mut keys = fill_keys(&nodes, "k", 30).await.into_iter();
     let (stalls, mut last) = (keys.next().unwrap(), keys.next().unwrap());
     while nodes.home_of(&last).await == 2 {
         last = keys.next().unwrap();
@@ -280,7 +284,7 @@ async fn a_stalled_pipeline_hands_over_its_delete(has_rival: bool) {
     nodes.at(2).get(&stalls).await.unwrap();
     nodes.cluster.nodes[2].signal(Signal::STOP);
     let set = format!("SET {stalls} x");
-    let mut rival = at(&nodes, 0).await;
+    let mut rival = connect(&nodes, 0).await;
     let mut commands: Vec<String> = if has_rival {
         drop(timeout(SECOND / 2, rival.pipeline(&[set.as_str(), "ECHO x"].repeat(3))).await);
         (0..100).flat_map(|_| [set.clone(), "ECHO x".to_owned()]).collect()
@@ -288,8 +292,8 @@ async fn a_stalled_pipeline_hands_over_its_delete(has_rival: bool) {
         vec![set, format!("ECHO {}", "x".repeat(200_000))]
     };
     commands.push(format!("DEL {last} {last}"));
-    swallow(&nodes, &commands).await;
-    until(&nodes, &format!("GET {last}"), "$-1").await;
+    send_and_forget(&nodes, &commands).await;
+    wait_for_reply(&nodes, &format!("GET {last}"), "$-1").await;
     let mut stored = redis::cmd("HGET");
     stored.arg(format!("dsync:{{dsync-cache}}:k:{stalls}")).arg("v");
     assert_eq!(
@@ -300,45 +304,45 @@ async fn a_stalled_pipeline_hands_over_its_delete(has_rival: bool) {
 }
 
 #[tokio::test]
-async fn the_end_of_a_long_pipeline_is_seen_while_its_beginning_stalls_on_redis() {
-    a_stalled_pipeline_hands_over_its_delete(false).await;
+async fn the_end_of_an_abandoned_pipeline_runs_while_its_start_is_stalled_on_redis() {
+    check_delete_behind_stalled_write(false).await;
 }
 
 #[tokio::test]
-async fn a_pipeline_without_its_caller_waits_for_no_other_client_on_redis() {
-    a_stalled_pipeline_hands_over_its_delete(true).await;
+async fn an_abandoned_pipeline_does_not_wait_for_other_clients_on_redis() {
+    check_delete_behind_stalled_write(true).await;
 }
 
 #[tokio::test]
-async fn a_pipeline_without_its_caller_waits_for_no_memory_on_redis() {
+async fn an_abandoned_pipeline_does_not_wait_for_reply_memory_on_redis() {
     let nodes = Nodes::start(true, false, "WRITE_STALL_MS=60000\n").await;
-    let keys = fill(&nodes, "k", 21).await;
+    let keys = fill_keys(&nodes, "k", 21).await;
     let value = "x".repeat(500_000);
     for key in &keys[1..] {
-        assert_eq!(at(&nodes, 0).await.ask(&format!("SET {key} {value}")).await, "+OK");
+        assert_eq!(connect(&nodes, 0).await.ask(&format!("SET {key} {value}")).await, "+OK");
     }
     let read = format!("MGET {}", keys[1..].join(" "));
-    let mut slow = join_all((0..9).map(|_| at(&nodes, 0))).await;
+    let mut slow = join_all((0..9).map(|_| connect(&nodes, 0))).await;
     for client in &mut slow {
         client.send(&frame(read.split(' '))).await;
     }
     nodes.cluster.nodes[0].until_logged("the memory budget for client replies is exhausted").await;
-    // After a wait in vain, the rest of a transaction would not run.
-    swallow(&nodes, &["MULTI", read.as_str(), "DEL k0", "EXEC"].map(str::to_owned)).await;
-    until(&nodes, "GET k0", "$-1").await;
+    // If the transaction timed out waiting for memory, its remaining commands would not run.
+    send_and_forget(&nodes, &["MULTI", read.as_str(), "DEL k0", "EXEC"].map(str::to_owned)).await;
+    wait_for_reply(&nodes, "GET k0", "$-1").await;
 }
 
-async fn a_late_delete_takes_a_pinned_value(is_passed_on: bool) {
+async fn check_abandoned_delete_of_pinned_key(is_passed_on: bool) {
     let mut nodes = Nodes::start(true, false, "CACHE_LEASE_MS=10000\n").await;
     let other = nodes.start_lock_node().await;
-    let keys = fill(&nodes, "k", 30).await;
+    let keys = fill_keys(&nodes, "k", 30).await;
     let homes = join_all(keys.iter().map(|key| nodes.home_of(key))).await;
     let keys: Vec<_> = keys.iter().zip(homes).filter(|it| it.1 != 2).map(|it| it.0).collect();
     let stalls = keys[0];
     let lock = keys[1];
     let value = keys[2];
     let take = [format!("DEL {lock}"), format!("SET {lock} mine NX EX 600")];
-    assert_eq!(at(&nodes, 1).await.pipeline(&take).await, [":1", "+OK"]);
+    assert_eq!(connect(&nodes, 1).await.pipeline(&take).await, [":1", "+OK"]);
     nodes.at(2).get(stalls).await.unwrap();
     nodes.cluster.node(2).kill();
 
@@ -352,62 +356,63 @@ async fn a_late_delete_takes_a_pinned_value(is_passed_on: bool) {
     let del = format!("DEL {lock} {value}");
     let commands = [set.as_str(), "SELECT 1", between, "SELECT 0", del.as_str()];
     drop(timeout(SECOND, Resp::open(address).await.pipeline(&commands)).await);
-    until(&nodes, &read, "$-1").await;
-    until(&nodes, &format!("GET {lock}"), "$-1").await;
+    wait_for_reply(&nodes, &read, "$-1").await;
+    wait_for_reply(&nodes, &format!("GET {lock}"), "$-1").await;
 }
 
 #[tokio::test]
-async fn a_delete_that_is_passed_on_without_its_caller_is_finished_on_redis() {
-    a_late_delete_takes_a_pinned_value(true).await;
+async fn an_abandoned_delete_completes_when_forwarded_by_another_node_on_redis() {
+    check_abandoned_delete_of_pinned_key(true).await;
 }
 
 #[tokio::test]
-async fn a_delete_behind_a_flush_without_its_caller_is_finished_on_redis() {
-    a_late_delete_takes_a_pinned_value(false).await;
+async fn an_abandoned_delete_completes_when_queued_behind_a_flush_on_redis() {
+    check_abandoned_delete_of_pinned_key(false).await;
 }
 
-/// Unlike `DBSIZE`, it counts the keys that are being removed.
-async fn until_the_store_has(nodes: &Nodes, keys: u64) {
+/// Waits until the store holds exactly `keys` keys. Unlike `DBSIZE`, this count includes keys that
+/// are still being removed.
+async fn wait_for_key_count(nodes: &Nodes, keys: u64) {
     let has = async || nodes.at(1).usage().await.ok().filter(|usage| usage.size.keys == keys);
     nodes.cluster.wait_until("the end of the flush", has).await;
 }
 
-async fn flushes_outlive_their_callers(on_redis: bool) {
+async fn check_abandoned_flushes(on_redis: bool) {
     let mut nodes = Nodes::start(on_redis, false, "").await;
-    fill(&nodes, "k", 5_000).await;
-    at(&nodes, 0).await.send(&frame(["FLUSHDB"])).await;
-    until_the_store_has(&nodes, 0).await;
+    fill_keys(&nodes, "k", 5_000).await;
+    connect(&nodes, 0).await.send(&frame(["FLUSHDB"])).await;
+    wait_for_key_count(&nodes, 0).await;
 
-    fill(&nodes, "k", 5_000).await;
-    fill(&nodes, "z", 6).await;
-    let mut other = at(&nodes, 1).await;
+    fill_keys(&nodes, "k", 5_000).await;
+    fill_keys(&nodes, "z", 6).await;
+    let mut other = connect(&nodes, 1).await;
     other
         .expect(&[("GET z0", "$1 7"), ("SELECT 1", "+OK"), ("SET k 1", "+OK"), ("SELECT 0", "+OK")])
         .await;
-    at(&nodes, 0).await.expect(&[("FLUSHDB ASYNC", "+OK")]).await;
+    connect(&nodes, 0).await.expect(&[("FLUSHDB ASYNC", "+OK")]).await;
     let commands = ["GET z0", "INCR z1", "SET z2 new", "EXPIRE z3 600", "DEL z4", "KEYS z5"];
     assert_eq!(other.pipeline(&commands).await, ["$-1", ":1", "+OK", ":0", ":0", "*0"]);
     nodes.cluster.node(0).kill();
-    until_the_store_has(&nodes, 3).await;
-    until(&nodes, "MGET z1 z2", "*2 $1 1 $3 new").await;
+    wait_for_key_count(&nodes, 3).await;
+    wait_for_reply(&nodes, "MGET z1 z2", "*2 $1 1 $3 new").await;
     assert_eq!(nodes.at(1).get("~1:k").await.unwrap().as_deref(), Some("1"));
 }
 
 #[tokio::test]
-async fn a_flush_outlives_its_caller_and_its_node_on_raft() {
-    flushes_outlive_their_callers(false).await;
+async fn a_flush_completes_after_its_client_or_node_is_gone_on_raft() {
+    check_abandoned_flushes(false).await;
 }
 
 #[tokio::test]
-async fn a_flush_outlives_its_caller_and_its_node_on_redis() {
-    flushes_outlive_their_callers(true).await;
+async fn a_flush_completes_after_its_client_or_node_is_gone_on_redis() {
+    check_abandoned_flushes(true).await;
 }
 
 #[tokio::test]
 async fn a_flush_is_answered_before_its_keys_are_deleted_with_the_directory() {
     let nodes = Nodes::start(true, false, "").await;
-    fill(&nodes, "k", 10_000).await;
-    at(&nodes, 0).await.expect(&[("FLUSHDB", "+OK")]).await;
+    fill_keys(&nodes, "k", 10_000).await;
+    connect(&nodes, 0).await.expect(&[("FLUSHDB", "+OK")]).await;
     assert!(nodes.at(1).usage().await.unwrap().size.keys > 0);
-    at(&nodes, 1).await.expect(&[("GET k9999", "$-1"), ("DBSIZE", ":0")]).await;
+    connect(&nodes, 1).await.expect(&[("GET k9999", "$-1"), ("DBSIZE", ":0")]).await;
 }

@@ -10,26 +10,26 @@ use dsync_tests::process::resp::frame;
 use rustix::process::Signal;
 use tokio::time::timeout;
 
-use super::at;
+use super::connect;
 
 /// Starts three nodes that all have a lease of this length. Node 0 leads.
-async fn start(lease_ms: u64) -> Nodes {
+async fn start_with_lease(lease_ms: u64) -> Nodes {
     let nodes = Nodes::start(false, false, &format!("CACHE_LEASE_MS={lease_ms}\n")).await;
     nodes.make_leader(0).await;
-    assert_eq!(at(&nodes, 0).await.ask("MSET written old untouched old").await, "+OK");
+    assert_eq!(connect(&nodes, 0).await.ask("MSET written old untouched old").await, "+OK");
     nodes.all_have_leases(lease_ms / 2).await;
     nodes
 }
 
 #[tokio::test]
 async fn a_dead_follower_delays_only_writes_and_the_reads_of_their_keys() {
-    let mut nodes = start(60_000).await;
+    let mut nodes = start_with_lease(60_000).await;
     nodes.cluster.node(2).kill();
-    let (mut writer, mut reader) = (at(&nodes, 1).await, at(&nodes, 1).await);
+    let (mut writer, mut reader) = (connect(&nodes, 1).await, connect(&nodes, 1).await);
     assert!(writer.send(&frame(["SET", "written", "new"])).await);
     // The dead node might still answer `old`, so nobody may see `new` yet.
     let is_held_back = async || {
-        let mut client = at(&nodes, 0).await;
+        let mut client = connect(&nodes, 0).await;
         let patience = Duration::from_millis(500);
         let reply = timeout(patience, client.ask("GET written")).await;
         reply.map(|reply| assert_eq!(reply, "$3 old")).err()
@@ -45,18 +45,18 @@ async fn a_dead_follower_delays_only_writes_and_the_reads_of_their_keys() {
 
 #[tokio::test]
 async fn a_paused_node_never_answers_from_its_outdated_replica() {
-    let mut nodes = start(500).await;
+    let mut nodes = start_with_lease(500).await;
     // Node 0 is paused as the leader, and the others as followers or as the next leader.
     for paused in [2, 0, 1] {
         nodes.all_have_leases(0).await;
-        let mut reader = at(&nodes, paused).await;
+        let mut reader = connect(&nodes, paused).await;
         assert!(reader.ask("GET written").await.starts_with('$'));
         nodes.cluster.node(paused).signal(Signal::STOP);
         let writer = nodes.at((paused + 1) % 3);
         let value = paused.to_string();
         let write = async || writer.set("written", &value).await.ok();
         nodes.cluster.wait_until("a write without the paused node", write).await;
-        // The node finds this command before it has learned anything.
+        // The node reads this command on resuming, before it has learned of the newer write.
         assert!(reader.send(&frame(["GET", "written"])).await);
         nodes.cluster.node(paused).signal(Signal::CONT);
         let reply = reader.reply().await;
@@ -67,43 +67,43 @@ async fn a_paused_node_never_answers_from_its_outdated_replica() {
 #[tokio::test]
 async fn a_planned_stop_of_a_follower_or_the_leader_pauses_no_write() {
     for stopped in [2, 0] {
-        let mut nodes = start(60_000).await;
+        let mut nodes = start_with_lease(60_000).await;
         let node = nodes.cluster.node(stopped);
         node.signal(Signal::TERM);
         assert_eq!(node.exit_code(Duration::from_secs(20)).await, 0);
-        assert_eq!(at(&nodes, 1).await.ask("SET written new").await, "+OK", "node {stopped}");
+        assert_eq!(connect(&nodes, 1).await.ask("SET written new").await, "+OK", "node {stopped}");
     }
 }
 
 #[tokio::test]
 async fn a_new_leader_does_not_wait_for_the_long_lease_of_a_stopped_node() {
-    let mut nodes = start(60_000).await;
+    let mut nodes = start_with_lease(60_000).await;
     let node = nodes.cluster.node(2);
     node.signal(Signal::TERM);
     assert_eq!(node.exit_code(Duration::from_secs(20)).await, 0);
     nodes.make_leader(1).await;
-    assert_eq!(at(&nodes, 1).await.ask("SET written new").await, "+OK");
+    assert_eq!(connect(&nodes, 1).await.ask("SET written new").await, "+OK");
 }
 
 #[tokio::test]
 async fn a_new_leader_waits_for_the_long_lease_of_the_old_one() {
-    let mut nodes = start(60_000).await;
+    let mut nodes = start_with_lease(60_000).await;
     // A follower learns that a write is stable when it reads the key, or at its next renewal.
     for follower in [1, 2] {
-        assert_eq!(at(&nodes, follower).await.ask("GET untouched").await, "$3 old");
+        assert_eq!(connect(&nodes, follower).await.ask("GET untouched").await, "$3 old");
     }
     nodes.cluster.node(0).kill();
     nodes.cluster.wait_for_leader().await;
-    let mut client = at(&nodes, 1).await;
+    let mut client = connect(&nodes, 1).await;
     assert_eq!(client.ask("GET untouched").await, "$3 old");
     let reply = timeout(Duration::from_secs(2), client.ask("SET written new")).await;
     assert_ne!(reply.as_deref(), Ok("+OK"));
 }
 
 #[tokio::test]
-async fn statistics_tell_local_reads_and_whether_keys_were_found() {
-    let nodes = start(500).await;
-    let mut client = at(&nodes, 1).await;
+async fn statistics_count_local_reads_and_found_and_missing_keys() {
+    let nodes = start_with_lease(500).await;
+    let mut client = connect(&nodes, 1).await;
     for command in ["GET written", "GET never", "MGET written untouched never"] {
         assert!(!client.ask(command).await.starts_with('-'));
     }

@@ -11,7 +11,7 @@ use dsync_tests::process::{Node, machines};
 const KEYS: usize = 3_100;
 
 /// Fetches each page from the next node, and checks that every key is returned once.
-async fn scan_across(nodes: &[Node]) {
+async fn scan_across_nodes(nodes: &[Node]) {
     let mut writer = Resp::open(&nodes.first().unwrap().listen).await;
     let mut remaining: BTreeSet<String> = (0..KEYS).map(|n| format!("k{n}")).collect();
     let pairs = remaining.iter().flat_map(|key| [key.as_str(), "v"]);
@@ -38,10 +38,10 @@ async fn scan_across(nodes: &[Node]) {
 
 #[tokio::test]
 async fn any_node_continues_a_scan_on_raft() {
-    scan_across(&machines::start(3, "").await.nodes).await;
+    scan_across_nodes(&machines::start(3, "").await.nodes).await;
 }
 
 #[tokio::test]
 async fn any_node_continues_a_scan_on_redis() {
-    scan_across(&Nodes::start(true, false, "").await.cluster.nodes).await;
+    scan_across_nodes(&Nodes::start(true, false, "").await.cluster.nodes).await;
 }

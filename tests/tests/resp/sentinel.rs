@@ -1,17 +1,17 @@
-//! Each node names itself as the master, for as long as it can serve.
+//! Sentinel emulation: each node reports itself as the master for as long as it can serve.
 
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::process::node::http_get;
 
-use super::at;
+use super::connect;
 
 const ADDRESS: &str = "SENTINEL get-master-addr-by-name dsync";
 
 #[tokio::test]
-async fn a_node_names_itself_while_it_can_serve() {
+async fn a_node_reports_itself_as_master_only_while_it_can_serve() {
     let mut nodes = Nodes::start(false, false, "RESP_PUBLIC_ADDRESS=far.example:1").await;
     let port = nodes.cluster.nodes[0].listen.split_once(':').unwrap().1.to_owned();
-    let (mut client, mut listener) = (at(&nodes, 0).await, at(&nodes, 0).await);
+    let (mut client, mut listener) = (connect(&nodes, 0).await, connect(&nodes, 0).await);
     let me = format!("*2 $9 127.0.0.1 ${} {port}", port.len());
     client.expect(&[(ADDRESS, &me), ("SENTINEL get-master-addr-by-name mymaster", "*-1")]).await;
     client.expect(&[("SENTINEL replicas dsync", "*0")]).await;
@@ -23,7 +23,7 @@ async fn a_node_names_itself_while_it_can_serve() {
     assert!(client.ask("SENTINEL MASTERS").await.contains("flags $6 master "));
     assert!(client.ask("SUBSCRIBE news").await.starts_with("-ERR dsync has no pub/sub"));
     assert!(client.ask("PSUBSCRIBE *expired*").await.starts_with("-ERR dsync has no pub/sub"));
-    assert!(at(&nodes, 0).await.ask("PSUBSCRIBE *").await.ends_with(":1"));
+    assert!(connect(&nodes, 0).await.ask("PSUBSCRIBE *").await.ends_with(":1"));
     let subscribed = "*3 $9 subscribe $14 +switch-master :1";
     listener.expect(&[("SUBSCRIBE +switch-master", subscribed), ("PING", "*2 $4 pong $0 ")]).await;
 
@@ -33,11 +33,11 @@ async fn a_node_names_itself_while_it_can_serve() {
     assert!(message.ends_with(&format!(" 127.0.0.1 {port}")), "{message}");
 
     nodes.cluster.node(2).kill();
-    let is_down = async || at(&nodes, 0).await.ask(ADDRESS).await.is_empty().then_some(());
+    let is_down = async || connect(&nodes, 0).await.ask(ADDRESS).await.is_empty().then_some(());
     nodes.cluster.wait_until("the node to say that it is down", is_down).await;
-    assert_eq!(at(&nodes, 0).await.ask("SENTINEL MASTERS").await, "");
+    assert_eq!(connect(&nodes, 0).await.ask("SENTINEL MASTERS").await, "");
     for check in ["PING", "ROLE", "INFO replication"] {
-        assert!(at(&nodes, 0).await.ask(check).await.starts_with("-MASTERDOWN"), "{check}");
+        assert!(connect(&nodes, 0).await.ask(check).await.starts_with("-MASTERDOWN"), "{check}");
     }
     let is_unready = async || {
         http_get(&nodes.cluster.nodes[0].metrics, "/readyz").await.contains("503").then_some(())

@@ -1,15 +1,15 @@
-//! Keys that end at a moment, and what `INFO` counts of them.
+//! Keys with an absolute expiry time, and the statistics that `INFO` reports for them.
 
 use std::time::Duration;
 
 use dsd::telemetry::wall_ms;
 use dsync_tests::cache::nodes::Nodes;
 
-use super::at;
+use super::connect;
 
-async fn a_moment_passes_while_the_nodes_are_down(on_redis: bool) {
+async fn keys_expire_while_all_nodes_are_down(on_redis: bool) {
     let mut nodes = Nodes::start(on_redis, false, "").await;
-    let mut client = at(&nodes, 0).await;
+    let mut client = connect(&nodes, 0).await;
     let soon = wall_ms() + 8_000;
     let commands = [
         format!("SET token 1 PXAT {soon}"),
@@ -22,7 +22,7 @@ async fn a_moment_passes_while_the_nodes_are_down(on_redis: bool) {
     tokio::time::sleep(Duration::from_millis(soon.saturating_sub(wall_ms()))).await;
     nodes.cluster.spawn_all().await;
     nodes.all_serve(3).await;
-    let mut client = at(&nodes, 1).await;
+    let mut client = connect(&nodes, 1).await;
     client.expect(&[("GET token", "$-1"), ("GET later", "$1 1"), ("GET later", "$1 1")]).await;
 
     let lines = [
@@ -41,11 +41,11 @@ async fn a_moment_passes_while_the_nodes_are_down(on_redis: bool) {
 }
 
 #[tokio::test]
-async fn a_moment_passes_while_the_nodes_are_down_on_raft() {
-    a_moment_passes_while_the_nodes_are_down(false).await;
+async fn keys_with_a_deadline_expire_while_all_nodes_are_down_on_raft() {
+    keys_expire_while_all_nodes_are_down(false).await;
 }
 
 #[tokio::test]
-async fn a_moment_passes_while_the_nodes_are_down_on_redis() {
-    a_moment_passes_while_the_nodes_are_down(true).await;
+async fn keys_with_a_deadline_expire_while_all_nodes_are_down_on_redis() {
+    keys_expire_while_all_nodes_are_down(true).await;
 }
