@@ -1,5 +1,5 @@
-//! Cache nodes under simulation: many seeds, what clients see of each key is linearizable, and the
-//! nodes come together again.
+//! Simulates cache nodes with many seeds. The history of each key must be linearizable, and the
+//! nodes must converge after faults.
 #![expect(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
@@ -7,16 +7,20 @@ use dsync_core::cache::line_events::WritePolicy;
 use dsync_tests::cache::load::Mix;
 use dsync_tests::sim::{CacheRunStats, CacheSetup, Faults, run_cache};
 
-use super::{WITH_MEMBERS, assert_members_changed, check_apart, founding, logs, report, seeds};
+use super::{MEMBERSHIP_SEEDS, assert_members_changed, run_in_subprocess, founding_for, init_logging, report_to_parent, seed_count};
 
-/// Kinds of faults that some seeds have together at least. There are two more: that of two nodes at once, for
-/// which three are too few, and one that may be missing in so few seeds.
-const FAULTS: usize = 10;
+/// Minimum number of fault kinds that a test's seeds must cover together.
+///
+/// Two more kinds exist. One affects two nodes at once and needs more than three nodes, and another
+/// may not occur in so few seeds.
+const MIN_FAULT_KINDS: usize = 10;
 
-/// Nodes share their connections, also after a fault. Far fewer than this are usual.
-const CONNECTS: usize = 1_000;
+/// Upper limit on connections between nodes in one run. Nodes reuse their connections, even after a
+/// fault, so the usual number is far lower.
+const MAX_CONNECTS: usize = 1_000;
 
-/// The setup of that name, for a seed. Odd seeds use the directory, and even ones ordered writes.
+/// Returns the setup named `kind` for a seed. Odd seeds use the directory, and even ones use
+/// ordered writes.
 fn setup(kind: &str, seed: u64) -> CacheSetup {
     CacheSetup { keeps_directory: seed % 2 == 1, ..setup_of_kind(kind, seed) }
 }
@@ -26,7 +30,7 @@ fn setup_of_kind(kind: &str, seed: u64) -> CacheSetup {
     match kind {
         "three" => usual,
         "five" => CacheSetup { nodes: 5, clients: 5, until_ms: 26_000, ..usual },
-        // Leases run out often, by what messages take on their way alone.
+        // The leases are so short that network delay alone often makes them expire.
         "short" => CacheSetup { lease_ms: 300, until_ms: 12_000, ..usual },
         "moves" => {
             let lease_ms = 1_500;
@@ -34,7 +38,7 @@ fn setup_of_kind(kind: &str, seed: u64) -> CacheSetup {
             let faults = Faults::Moves;
             CacheSetup { lease_ms, until_ms, faults, clients: 4, ..usual }
         }
-        // Each key is had by one node alone for a while, which writes it.
+        // Each key is owned exclusively for a while by the node that writes it.
         "late" => {
             let mix =
                 Mix { keys: 11, pause_ms: 20, reads: 45, deletes: false, ttl_ms: 0, ..usual.mix };
@@ -59,7 +63,7 @@ fn setup_of_kind(kind: &str, seed: u64) -> CacheSetup {
             let faults = Faults::None;
             CacheSetup { write: WritePolicy::Back, faults, until_ms: 8_000, ..usual }
         }
-        // Short enough that each node stops a few times, and long enough to leave.
+        // The run is long enough for each node to stop a few times and to leave cleanly.
         "back-stops" => {
             let faults = Faults::Stops;
             CacheSetup { write: WritePolicy::Back, faults, until_ms: 40_000, ..usual }
@@ -73,13 +77,13 @@ fn setup_of_kind(kind: &str, seed: u64) -> CacheSetup {
         }
         other => CacheSetup::with_members(
             seed,
-            founding(other).unwrap_or_else(|| panic!("there is no setup {other}")),
+            founding_for(other).unwrap_or_else(|| panic!("there is no setup {other}")),
         ),
     }
 }
 
-/// Runs a seed and holds everything against it.
-fn check(kind: &str, seed: u64) -> CacheRunStats {
+/// Runs a seed, and panics if it violates an invariant.
+fn check_seed(kind: &str, seed: u64) -> CacheRunStats {
     let run = run_cache(setup(kind, seed));
     if let Ok(file) = std::env::var("DSYNC_SIM_TRACE_TO") {
         std::fs::write(file, run.trace.join("\n")).unwrap();
@@ -96,8 +100,9 @@ fn check(kind: &str, seed: u64) -> CacheRunStats {
     let by_nodes =
         |line: &&String| line.split(' ').nth(1).is_some_and(|who| who.starts_with("node-"));
     let connects = run.trace.iter().filter(is_connect).filter(by_nodes).count();
-    // There are seven nodes, and each that is removed starts again.
-    let most = if founding(kind).is_some() { 3 * CONNECTS } else { CONNECTS };
+    // Runs with membership changes connect more often: they have seven nodes, and removed nodes
+    // restart.
+    let most = if founding_for(kind).is_some() { 3 * MAX_CONNECTS } else { MAX_CONNECTS };
     assert!(connects < most, "{kind}, seed {seed}: nodes connected {connects} times");
     let seen = run.figures.seen;
     assert!(
@@ -107,12 +112,12 @@ fn check(kind: &str, seed: u64) -> CacheRunStats {
     run.figures
 }
 
-/// Checks so many seeds: together they must show `enough`.
-fn check_many(kind: &str, wanted: u64, enough: fn(&CacheRunStats) -> bool) -> CacheRunStats {
+/// Runs `wanted` seeds and asserts that their combined statistics satisfy `enough`.
+fn check_seeds(kind: &str, wanted: u64, enough: fn(&CacheRunStats) -> bool) -> CacheRunStats {
     let folder = tempfile::TempDir::new().unwrap();
     let mut total = CacheRunStats::default();
-    for seed in 0..seeds(wanted).max(2) {
-        total.add(check_apart("cache", kind, seed, folder.path()));
+    for seed in 0..seed_count(wanted).max(2) {
+        total.add(run_in_subprocess("cache", kind, seed, folder.path()));
     }
     println!("{kind}: {total:#?}");
     assert!(total.local > 0, "nodes answer from their own memory");
@@ -120,95 +125,95 @@ fn check_many(kind: &str, wanted: u64, enough: fn(&CacheRunStats) -> bool) -> Ca
     total
 }
 
-/// One seed need not have every fault and a change of the view; all of them together must.
-fn all_faults(total: &CacheRunStats) -> bool {
-    total.faults.len() >= FAULTS && total.views > 2
+/// Returns whether the seeds together covered enough fault kinds and view changes.
+fn covers_faults_and_view_changes(total: &CacheRunStats) -> bool {
+    total.faults.len() >= MIN_FAULT_KINDS && total.views > 2
 }
 
-/// Whatever happens, nothing can be lost that is written through.
-fn check_through(kind: &str, seeds: u64) {
-    assert_eq!(check_many(kind, seeds, all_faults).lost, 0);
+/// Checks that no write is lost in write-through mode, whatever the faults.
+fn check_write_through(kind: &str, seeds: u64) {
+    assert_eq!(check_seeds(kind, seeds, covers_faults_and_view_changes).lost, 0);
 }
 
 #[test]
 fn three_nodes_are_linearizable() {
-    check_through("three", 25);
+    check_write_through("three", 25);
 }
 
 #[test]
-fn with_hang_ups_invalidations_and_merged_writes_they_are_linearizable() {
-    check_many("impatient", 10, |total| total.seen.unknown > 10 && total.lost == 0);
+fn with_hang_ups_invalidations_and_merged_writes_the_cache_is_linearizable() {
+    check_seeds("impatient", 10, |total| total.seen.unknown > 10 && total.lost == 0);
 }
 
 #[test]
 fn five_nodes_are_linearizable() {
-    check_through("five", 8);
+    check_write_through("five", 8);
 }
 
 #[test]
 fn members_change_with_peer_addresses() {
-    assert_members_changed(&check_many("members", WITH_MEMBERS, |total| total.lost == 0).faults);
+    assert_members_changed(&check_seeds("members", MEMBERSHIP_SEEDS, |total| total.lost == 0).faults);
 }
 
 #[test]
 fn members_change_with_join() {
-    assert_members_changed(&check_many("join", WITH_MEMBERS, |total| total.lost == 0).faults);
+    assert_members_changed(&check_seeds("join", MEMBERSHIP_SEEDS, |total| total.lost == 0).faults);
 }
 
 #[test]
-fn with_short_leases_they_are_linearizable() {
-    check_through("short", 25);
+fn with_short_leases_the_cache_is_linearizable() {
+    check_write_through("short", 25);
 }
 
 #[test]
-fn with_a_store_for_few_keys_they_are_linearizable_and_lose_no_lock() {
+fn with_a_store_that_evicts_the_cache_is_linearizable_and_loses_no_lock() {
     let is_small = |total: &CacheRunStats| total.evicted > 50 * total.seeds;
-    check_many("evict", 10, is_small);
-    assert_eq!(check_many("back-evict", 2, is_small).lost, 0);
+    check_seeds("evict", 10, is_small);
+    assert_eq!(check_seeds("back-evict", 2, is_small).lost, 0);
 }
 
 #[test]
-fn while_keys_move_they_are_linearizable() {
-    check_many("moves", 10, |total| total.views > 20);
+fn while_keys_move_between_nodes_the_cache_is_linearizable() {
+    check_seeds("moves", 10, |total| total.views > 20);
 }
 
 #[test]
-fn with_bad_links_they_are_linearizable() {
-    let total = check_many("links", 3, |total| total.faults.len() == 3);
+fn with_bad_links_the_cache_is_linearizable() {
+    let total = check_seeds("links", 3, |total| total.faults.len() == 3);
     assert_eq!(total.lost, 0);
 }
 
 #[test]
-fn with_writes_that_come_late_they_are_linearizable() {
-    check_many("late", 10, |_| true);
+fn with_delayed_writes_the_cache_is_linearizable() {
+    check_seeds("late", 10, |_| true);
 }
 
 #[test]
 fn without_faults_write_back_is_linearizable() {
-    let total = check_many("back", 10, |_| true);
+    let total = check_seeds("back", 10, |_| true);
     assert_eq!(total.lost, 0, "nothing was lost: {total:?}");
 }
 
 #[test]
 fn with_write_back_planned_stops_lose_nothing() {
-    let total = check_many("back-stops", 3, |total| total.faults.contains_key("stop"));
+    let total = check_seeds("back-stops", 3, |total| total.faults.contains_key("stop"));
     assert_eq!(total.lost, 0, "a node that is told to stop has time to write: {total:?}");
 }
 
-/// No node dies: each knows what it acknowledged and could not write, and tells. Of all other keys
-/// nothing is lost.
+/// No node crashes, so each can report the writes that it acknowledged but could not store. No
+/// other key may lose a write.
 #[test]
-fn with_write_back_what_is_lost_is_listed() {
-    check_many("back-cut", 20, |total| total.lost > 0);
+fn with_write_back_every_key_that_loses_a_write_is_reported() {
+    check_seeds("back-cut", 20, |total| total.lost > 0);
 }
 
 #[test]
 fn one_seed_that_is_asked_for() {
-    // A seed that failed elsewhere is repeated by naming it; else any one will do.
+    // Set `DSYNC_SIM_SEED` to reproduce a failure. The default seed is arbitrary.
     let seed = std::env::var("DSYNC_SIM_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or(1_000);
     let kind = std::env::var("DSYNC_SIM_KIND").unwrap_or_else(|_| "three".to_owned());
-    logs();
-    let figures = check(&kind, seed);
+    init_logging();
+    let figures = check_seed(&kind, seed);
     println!("{kind}, seed {seed}: {figures:?}");
-    report(&figures);
+    report_to_parent(&figures);
 }

@@ -1,4 +1,5 @@
-//! Lock clusters under simulation: many seeds, every invariant, and proof that a seed is a run.
+//! Simulates lock clusters with many seeds, checks every invariant, and checks that a seed always
+//! reproduces the same run.
 #![expect(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
@@ -14,14 +15,14 @@ use dsync_tests::sim::{CheckCounts, Run, Setup, run};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    WITH_MEMBERS, apart, asked, assert_members_changed, check_apart, founding, logs, report, seeds,
+    MEMBERSHIP_SEEDS, subprocess_command, env_number, assert_members_changed, run_in_subprocess, founding_for, init_logging, report_to_parent, seed_count,
 };
 
 /// Seeds per test.
 const SEEDS: u64 = 96;
-/// Kinds of faults.
-const FAULTS: usize = 12;
-/// What clients must have been seen to do.
+/// Number of fault kinds that the seeds of a test must cover together.
+const FAULT_KINDS: usize = 12;
+/// Kinds of requests and outcomes that the seeds of a test must cover together.
 const KINDS: [&str; 11] = [
     "shared",
     "permits",
@@ -36,9 +37,9 @@ const KINDS: [&str; 11] = [
     "asked again",
 ];
 
-/// Runs a seed and holds everything against it. To repeat one: `DSYNC_SIM_SEED=<seed>`.
-fn check(kind: &str, seed: u64) -> (Run, Report) {
-    let setup = match founding(kind) {
+/// Runs a seed, and panics if it violates an invariant. Set `DSYNC_SIM_SEED` to reproduce a run.
+fn check_seed(kind: &str, seed: u64) -> (Run, Report) {
+    let setup = match founding_for(kind) {
         Some(founding) => Setup::with_members(seed, founding),
         None => Setup { links: kind == "links", ..Setup::new(seed) },
     };
@@ -71,16 +72,16 @@ fn check(kind: &str, seed: u64) -> (Run, Report) {
     (run, report)
 }
 
-/// What one seed showed, as one process tells another.
+/// The result of one seed, which the subprocess reports to its parent.
 #[derive(Debug, Serialize, Deserialize)]
-struct Shown {
+struct SeedResult {
     report: Report,
     simulated: Duration,
     looks: CheckCounts,
     restores: u64,
 }
 
-/// What the seeds of one test showed together.
+/// The combined results of all seeds of a test.
 #[derive(Debug, Default)]
 struct Total {
     seeds: u64,
@@ -96,7 +97,7 @@ struct Total {
 }
 
 impl Total {
-    fn add(&mut self, Shown { report, simulated, looks, restores }: Shown) {
+    fn add(&mut self, SeedResult { report, simulated, looks, restores }: SeedResult) {
         self.seeds += 1;
         self.simulated += simulated;
         self.operations += report.operations;
@@ -113,11 +114,11 @@ impl Total {
         }
     }
 
-    /// One seed need not have every fault and every kind of request; all of them together must.
-    fn missing(&self) -> Vec<&str> {
+    /// Returns the kinds of requests, faults and checks that the seeds together failed to cover.
+    fn missing_coverage(&self) -> Vec<&str> {
         let seen = |kind: &str| self.kinds.get(kind).is_some_and(|count| *count > 0);
         let mut missing: Vec<&str> = KINDS.into_iter().filter(|kind| !seen(kind)).collect();
-        if self.faults.len() < FAULTS {
+        if self.faults.len() < FAULT_KINDS {
             missing.push("a kind of fault");
         }
         if self.restores == 0 {
@@ -130,11 +131,11 @@ impl Total {
     }
 }
 
-fn check_all(kind: &str, seeds: Range<u64>) -> Total {
+fn check_seeds(kind: &str, seeds: Range<u64>) -> Total {
     let folder = tempfile::TempDir::new().unwrap();
     let mut total = Total::default();
     for seed in seeds {
-        let shown: Shown = check_apart("lock", kind, seed, folder.path());
+        let shown: SeedResult = run_in_subprocess("lock", kind, seed, folder.path());
         println!("seed {seed}: {}", shown.report);
         total.add(shown);
     }
@@ -142,61 +143,62 @@ fn check_all(kind: &str, seeds: Range<u64>) -> Total {
     total
 }
 
-/// The first part begins with the seed `DSYNC_SIM_FROM`, or with 0.
-fn check_range(part: u64) {
-    let seeds = seeds(SEEDS);
-    let first = asked("DSYNC_SIM_FROM").unwrap_or(0) + part * seeds;
-    let total = check_all("", first..first + seeds);
-    assert_eq!(total.missing(), [""; 0], "never seen");
+/// Checks the range of seeds numbered `part`. Range 0 starts at `DSYNC_SIM_FROM`, or at seed 0.
+fn check_seed_range(part: u64) {
+    let seeds = seed_count(SEEDS);
+    let first = env_number("DSYNC_SIM_FROM").unwrap_or(0) + part * seeds;
+    let total = check_seeds("", first..first + seeds);
+    assert_eq!(total.missing_coverage(), [""; 0], "never seen");
 }
 
-/// The quick sibling of the next two tests. So few seeds need not show every kind of fault.
+/// A quicker version of the next two tests. It has too few seeds to require every kind of fault.
 #[test]
 fn the_first_seeds_keep_every_invariant() {
-    check_all("", 0..SEEDS / 4);
+    check_seeds("", 0..SEEDS / 4);
 }
 
 #[test]
 fn seeds_of_the_first_part_keep_every_invariant() {
-    check_range(0);
+    check_seed_range(0);
 }
 
 #[test]
 fn seeds_of_the_second_part_keep_every_invariant() {
-    check_range(1);
+    check_seed_range(1);
 }
 
-/// A majority whose links are whole serves within 3 s, whatever becomes of those of the third node.
+/// A majority with working links serves within 3 s, whatever happens to the third node's links.
 #[test]
 fn with_bad_links_of_one_node_the_others_serve() {
-    let total = check_all("links", 0..seeds(6));
+    let total = check_seeds("links", 0..seed_count(6));
     assert_eq!(total.faults.len(), 3, "every kind of bad link");
 }
 
 #[test]
 fn members_change_with_peer_addresses() {
-    assert_members_changed(&check_all("members", 0..seeds(WITH_MEMBERS)).faults);
+    assert_members_changed(&check_seeds("members", 0..seed_count(MEMBERSHIP_SEEDS)).faults);
 }
 
 #[test]
 fn members_change_with_join() {
-    assert_members_changed(&check_all("join", 0..seeds(WITH_MEMBERS)).faults);
+    assert_members_changed(&check_seeds("join", 0..seed_count(MEMBERSHIP_SEEDS)).faults);
 }
 
-/// Where a run writes its trace, as (file, seed), when this very test runs itself.
-fn asked_for_a_trace() -> Option<(String, u64)> {
+/// Returns the trace file and the seed, if this process was started to record a trace.
+fn requested_trace() -> Option<(String, u64)> {
     let file = std::env::var("DSYNC_SIM_TRACE_TO").ok()?;
     Some((file, std::env::var("DSYNC_SIM_TRACE_OF").ok()?.parse().ok()?))
 }
 
-/// Runs a seed in a process of its own: tokio drops the tasks of a host that crashes in an order
-/// that depends on how many tasks the process has had before.
+/// Runs a seed in a new process and returns its trace. The order in which tokio drops a crashed
+/// host's tasks depends on how many tasks the process has had before.
 ///
-/// Its real clocks stand still, because tarpc counts deadlines on one of them: a process that waits
-/// for a core longer than `DEADLINE_STEP` in the middle of a call sends another deadline.
-fn trace_of(seed: u64, folder: &Path, year: u32) -> Vec<String> {
+/// The process's real clocks are frozen, because tarpc computes deadlines from one of them. If the
+/// process were descheduled for longer than `DEADLINE_STEP` during a call, it would send a
+/// different deadline.
+fn record_trace(seed: u64, folder: &Path, year: u32) -> Vec<String> {
     let file = folder.join(format!("{seed}-{year}"));
-    let status = apart("lock::one_seed_gives_one_trace")
+    let status = subprocess_command("lock::one_seed_gives_one_trace")
         .envs(clock::frozen(year))
         .env("DSYNC_SIM_TRACE_TO", &file)
         .env("DSYNC_SIM_TRACE_OF", seed.to_string())
@@ -209,14 +211,14 @@ fn trace_of(seed: u64, folder: &Path, year: u32) -> Vec<String> {
 
 #[test]
 fn one_seed_gives_one_trace() {
-    if let Some((file, seed)) = asked_for_a_trace() {
+    if let Some((file, seed)) = requested_trace() {
         std::fs::write(file, run(Setup::new(seed)).trace.join("\n")).unwrap();
         return;
     }
     let folder = tempfile::TempDir::new().unwrap();
     for seed in 1..=6 {
-        let first = trace_of(seed, folder.path(), 2020);
-        let second = trace_of(seed, folder.path(), 2030);
+        let first = record_trace(seed, folder.path(), 2020);
+        let second = record_trace(seed, folder.path(), 2030);
         assert!(first.len() > 1_000, "seed {seed}: {} lines", first.len());
         if let Some(at) = first.iter().zip(&second).position(|(a, b)| a != b) {
             let around =
@@ -231,13 +233,13 @@ fn one_seed_gives_one_trace() {
 
 #[test]
 fn one_seed_that_is_asked_for() {
-    // A seed that failed elsewhere is repeated by naming it; else any one will do.
+    // Set `DSYNC_SIM_SEED` to reproduce a failure. The default seed is arbitrary.
     let seed = std::env::var("DSYNC_SIM_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or(1_000);
     let kind = std::env::var("DSYNC_SIM_KIND").unwrap_or_default();
-    logs();
-    let (run, seen) = check(&kind, seed);
+    init_logging();
+    let (run, seen) = check_seed(&kind, seed);
     let simulated = run.simulated;
     let looks = run.looks;
     let restores = run.restores;
-    report(&Shown { report: seen, simulated, looks, restores });
+    report_to_parent(&SeedResult { report: seen, simulated, looks, restores });
 }

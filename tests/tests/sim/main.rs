@@ -1,4 +1,4 @@
-//! Whole clusters in simulated time, by seeds.
+//! Simulations of whole clusters in virtual time. A seed determines each run.
 
 mod cache;
 mod deployment;
@@ -14,20 +14,21 @@ use dsync_tests::sim::Founding;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// That of `dsd`, which is quicker too.
+/// Use the same allocator as `dsd`. It also makes the simulations faster.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// How many seeds a test checks: as many as it wants, `DSYNC_SIM_TIMES` times over; or as `DSYNC_SIM_SEEDS` asks for.
-fn seeds(wanted: u64) -> u64 {
-    asked("DSYNC_SIM_SEEDS").unwrap_or(wanted * asked("DSYNC_SIM_TIMES").unwrap_or(1))
+/// Returns the number of seeds to run: `DSYNC_SIM_SEEDS` if it is set, otherwise `wanted` times
+/// `DSYNC_SIM_TIMES`.
+fn seed_count(wanted: u64) -> u64 {
+    env_number("DSYNC_SIM_SEEDS").unwrap_or(wanted * env_number("DSYNC_SIM_TIMES").unwrap_or(1))
 }
 
-/// Seeds of a simulation of members, unless more are asked for.
-const WITH_MEMBERS: u64 = 3;
+/// Default number of seeds for simulations with membership changes.
+const MEMBERSHIP_SEEDS: u64 = 3;
 
-/// How the cluster is founded, if that is a kind of run in which the members change.
-fn founding(kind: &str) -> Option<Founding> {
+/// Returns how the cluster is founded, if this kind of run has membership changes.
+fn founding_for(kind: &str) -> Option<Founding> {
     [("members", Founding::Peers), ("join", Founding::Join)]
         .into_iter()
         .find(|(name, _)| *name == kind)
@@ -40,13 +41,13 @@ fn assert_members_changed(faults: &BTreeMap<String, u64>) {
     }
 }
 
-/// The number in that variable.
-fn asked(variable: &str) -> Option<u64> {
+/// Parses an environment variable as a number.
+fn env_number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok().and_then(|text| text.parse().ok())
 }
 
-/// Shows what the nodes log, from the level on that `DSYNC_SIM_LOG` names.
-fn logs() {
+/// Prints the nodes' logs at the level in `DSYNC_SIM_LOG`, if it is set.
+fn init_logging() {
     let level = std::env::var("DSYNC_SIM_LOG").ok().and_then(|text| text.parse().ok());
     if let Some(level) = level {
         let level: tracing::Level = level;
@@ -54,22 +55,24 @@ fn logs() {
     }
 }
 
-/// Runs a test of this program in a process of its own, behind everybody else: simulated time does not
-/// care, and tests beside it do.
+/// Returns a command that runs one test of this binary in a new process. It has the lowest CPU
+/// priority, because delays affect other tests but not simulated time.
 #[expect(clippy::expect_used, reason = "a test fails by panicking")]
-fn apart(test: &str) -> Command {
+fn subprocess_command(test: &str) -> Command {
     let program = std::env::current_exe().expect("a test knows its own path");
     let mut command = Command::new("nice");
     command.args(["-n", "19"]).arg(program).args(["--exact", test, "--nocapture"]);
     command
 }
 
-/// Has a seed checked in a process of its own, and gives what that reports: in one that has run others
-/// before, tokio drops the tasks of a host that crashes in another order, and the seed would be another run.
+/// Runs a seed in a new process and returns its report.
+///
+/// In a process that has already run other seeds, tokio drops the tasks of a crashed host in a
+/// different order, so the seed would not reproduce the same run.
 #[expect(clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
-fn check_apart<T: DeserializeOwned>(role: &str, kind: &str, seed: u64, folder: &Path) -> T {
+fn run_in_subprocess<T: DeserializeOwned>(role: &str, kind: &str, seed: u64, folder: &Path) -> T {
     let file = folder.join(seed.to_string());
-    let output = apart(&format!("{role}::one_seed_that_is_asked_for"))
+    let output = subprocess_command(&format!("{role}::one_seed_that_is_asked_for"))
         .env("DSYNC_SIM_KIND", kind)
         .env("DSYNC_SIM_SEED", seed.to_string())
         .env("DSYNC_SIM_REPORT_TO", &file)
@@ -86,9 +89,9 @@ fn check_apart<T: DeserializeOwned>(role: &str, kind: &str, seed: u64, folder: &
     serde_json::from_slice(&report).expect("what it reports can be read")
 }
 
-/// Tells the process that asked for this seed.
+/// Writes the result to `DSYNC_SIM_REPORT_TO`, where the parent process reads it.
 #[expect(clippy::expect_used, reason = "a test fails by panicking")]
-fn report(shown: &impl Serialize) {
+fn report_to_parent(shown: &impl Serialize) {
     if let Ok(file) = std::env::var("DSYNC_SIM_REPORT_TO") {
         let text = serde_json::to_vec(shown).expect("a report can be written");
         std::fs::write(file, text).expect("there is room for a report");

@@ -1,30 +1,30 @@
-//! Faults of the network that last: the majority serves again within seconds.
+//! Under lasting network faults, the majority must serve again within seconds.
 
 use std::time::Duration;
 
 use dsync_tests::sim::{WAY_BACK_KINDS, run_way_back};
 
-use super::{check_apart, report, seeds};
+use super::{run_in_subprocess, report_to_parent, seed_count};
 
-/// What the manual promises, in simulated time.
+/// The recovery time that the manual promises, in simulated time.
 const WITHIN: Duration = Duration::from_secs(5);
 
-/// Every kind, with three nodes and with five.
+/// Runs every kind of fault, with three nodes and with five.
 #[test]
 fn a_majority_serves_within_five_seconds() {
     let folder = tempfile::TempDir::new().unwrap();
-    for seed in 0..seeds(2 * WAY_BACK_KINDS) {
-        let took: Duration = check_apart("recovery_time", "", seed, folder.path());
+    for seed in 0..seed_count(2 * WAY_BACK_KINDS) {
+        let took: Duration = run_in_subprocess("recovery_time", "", seed, folder.path());
         println!("seed {seed}: {took:?}");
     }
 }
 
 #[test]
 fn one_seed_that_is_asked_for() {
-    // A seed that failed elsewhere is repeated by naming it; else any one will do.
+    // Set `DSYNC_SIM_SEED` to reproduce a failure. The default seed is arbitrary.
     let seed = std::env::var("DSYNC_SIM_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or(1_000);
-    super::logs();
+    super::init_logging();
     let (faults, took) = run_way_back(seed);
     assert!(took <= WITHIN, "seed {seed}: {faults:?}: served after {took:?}");
-    report(&took);
+    report_to_parent(&took);
 }
