@@ -1,4 +1,4 @@
-//! A backlog that reaches the memory budget, and is worked off, while nodes fail.
+//! Fills a queue up to the memory budget and drains it, while nodes fail.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,19 +11,20 @@ use dsync_tests::jobs::test_client::{job, receipts};
 use dsync_tests::jobs::{command, stats};
 use tokio::time::{Instant, sleep};
 
-/// With all roles, it leaves 10 MiB for jobs.
+/// The memory budget. On a node with all roles, it leaves 10 MiB for jobs.
 pub(super) const BUDGET: &str = "MAX_MEMORY_BYTES=64MiB";
 const JOB_BYTES: usize = 100_000;
-/// Twice as many as fit.
+/// Twice the number of jobs that fit in the budget.
 const JOBS_MAX: usize = 200;
-const CALL: Duration = Duration::from_secs(8);
+const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Returns how many jobs were accepted before the refusal. Each of them was delivered.
+/// Pushes jobs until one is refused, then checks that every accepted job is delivered. Returns the
+/// number of accepted jobs.
 pub(super) async fn fill_and_drain(client: Client, round: u64) -> usize {
     let queue = Name::parse("queue", "backlog").unwrap();
     let accepted = fill(&client, &queue, round).await;
-    // The other clients, and the next fault, meet full nodes.
+    // Keep the nodes full for a while, so that the other clients and the next fault see that state.
     sleep(Duration::from_secs(8)).await;
     let delivered = drain(&client, &queue).await;
     assert!(accepted.is_subset(&delivered), "lost: {:?}", accepted.difference(&delivered));
@@ -38,7 +39,7 @@ async fn fill(client: &Client, queue: &Name, round: u64) -> BTreeSet<JobId> {
         let new = job(&format!("{round}-{}", accepted.len()), vec![7; JOB_BYTES]);
         let id = new.id.clone();
         let jobs = vec![NewJob { max_attempts: 0, ..new }];
-        match command(client, queue, Command::Push { jobs }, CALL).await {
+        match command(client, queue, Command::Push { jobs }, CALL_TIMEOUT).await {
             Ok(outcome) => {
                 let is_there =
                     |all: &[_]| matches!(all, [Pushed::Created | Pushed::Duplicate { .. }]);
@@ -60,11 +61,11 @@ async fn drain(client: &Client, queue: &Name) -> BTreeSet<JobId> {
         let request = rand::random();
         let consumer = queue.clone();
         let pop = Command::Pop { request, max: 5, lease_ms: 5_000, ack: false, consumer };
-        if let Ok(Outcome::Popped(popped)) = command(client, queue, pop, CALL).await {
+        if let Ok(Outcome::Popped(popped)) = command(client, queue, pop, CALL_TIMEOUT).await {
             delivered.extend(popped.jobs.iter().map(|job| job.receipt.id.clone()));
-            // If it fails, they come again.
+            // If the ack fails, the jobs are redelivered.
             drop(
-                command(client, queue, Command::Ack { receipts: receipts(&popped.jobs) }, CALL)
+                command(client, queue, Command::Ack { receipts: receipts(&popped.jobs) }, CALL_TIMEOUT)
                     .await,
             );
         }

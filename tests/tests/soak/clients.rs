@@ -1,4 +1,4 @@
-//! The clients of one round, and what must hold of all that they saw.
+//! The clients of one soak round, and the checks of their histories.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 use super::backlog::fill_and_drain;
 use super::group::Group;
 
-const PATIENCE: Duration = Duration::from_millis(2_500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 pub(super) struct Clients {
     roles: Vec<RoleClients>,
@@ -33,7 +33,7 @@ struct RoleClients {
     visitors: Option<JoinHandle<Run>>,
 }
 
-/// Those in Rust, whose histories have a checker.
+/// The Rust clients of one role, whose histories are checked.
 enum Library {
     Locks(load::Load),
     Jobs(jobs::Load, Name),
@@ -41,7 +41,8 @@ enum Library {
 }
 
 impl Clients {
-    /// The other protocols join for `visit`. Nodes of the release do not speak all of them.
+    /// Starts the clients of every role. If `visit` is set, clients of the other protocols also run
+    /// for that long. It is unset during the upgrade, as released nodes lack some protocols.
     pub(super) fn start(group: &Group, seed: u64, visit: Option<Duration>) -> Self {
         let roles = group.roles.iter().map(|role| RoleClients::start(group, *role, seed, visit));
         let backlog = || tokio::spawn(fill_and_drain(group.cluster.client("backlog"), seed));
@@ -58,14 +59,15 @@ impl Clients {
         self.locks().map_or(0, load::Load::begin)
     }
 
-    /// Leases of locks last longer by the time of an outage, which their checker must know.
+    /// Waits for a lock leader and records the outage. The lock checker needs it, because an outage
+    /// extends lock leases.
     pub(super) async fn recovered(&self, group: &Group, fault: &str, begun: Us) {
         if let Some(load) = self.locks() {
             load.recovered(&group.cluster, fault, begun).await;
         }
     }
 
-    /// Checks the round, and leaves nothing of it in the cluster. Returns what was done.
+    /// Checks the round's histories and removes its data from the cluster. Returns a summary.
     pub(super) async fn judge(self, group: &Group) -> String {
         let mut found =
             futures::future::join_all(self.roles.into_iter().map(|role| role.judge(group))).await;
@@ -87,14 +89,14 @@ impl RoleClients {
             Role::Queue => {
                 let queue = Name::parse("queue", &format!("round-{seed}")).unwrap();
                 let jobs = if visit.is_some() { 4_000 } else { 2_400 };
-                let pause = PATIENCE / 50;
+                let pause = REQUEST_TIMEOUT / 50;
                 let mix = jobs::Mix { producers: 2, consumers: 3, jobs, rough: true, pause };
                 let load = jobs::Load::start(|name| cluster.client(name), &queue, seed, mix);
                 Library::Jobs(load, queue)
             }
-            Role::Cache => values(&cluster.nodes, seed, visit.is_some()),
+            Role::Cache => start_cache_clients(&cluster.nodes, seed, visit.is_some()),
         };
-        let visitors = visit.map(|lasts| tokio::spawn(run_command(visitors(group, role, lasts))));
+        let visitors = visit.map(|lasts| tokio::spawn(run_command(python_clients_command(group, role, lasts))));
         Self { library, visitors }
     }
 
@@ -116,8 +118,9 @@ impl RoleClients {
                 assert_eq!(work.journal.violations(), [""; 0]);
                 let summary = work.journal.summary_of(|_| true);
                 assert!(summary.reads > 0 && summary.writes > 0, "{summary:?}");
-                // A request that was given up may still land, and the next history would not know its value.
-                sleep(PATIENCE * 2).await;
+                // Wait for abandoned requests, which may still write values that the next round's
+                // history would not know.
+                sleep(REQUEST_TIMEOUT * 2).await;
                 for line in [
                     "invalidate --prefix key- --yes",
                     "invalidate --prefix counter- --yes",
@@ -132,7 +135,7 @@ impl RoleClients {
     }
 }
 
-fn values(nodes: &[Node], seed: u64, is_upgraded: bool) -> Library {
+fn start_cache_clients(nodes: &[Node], seed: u64, is_upgraded: bool) -> Library {
     let work = Arc::<cache::load::Work>::default();
     let keys = 49;
     let counters = 1;
@@ -149,22 +152,23 @@ fn values(nodes: &[Node], seed: u64, is_upgraded: bool) -> Library {
     };
     let hand = |node: &Node| {
         CacheTestClient::new(client_of(vec![node.listen.clone()], "soak").fail_fast())
-            .within(PATIENCE)
+            .within(REQUEST_TIMEOUT)
     };
     let by_library = (0..4).map(|number| {
         let hands = nodes.iter().map(hand).collect();
         tokio::spawn(cache::load::work(number, seed, mix, hands, Arc::clone(&work)))
     });
     let by_resp = (0..2).filter(|_| is_upgraded).map(|number| {
-        let hands = nodes.iter().map(|node| RespClient::new(&node.listen, 2 + number, PATIENCE));
+        let hands = nodes.iter().map(|node| RespClient::new(&node.listen, 2 + number, REQUEST_TIMEOUT));
         tokio::spawn(resp_load::work(number, seed, mix, hands.collect(), Arc::clone(&work)))
     });
     let workers = by_library.chain(by_resp).collect();
     Library::Values(work, workers)
 }
 
-/// Without the tester's environment and files, which could name a real account of AWS.
-fn visitors(group: &Group, role: Role, lasts: Duration) -> Command {
+/// Returns the command that runs the Python clients. It hides the tester's environment and home
+/// folder, which could refer to a real AWS account.
+fn python_clients_command(group: &Group, role: Role, lasts: Duration) -> Command {
     let mut command = Command::new(python::with("sqs-clients"));
     command.env_clear().env("PATH", binaries::path()).env("HOME", group.cluster.folder());
     command.env("PYTHONPATH", root().join("shared/python/src"));
@@ -174,9 +178,9 @@ fn visitors(group: &Group, role: Role, lasts: Duration) -> Command {
     command
 }
 
-/// A job every second, through all faults.
+/// A schedule that pushes a job every second throughout the soak.
 pub(super) struct Schedule {
-    /// It was added between these.
+    /// The times just before and just after the schedule was added.
     added: [Instant; 2],
 }
 
@@ -190,12 +194,12 @@ impl Schedule {
         Some(Self { added: [before, Instant::now()] })
     }
 
-    /// None of its times is left out, and none has two jobs.
+    /// Checks that the schedule has pushed exactly one job for each second.
     pub(super) async fn judge(self, group: &Group) {
         let least = self.added[1].elapsed().as_secs();
         let enough = async || {
             let pushed = group.dsctl("queue stats ticks").await["totals"]["pushed"].as_u64()?;
-            // The last time may be under way.
+            // The latest job may not have been pushed yet.
             (pushed + 1 >= self.added[1].elapsed().as_secs()).then_some(pushed)
         };
         let pushed = group.cluster.wait_until("a job for each second", enough).await;

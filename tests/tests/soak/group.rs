@@ -1,4 +1,5 @@
-//! The nodes of one cluster, and what befalls them. The first node is never restarted after the upgrade, so that a leak would show.
+//! The nodes of one cluster, and the faults injected into them. The first node is never restarted
+//! after the upgrade, so that a memory leak would show.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -15,12 +16,12 @@ use tokio::time::{Instant, sleep};
 use super::backlog::BUDGET;
 use super::clients::Clients;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const EXIT_REMOVED: i32 = 77;
-/// Both are full from the first rounds on, so what grows after that is a leak.
+/// Cache limits that are reached in the first rounds, so that any later growth is a leak.
 const SMALL_CACHE: &str = "CACHE_MEMORY_BYTES=1MiB\nCACHE_BYTES=2MiB";
 
-/// Three nodes that run, and one that takes the place of another now and then.
+/// A cluster of three running nodes. On Raft, a spare node occasionally replaces one of them.
 pub(super) struct Group {
     pub(super) roles: Vec<Role>,
     pub(super) cluster: Cluster,
@@ -63,7 +64,7 @@ impl Group {
                 std::env::var_os("DSYNC_SOAK_FROM").map(|from| PathBuf::from(from).join("dsd"));
             group.spawn(at);
         }
-        group.all_serve().await;
+        group.wait_until_all_serve().await;
         group
     }
 
@@ -73,7 +74,8 @@ impl Group {
     }
 
     fn spawn(&mut self, at: usize) {
-        // Their `JOIN` names the first node, which stays.
+        // Nodes with all roles need no peer list: their `JOIN` names the first node, which is never
+        // replaced.
         if !self.has_all_roles() {
             let others = self.members().filter(|other| *other != at);
             let peers: Vec<_> = others.map(|other| &*self.cluster.nodes[other].advertise).collect();
@@ -82,10 +84,10 @@ impl Group {
         self.cluster.node(at).spawn();
     }
 
-    /// Repeats a command until it succeeds.
+    /// Retries a `dsctl` command until it succeeds, and returns its JSON output.
     pub(super) async fn dsctl(&self, line: &str) -> Value {
         let words: Vec<_> = line.split(' ').chain(["--timeout", "60s", "-o", "json"]).collect();
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         loop {
             let run = self.cluster.dsctl(&words).await;
             if run.code == 0 {
@@ -96,7 +98,7 @@ impl Group {
         }
     }
 
-    async fn all_serve(&self) {
+    async fn wait_until_all_serve(&self) {
         let serve = async || {
             let run = self.cluster.dsctl(&["cluster", "status", "-o", "json"]).await;
             let status: Value = serde_json::from_str(&run.stdout).ok()?;
@@ -107,35 +109,35 @@ impl Group {
         self.cluster.wait_until("three nodes to serve", serve).await;
     }
 
-    /// As the manual says: one node after the other, then `--finish`.
+    /// Performs a rolling upgrade as the manual describes: one node at a time, then `--finish`.
     pub(super) async fn upgrade(&mut self, clients: &Clients) {
         for at in self.members() {
             sleep(Duration::from_secs(5)).await;
             let begun = clients.begin_fault();
             self.cluster.node(at).signal(Signal::TERM);
-            assert_eq!(self.cluster.node(at).exit_code(PATIENCE).await, 0);
+            assert_eq!(self.cluster.node(at).exit_code(TIMEOUT).await, 0);
             self.cluster.node(at).program = None;
             self.spawn(at);
-            self.all_serve().await;
+            self.wait_until_all_serve().await;
             clients.recovered(self, "upgrade", begun).await;
         }
         self.dsctl("cluster upgrade --finish").await;
         sleep(Duration::from_secs(5)).await;
     }
 
-    /// One fault after the other, until then.
-    pub(super) async fn disturb(&mut self, clients: &Clients, until: Instant) {
+    /// Injects one fault after another until shortly before `until`.
+    pub(super) async fn inject_faults(&mut self, clients: &Clients, until: Instant) {
         while Instant::now() + Duration::from_secs(8) < until {
             sleep(Duration::from_millis(self.random.random_range(2_000..6_000))).await;
             let begun = clients.begin_fault();
-            let fault = self.one_fault().await;
+            let fault = self.inject_random_fault().await;
             *self.faults.entry(fault).or_default() += 1;
-            self.all_serve().await;
+            self.wait_until_all_serve().await;
             clients.recovered(self, fault, begun).await;
         }
     }
 
-    async fn one_fault(&mut self) -> &'static str {
+    async fn inject_random_fault(&mut self) -> &'static str {
         let lasts = Duration::from_millis(self.random.random_range(200..5_000));
         let members: Vec<_> = self.members().collect();
         let any = self.random.random_range(0..3);
@@ -165,13 +167,13 @@ impl Group {
                 "kill of Redis"
             }
             (_, None) => {
-                self.replace(members[other]).await;
+                self.replace_with_spare(members[other]).await;
                 "change of members"
             }
         }
     }
 
-    async fn replace(&mut self, old: usize) {
+    async fn replace_with_spare(&mut self, old: usize) {
         let new = self.spare;
         self.spawn(new);
         for (verb, at) in [("add", new), ("remove", old)] {
@@ -182,12 +184,12 @@ impl Group {
             };
             self.dsctl(&format!("cluster {verb} {which}")).await;
         }
-        assert_eq!(self.cluster.node(old).exit_code(PATIENCE).await, EXIT_REMOVED);
+        assert_eq!(self.cluster.node(old).exit_code(TIMEOUT).await, EXIT_REMOVED);
         self.cluster.node(old).wipe();
         self.spare = old;
     }
 
-    /// What the first node has in memory, without the pages of its program.
+    /// Returns the first node's anonymous resident memory in MiB, which excludes its executable.
     pub(super) fn memory_mib(&self) -> u64 {
         let pid = self.cluster.nodes[0].pid().unwrap();
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
