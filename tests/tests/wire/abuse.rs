@@ -1,4 +1,4 @@
-//! Callers that mean harm, or know no better: the node lives and serves the next good one.
+//! Malicious or broken clients must not stop a node from serving well-behaved ones.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io;
@@ -35,7 +35,7 @@ fn ping() -> NodeRequest {
     NodeRequest::Admin { head: RequestHeader::default(), request: AdminRequest::Ping }
 }
 
-async fn until(done: impl Fn() -> bool) {
+async fn wait_until(done: impl Fn() -> bool) {
     let check = async {
         while !done() {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -44,11 +44,11 @@ async fn until(done: impl Fn() -> bool) {
     tokio::time::timeout(LONG, check).await.unwrap();
 }
 
-/// Trap 7: 2 000 connections that say nothing, and a client among them.
+/// A client is still served while 2 000 other connections send nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn silent_connections_keep_nobody_out() {
+async fn silent_connections_do_not_lock_out_other_clients() {
     many_descriptors();
-    // Nobody is thrown out for being slow here: only for making place.
+    // With this handshake timeout, connections are only closed to make room for new ones.
     let server =
         TestServer::with(Limits { greet: LONG * 10, ungreeted: 256, ..Limits::default() }).await;
     let mut silent = Vec::new();
@@ -56,18 +56,18 @@ async fn silent_connections_keep_nobody_out() {
         silent.push(Raw::silent(&server.address).await.unwrap());
     }
     assert_serves(&server).await;
-    until(|| server.counters.read().accepted == 2_001).await;
+    wait_until(|| server.counters.read().accepted == 2_001).await;
     let counters = server.counters.read();
     assert!(counters.ungreeted <= 256 && counters.evicted >= 2_000 - 256, "{counters:?}");
     drop(silent);
-    until(|| server.counters.read().ungreeted == 0).await;
+    wait_until(|| server.counters.read().ungreeted == 0).await;
 }
 
-/// All who call come from one address far away.
-struct Far(Box<dyn Listener>);
+/// A listener that reports the same remote address for every connection.
+struct RemoteListener(Box<dyn Listener>);
 
 #[async_trait]
-impl Listener for Far {
+impl Listener for RemoteListener {
     async fn accept(&self) -> io::Result<(Stream, SocketAddr)> {
         Ok((self.0.accept().await?.0, ([192, 0, 2, 1], 1).into()))
     }
@@ -78,27 +78,27 @@ impl Listener for Far {
 }
 
 #[tokio::test]
-async fn an_address_has_few_connections_that_say_nothing() {
+async fn connections_without_a_handshake_are_limited_per_address() {
     let config = LimitsConfig { ungreeted: 3, ungreeted_per_address: 2, ..LimitsConfig::default() };
-    let listener = Far(TcpNetwork.listen("127.0.0.1:0").await.unwrap());
+    let listener = RemoteListener(TcpNetwork.listen("127.0.0.1:0").await.unwrap());
     let grace = Duration::from_secs(60);
     let limits = Limits { ungreeted_grace: grace, ..Limits::configured(&config) };
     let server = TestServer::on(Box::new(listener), "node-1", limits);
     let silent = [(); 2].map(|()| Raw::silent(&server.address));
     let silent = futures::future::join_all(silent).await;
-    until(|| server.counters.read().ungreeted == 2).await;
+    wait_until(|| server.counters.read().ungreeted == 2).await;
     for _ in 0..5 {
         assert!(Raw::silent(&server.address).await.unwrap().until_closed().await.is_empty());
     }
     let counters = server.counters.read();
     assert_eq!((counters.refused, counters.evicted), (5, 0), "who has too many drives nobody out");
     drop(silent);
-    until(|| server.counters.read().ungreeted == 0).await;
+    wait_until(|| server.counters.read().ungreeted == 0).await;
     assert_serves(&server).await;
 }
 
 #[tokio::test]
-async fn a_connection_that_does_not_greet_in_time_is_closed() {
+async fn a_connection_is_closed_when_its_handshake_times_out() {
     let limits = Limits { greet: Duration::from_millis(100), ..Limits::default() };
     let server = TestServer::with(limits).await;
     let mut silent = Raw::silent(&server.address).await.unwrap();
@@ -108,7 +108,7 @@ async fn a_connection_that_does_not_greet_in_time_is_closed() {
     assert_eq!(server.counters.read().silent, 2);
 }
 
-/// One byte at a time: the greeting and then a request, as slow as the limits allow.
+/// Sends a request one byte at a time, and then drips a second one until the idle timeout.
 #[tokio::test]
 async fn a_slow_caller_is_served_and_an_idle_one_is_closed() {
     let limits = Limits { idle: Duration::from_secs(1), ..Limits::default() };
@@ -120,7 +120,7 @@ async fn a_slow_caller_is_served_and_an_idle_one_is_closed() {
         tokio::task::yield_now().await;
     }
     assert_eq!(raw.reply().await.unwrap().request_id, 1);
-    // Bytes are no message: a caller that drips them is idle all the same.
+    // Only a complete message resets the idle timeout, so a client that drips bytes counts as idle.
     let dripping = async {
         for byte in request_frame(2, (30, 0), &[0; 4_000]) {
             if raw.socket.write_all(&[byte]).await.is_err() {
@@ -130,13 +130,13 @@ async fn a_slow_caller_is_served_and_an_idle_one_is_closed() {
         }
     };
     tokio::time::timeout(LONG, dripping).await.unwrap();
-    until(|| server.counters.read().stalled == 1).await;
+    wait_until(|| server.counters.read().stalled == 1).await;
     assert_serves(&server).await;
 }
 
-/// Who waits for an answer is not idle, however long that takes; and has the whole time after it.
+/// A client that waits for a reply is not idle. Its idle timeout starts again after the reply.
 #[tokio::test]
-async fn a_caller_that_waits_is_not_idle() {
+async fn a_client_waiting_for_a_reply_does_not_count_as_idle() {
     let idle = Duration::from_millis(500);
     let server = TestServer::with(Limits { idle, ..Limits::default() }).await;
     let mut raw = Raw::greeted(&server.address).await;
@@ -150,9 +150,9 @@ async fn a_caller_that_waits_is_not_idle() {
     assert_eq!(server.counters.read().stalled, 1, "idle since then");
 }
 
-/// A message that is begun takes memory: it has less time to be whole than a silent caller may stay.
+/// A partial message holds memory, so its timeout is shorter than the idle timeout.
 #[tokio::test]
-async fn half_a_message_is_not_kept_for_long() {
+async fn a_connection_with_a_partial_message_times_out() {
     let server = TestServer::with(Limits::default()).await;
     let mut raw = Raw::greeted(&server.address).await;
     raw.send(request_frame(1, (30, 0), &[0; 4_000]).split_at(2_000).0).await.unwrap();
@@ -164,9 +164,9 @@ async fn half_a_message_is_not_kept_for_long() {
     assert_eq!(server.counters.read().stalled, 1);
 }
 
-/// A cluster in which nothing happens keeps its connections.
+/// The idle timeout applies only to clients, not to connections between nodes.
 #[tokio::test]
-async fn an_idle_node_keeps_its_connection() {
+async fn idle_connections_between_nodes_stay_open() {
     let idle = Duration::from_millis(200);
     let server = TestServer::with(Limits { idle, ..Limits::default() }).await;
     let mut nodes = Vec::new();
@@ -186,9 +186,10 @@ async fn an_idle_node_keeps_its_connection() {
     assert_eq!(nodes[2].reply().await.unwrap().request_id, 1);
 }
 
-/// 10 000 requests, and no reply read: reading stops, nothing is piled up, the writer gives up.
+/// A client sends 10 000 requests and reads no reply. The node stops reading instead of buffering
+/// replies, and then closes the stalled connection.
 #[tokio::test]
-async fn replies_that_nobody_reads() {
+async fn a_client_that_never_reads_replies_is_throttled_and_disconnected() {
     let limits = Limits { write_stall: Duration::from_millis(300), ..Limits::default() };
     let server = TestServer::with(limits).await;
     let mut raw = Raw::greeted(&server.address).await;
@@ -204,7 +205,7 @@ async fn replies_that_nobody_reads() {
     };
     tokio::time::timeout(LONG, flood).await.unwrap();
     // The kernel's own timeout would come after 20 s.
-    let stalled = until(|| server.counters.read().stalled == 1);
+    let stalled = wait_until(|| server.counters.read().stalled == 1);
     tokio::time::timeout(Duration::from_secs(15), stalled).await.unwrap();
     let begun = server.service.seen.begun.load(SeqCst);
     assert!(begun < 1_000, "{begun} of 10 000 were begun, 80 KB each");
@@ -229,7 +230,7 @@ async fn requests_in_flight_have_a_limit() {
 }
 
 #[tokio::test]
-async fn a_duplicate_id_and_a_cancel_of_nothing_are_harmless() {
+async fn duplicate_request_ids_and_cancels_of_unknown_requests_are_ignored() {
     let server = TestServer::start().await;
     let mut raw = Raw::greeted(&server.address).await;
     let wait = LockRequest::Await { key: RequestKey::Detached(1), wait_ms: 300 };
@@ -243,9 +244,9 @@ async fn a_duplicate_id_and_a_cancel_of_nothing_are_harmless() {
     assert_eq!(server.service.seen.begun.load(SeqCst), 1);
 }
 
-/// Strays are answered in their own words.
+/// Clients of other protocols get an error in their own protocol where possible.
 #[tokio::test]
-async fn strays_get_a_readable_answer() {
+async fn clients_of_other_protocols_get_a_readable_error() {
     let server = TestServer::with(Limits { resp: false, ..Limits::default() }).await;
     let cases: [(&[u8], &str); 7] = [
         (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "HTTP/1.1 400 Bad Request\r\n"),
@@ -275,7 +276,7 @@ async fn strays_get_a_readable_answer() {
 }
 
 #[tokio::test]
-async fn more_connections_than_seats_are_told() {
+async fn clients_over_the_connection_limit_get_a_busy_error() {
     let server = TestServer::with(Limits { clients: 2, ..Limits::default() }).await;
     let first = Raw::greeted(&server.address).await;
     let _second = Raw::greeted(&server.address).await;
@@ -288,14 +289,14 @@ async fn more_connections_than_seats_are_told() {
         assert_eq!(report.class, "ok", "a node on {plane}");
     }
     drop(first);
-    until(|| server.counters.read().clients == 1).await;
+    wait_until(|| server.counters.read().clients == 1).await;
     let report = dial::check(&net(), &server.address, &hail(Plane::Client), LONG).await;
     assert_eq!((report.class.as_str(), report.node.as_deref()), ("ok", Some("node-1")));
 }
 
 #[tokio::test]
-async fn a_stop_lets_the_last_requests_finish() {
-    // Longer than the test may take: it ends because all is answered, not because time is up.
+async fn shutdown_lets_requests_in_flight_finish() {
+    // The drain timeout outlasts the test, so shutdown must end because all requests are answered.
     let server = TestServer::with(Limits { drain: LONG * 10, ..Limits::default() }).await;
     let client = NodeConnection::open(&net(), &server.address, &hail(Plane::Client), LONG).await;
     let client = client.unwrap();
@@ -316,7 +317,7 @@ async fn a_stop_lets_the_last_requests_finish() {
 }
 
 #[tokio::test]
-async fn a_stop_cuts_off_what_does_not_finish() {
+async fn shutdown_drops_requests_that_exceed_the_drain_timeout() {
     let limits = Limits { drain: Duration::from_millis(100), ..Limits::default() };
     let server = TestServer::with(limits).await;
     let mut raw = Raw::greeted(&server.address).await;
@@ -331,9 +332,9 @@ async fn a_stop_cuts_off_what_does_not_finish() {
     assert!(raw.until_closed().await.is_empty());
 }
 
-/// Trap 9: replies that become ready together leave in one write.
+/// Replies that become ready together are sent in one write.
 #[tokio::test]
-async fn pipelined_replies_join_one_write() {
+async fn pipelined_replies_are_batched_into_few_writes() {
     let writes = Arc::new(AtomicU64::new(0));
     let listener = TcpNetwork.listen("127.0.0.1:0").await.unwrap();
     let listener = Box::new(Counting::new(listener, Arc::clone(&writes)));

@@ -1,4 +1,4 @@
-//! The client over real sockets: finding nodes, repeating, telling errors apart.
+//! Tests the client over real sockets: finding nodes, retries, and error classification.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io;
@@ -33,19 +33,19 @@ fn client(endpoints: &[&str]) -> Client {
     Client::new(config, net())
 }
 
-fn within(timeout: Duration) -> CallOptions {
+fn with_timeout(timeout: Duration) -> CallOptions {
     CallOptions { timeout, ..CallOptions::default() }
 }
 
 async fn ping(client: &Client) -> Result<Answer<AdminReply>, Fault> {
-    client.admin(AdminRequest::Ping, within(LONG)).await
+    client.admin(AdminRequest::Ping, with_timeout(LONG)).await
 }
 
-fn get(lock: &str) -> LockRequest {
+fn get_request(lock: &str) -> LockRequest {
     LockRequest::Get { lock: name(lock) }
 }
 
-fn command(key: u128) -> LockRequest {
+fn open_session_request(key: u128) -> LockRequest {
     let owner = name("me");
     LockRequest::Do(Request {
         key: RequestKey::Detached(key),
@@ -54,15 +54,15 @@ fn command(key: u128) -> LockRequest {
     })
 }
 
-/// An address where nobody listens.
-async fn nobody() -> String {
+/// Returns an address on which nothing listens.
+async fn unused_address() -> String {
     TcpNetwork.listen("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string()
 }
 
 #[tokio::test]
-async fn a_dead_endpoint_is_passed_over() {
+async fn a_dead_endpoint_is_skipped() {
     let server = TestServer::start().await;
-    let client = client(&[&nobody().await, &server.address]);
+    let client = client(&[&unused_address().await, &server.address]);
     for _ in 0..3 {
         assert_eq!(ping(&client).await.unwrap().served_by, "node-1");
     }
@@ -70,9 +70,9 @@ async fn a_dead_endpoint_is_passed_over() {
 }
 
 #[tokio::test]
-async fn every_endpoint_is_listed_with_its_reason() {
+async fn a_connect_error_lists_why_each_endpoint_failed() {
     let redis = answering(b"-ERR unknown command 'DSYNC/1', with args beginning with: \r\n").await;
-    let dead = nobody().await;
+    let dead = unused_address().await;
     let bad = "no-port";
     let fault = ping(&client(&[&dead, &redis, bad]).fail_fast()).await.unwrap_err();
     assert_eq!(
@@ -88,9 +88,9 @@ async fn every_endpoint_is_listed_with_its_reason() {
     assert_eq!(fault.code, Code::InvalidArgument);
 }
 
-/// Servers that are no dsd, or not ours, are told apart at once, without waiting for the timeout.
+/// Other kinds of servers and incompatible versions are identified without waiting for the timeout.
 #[tokio::test]
-async fn foreign_servers_are_told_apart() {
+async fn incompatible_servers_are_identified_in_the_error() {
     let cases: [(&[u8], Code, &str); 8] = [
         (
             b"-NOAUTH Authentication required.\r\n",
@@ -127,7 +127,7 @@ async fn foreign_servers_are_told_apart() {
 }
 
 #[tokio::test]
-async fn a_silent_server_and_one_that_hangs_up() {
+async fn errors_distinguish_a_silent_server_from_one_that_hangs_up() {
     let silent = TcpNetwork.listen("127.0.0.1:0").await.unwrap();
     let address = silent.local_addr().unwrap().to_string();
     let mut config = client(&[&address]).config().clone();
@@ -139,14 +139,15 @@ async fn a_silent_server_and_one_that_hangs_up() {
     assert!(fault.message.contains("closed without an answer"), "{fault}");
 }
 
-/// A frozen node takes connections and says nothing: the next one is dialed beside it.
+/// A frozen node accepts connections but never answers, so the client dials the next endpoint in
+/// parallel.
 #[tokio::test]
-async fn a_person_does_not_wait_for_an_endpoint_that_says_nothing() {
+async fn a_fail_fast_client_does_not_wait_for_a_silent_endpoint() {
     let silent = TcpNetwork.listen("127.0.0.1:0").await.unwrap();
     let address = silent.local_addr().unwrap().to_string();
     let server = TestServer::start().await;
     let mut config = client(&[&address, &server.address]).config().clone();
-    // No attempt is given up within the call.
+    // Make the connect timeout longer than the call, so that no attempt times out.
     config.connect_timeout = 2 * LONG;
     let client = Client::new(config, net()).fail_fast();
     assert_eq!(ping(&client).await.unwrap().served_by, "node-1");
@@ -154,22 +155,23 @@ async fn a_person_does_not_wait_for_an_endpoint_that_says_nothing() {
     assert_eq!(server.counters.read().accepted, 1, "the connection stays in use");
 }
 
-/// The second call has waited while the first one tried it: what is left of its time is not enough.
+/// The second call waits for the first one's connection attempt, and then has too little time left
+/// for its own.
 #[tokio::test]
-async fn calls_at_once_do_not_try_a_silent_endpoint_one_after_the_other() {
+async fn concurrent_calls_report_the_same_error_for_a_silent_endpoint() {
     let silent = TcpNetwork.listen("127.0.0.1:0").await.unwrap();
     let client = client(&[&silent.local_addr().unwrap().to_string()]).fail_fast();
-    let call = |ms| client.admin(AdminRequest::Ping, within(Duration::from_millis(ms)));
+    let call = |ms| client.admin(AdminRequest::Ping, with_timeout(Duration::from_millis(ms)));
     let (first, second) = tokio::join!(call(400), call(600));
     assert_eq!(first.unwrap_err().message, second.unwrap_err().message);
 }
 
-/// A network in which each name stands for these addresses.
+/// A network that resolves every name to these addresses.
 #[derive(Debug)]
-struct Named(Vec<String>);
+struct FixedResolver(Vec<String>);
 
 #[async_trait]
-impl Network for Named {
+impl Network for FixedResolver {
     async fn connect(&self, address: &str, timeout: Duration) -> io::Result<Stream> {
         TcpNetwork.connect(address, timeout).await
     }
@@ -187,37 +189,37 @@ impl Network for Named {
     }
 }
 
-/// One of the addresses of a name accepts and says nothing, as that of a frozen node does.
+/// One of the name's addresses accepts connections but never answers, like a frozen node.
 #[tokio::test]
 async fn every_address_of_a_name_is_tried() {
     let silent = TcpNetwork.listen("127.0.0.1:0").await.unwrap();
     let server = TestServer::start().await;
     let addresses =
-        vec![nobody().await, silent.local_addr().unwrap().to_string(), server.address.clone()];
+        vec![unused_address().await, silent.local_addr().unwrap().to_string(), server.address.clone()];
     let mut config = client(&["cluster:1"]).config().clone();
     config.connect_timeout = Duration::from_secs(1);
-    let client = Client::new(config, Arc::new(Named(addresses))).fail_fast();
+    let client = Client::new(config, Arc::new(FixedResolver(addresses))).fail_fast();
     assert_eq!(ping(&client).await.unwrap().served_by, "node-1");
 }
 
 #[tokio::test]
-async fn another_cluster_is_refused() {
+async fn the_client_refuses_a_node_of_another_cluster() {
     let (ours, theirs) = (TestServer::start().await, TestServer::start().await);
     theirs.cluster.send_replace(Some(ClusterId(8)));
     let expecting = client(&[&theirs.address]).expect_cluster(Role::Lock, ClusterId(7));
     let fault = ping(&expecting).await.unwrap_err();
     assert_eq!(fault.code, Code::WrongCluster);
     assert!(fault.message.contains("cluster 0000000000000008"), "{fault}");
-    // Without an expectation the first one met counts.
+    // Without an expected cluster, the client sticks to the first cluster that it reaches.
     let client = client(&[&ours.address, &theirs.address]);
     assert!(ping(&client).await.is_ok());
     ours.finish().await;
-    let fault = client.admin(AdminRequest::Ping, within(SHORT)).await;
+    let fault = client.admin(AdminRequest::Ping, with_timeout(SHORT)).await;
     assert!(fault.unwrap_err().message.contains("cluster 0000000000000008"));
 }
 
 #[tokio::test]
-async fn the_node_in_charge_is_reached_directly() {
+async fn the_client_learns_to_contact_the_leader_directly() {
     let follower = TestServer::start().await;
     let leader = TestServer::named("leader").await;
     let answers_of = |server: &TestServer| server.service.seen.begun.load(SeqCst);
@@ -225,28 +227,28 @@ async fn the_node_in_charge_is_reached_directly() {
     let client = client(&[&follower.address]);
     let reach = async {
         while answers_of(&leader) == 0 {
-            client.lock(get("a"), within(LONG)).await.unwrap().result.unwrap();
+            client.lock(get_request("a"), with_timeout(LONG)).await.unwrap().result.unwrap();
         }
     };
     tokio::time::timeout(LONG, reach).await.unwrap();
     let by_follower = answers_of(&follower);
-    client.lock(get("a"), within(LONG)).await.unwrap().result.unwrap();
+    client.lock(get_request("a"), with_timeout(LONG)).await.unwrap().result.unwrap();
     assert_eq!(answers_of(&follower), by_follower);
-    // The leader dies: back to the endpoint, within one call.
+    // When the leader dies, the client falls back to its endpoint within the same call.
     leader.finish().await;
     *follower.service.who.lock() = ("node-1".into(), follower.address.clone());
-    assert_eq!(client.lock(get("a"), within(LONG)).await.unwrap().served_by, "node-1");
+    assert_eq!(client.lock(get_request("a"), with_timeout(LONG)).await.unwrap().served_by, "node-1");
 }
 
 #[tokio::test]
-async fn an_address_that_is_not_what_the_node_says_is_not_used() {
+async fn a_leader_address_that_is_dead_or_has_another_node_is_not_used() {
     let follower = TestServer::start().await;
     let other = TestServer::named("other").await;
     let client = client(&[&follower.address]);
-    for address in [nobody().await, other.address.clone()] {
+    for address in [unused_address().await, other.address.clone()] {
         *follower.service.who.lock() = ("leader".into(), address);
         for _ in 0..50 {
-            assert!(client.lock(get("a"), within(LONG)).await.unwrap().result.is_ok());
+            assert!(client.lock(get_request("a"), with_timeout(LONG)).await.unwrap().result.is_ok());
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
@@ -254,55 +256,56 @@ async fn an_address_that_is_not_what_the_node_says_is_not_used() {
 }
 
 #[tokio::test]
-async fn what_was_not_executed_is_tried_again_in_time() {
+async fn a_request_that_was_not_executed_is_retried_until_the_timeout() {
     let server = TestServer::start().await;
     let client = client(&[&server.address]);
-    let answer = client.lock(get("unavailable"), within(SHORT)).await.unwrap();
+    let answer = client.lock(get_request("unavailable"), with_timeout(SHORT)).await.unwrap();
     let fault = answer.result.unwrap_err();
     assert_eq!((fault.code, fault.effect), (Code::Unavailable, Effect::None));
     assert!(server.service.seen.begun.load(SeqCst) > 2);
 }
 
-/// What the one node says that can be reached comes before the silence of the others.
+/// The error from the one reachable node takes precedence over connection errors from the others.
 #[tokio::test]
-async fn the_fault_of_a_node_is_told_before_those_of_the_way() {
+async fn an_error_from_a_node_takes_precedence_over_connection_errors() {
     let server = TestServer::start().await;
-    let (dead, gone) = (nobody().await, nobody().await);
+    let (dead, gone) = (unused_address().await, unused_address().await);
     let client = client(&[&server.address, &dead, &gone]);
-    let told = client.lock(get("unavailable"), within(SHORT)).await;
+    let told = client.lock(get_request("unavailable"), with_timeout(SHORT)).await;
     let fault = told.and_then(|answer| answer.result).unwrap_err();
     assert_eq!((fault.code, fault.effect), (Code::Unavailable, Effect::None));
     assert!(fault.message.starts_with("no leader"), "{fault}");
 }
 
-/// A node that takes a command and dies before it answers: another one is asked with the same key.
+/// If a node receives a command and dies before replying, the client retries at another node with
+/// the same key.
 #[tokio::test]
-async fn what_may_have_been_executed_is_repeated_with_its_key() {
-    let deaf = answering_and_hanging_up().await;
+async fn a_request_with_an_unknown_outcome_is_retried_with_the_same_key() {
+    let deaf = server_that_closes_after_handshake().await;
     let server = TestServer::start().await;
     let client = client(&[&deaf, &server.address]);
-    let answer = client.lock(command(77), within(LONG)).await.unwrap();
+    let answer = client.lock(open_session_request(77), with_timeout(LONG)).await.unwrap();
     assert!(matches!(answer.result, Ok(LockReply::Outcome(_))));
     assert_eq!(server.service.done.lock().get(&RequestKey::Detached(77)), Some(&1));
 }
 
 #[tokio::test]
-async fn a_doubt_names_the_request() {
-    let deaf = answering_and_hanging_up().await;
+async fn an_unknown_outcome_error_includes_the_request_id() {
+    let deaf = server_that_closes_after_handshake().await;
     let client = client(&[&deaf]);
-    let options = CallOptions { request_id: 0xfeed, ..within(SHORT) };
-    let fault = client.lock(command(1), options).await.unwrap_err();
+    let options = CallOptions { request_id: 0xfeed, ..with_timeout(SHORT) };
+    let fault = client.lock(open_session_request(1), options).await.unwrap_err();
     assert_eq!((fault.effect, fault.retryable), (Effect::Unknown, true));
     assert!(fault.message.contains("feed"), "{fault}");
-    // What must not be done twice is not repeated.
+    // A request that is not idempotent is not retried.
     let request = AdminRequest::RaftReplace { node: "a".into() };
-    let fault = client.admin(request, within(LONG)).await.unwrap_err();
+    let fault = client.admin(request, with_timeout(LONG)).await.unwrap_err();
     assert_eq!(fault.effect, Effect::Unknown);
 }
 
 const GREETING: &[u8] = b"DSYNC/1 OK id=deaf role=lock cluster=- proto=1..1 ver=0.1.0\r\n";
 
-async fn answering_and_hanging_up() -> String {
+async fn server_that_closes_after_handshake() -> String {
     answering(GREETING).await
 }
 
@@ -317,7 +320,7 @@ async fn a_reply_of_another_service_leaves_the_outcome_unknown() {
             address: String::new(),
             result: Ok(AdminReply::Pong),
         };
-        // As tarpc lays out the reply to the first request.
+        // Encode the reply to the first request as tarpc would.
         let reply =
             postcard::to_stdvec(&(0_u64, Ok::<_, ()>(NodeResponse::Admin(pong.into())))).unwrap();
         for bytes in [GREETING, &frame(&reply)] {
@@ -329,7 +332,7 @@ async fn a_reply_of_another_service_leaves_the_outcome_unknown() {
     let calling = async {
         let node =
             NodeConnection::open(&net(), &address, &hail(Plane::Client), LONG).await.unwrap();
-        node.lock(RequestHeader::default(), command(1), LONG).await.unwrap_err()
+        node.lock(RequestHeader::default(), open_session_request(1), LONG).await.unwrap_err()
     };
     let (_socket, error) = tokio::join!(serving, calling);
     assert!(error.to_string().contains("another kind of request"), "{error}");
@@ -337,14 +340,14 @@ async fn a_reply_of_another_service_leaves_the_outcome_unknown() {
 }
 
 #[tokio::test]
-async fn many_calls_at_once_share_few_connections_and_waits_do_not_stand_before_calls() {
+async fn many_calls_share_few_connections_and_are_not_blocked_by_long_polls() {
     let server = TestServer::with(Limits { in_flight_client: 128, ..Limits::default() }).await;
     let client = client(&[&server.address]);
     let wait = || LockRequest::Await { key: RequestKey::Detached(1), wait_ms: 60_000 };
     let waits: Vec<_> = (0..500)
         .map(|_| {
             let client = client.clone();
-            tokio::spawn(async move { client.lock(wait(), within(LONG)).await })
+            tokio::spawn(async move { client.lock(wait(), with_timeout(LONG)).await })
         })
         .collect();
     server.service.seen.until(|seen| seen.begun.load(SeqCst) == 500).await;
@@ -377,9 +380,9 @@ async fn a_restarted_node_is_found_again() {
     drop(Arc::new(again.1));
 }
 
-/// As programs do that start a runtime for each call, and tests with one client for all.
+/// Some programs start a runtime for each call, and some tests share one client between runtimes.
 #[test]
-fn a_client_goes_on_in_the_next_runtime() {
+fn a_client_keeps_working_after_its_first_runtime_is_dropped() {
     let serving = tokio::runtime::Runtime::new().unwrap();
     let server = serving.block_on(TestServer::start());
     let client = client(&[&server.address]);

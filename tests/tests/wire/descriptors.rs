@@ -1,5 +1,5 @@
-//! A node that runs out of file descriptors pauses, and serves again. Alone in its binary: the
-//! limit is the process's.
+//! A node that runs out of file descriptors pauses accepting, and then recovers. The test needs its
+//! own process, because the limit is per process.
 
 use std::time::Duration;
 
@@ -12,11 +12,12 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 const LONG: Duration = Duration::from_secs(60);
 
 #[tokio::test]
-async fn out_of_file_descriptors() {
+async fn a_node_backs_off_and_recovers_when_out_of_file_descriptors() {
     let server = TestServer::start().await;
     let before = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: Some(80), maximum: before.maximum }).unwrap();
-    // Both ends are in this process: connecting takes descriptors that accepting lacks.
+    // Client and server share this process, so connecting uses up the descriptors that accepting
+    // needs.
     let mut held = Vec::new();
     loop {
         match Raw::silent(&server.address).await {

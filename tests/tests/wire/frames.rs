@@ -1,4 +1,4 @@
-//! The nine traps of the wire, each shown closed over real sockets.
+//! Regression tests for known pitfalls of the RPC layer, over real sockets.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::atomic::Ordering::SeqCst;
@@ -16,7 +16,7 @@ use dsync_core::node::ClusterId;
 use dsync_core::{Code, Effect};
 use dsync_tests::wire::{Raw, TestServer, frame, hail, name, net, request_frame};
 
-/// Far longer than anything here takes: a test that needs it has failed.
+/// A timeout that only a failing test reaches.
 const LONG: Duration = Duration::from_secs(60);
 
 async fn connect(server: &TestServer) -> NodeConnection {
@@ -29,11 +29,11 @@ async fn assert_serves(server: &TestServer) {
     assert_eq!(reply.unwrap().result, Ok(AdminReply::Pong));
 }
 
-fn get(lock: &str) -> LockRequest {
+fn get_request(lock: &str) -> LockRequest {
     LockRequest::Get { lock: name(lock) }
 }
 
-fn wait(wait_ms: u64) -> LockRequest {
+fn await_request(wait_ms: u64) -> LockRequest {
     LockRequest::Await { key: RequestKey::Detached(1), wait_ms }
 }
 
@@ -45,8 +45,8 @@ fn is_pong(reply: NodeResponse) -> bool {
     matches!(reply, NodeResponse::Admin(answer) if answer.result == Ok(AdminReply::Pong))
 }
 
-/// A call that waits for a minute, begun on a connection of its own task.
-async fn long_call(
+/// Spawns a call that waits for a minute, and returns once the server has started handling it.
+async fn spawn_long_call(
     connection: &NodeConnection,
     server: &TestServer,
 ) -> tokio::task::JoinHandle<Result<dsync::api::Answer<LockReply>, CallError>> {
@@ -54,15 +54,15 @@ async fn long_call(
     let connection = connection.clone();
     let call =
         tokio::spawn(
-            async move { connection.lock(RequestHeader::default(), wait(60_000), LONG).await },
+            async move { connection.lock(RequestHeader::default(), await_request(60_000), LONG).await },
         );
     server.service.seen.until(|seen| seen.begun.load(SeqCst) > begun).await;
     call
 }
 
-/// Trap 1: such a deadline panicked the task of the connection.
+/// Regression test: extreme deadlines used to panic the connection's task.
 #[tokio::test]
-async fn hostile_deadlines_are_served() {
+async fn requests_with_extreme_deadlines_are_served() {
     let server = TestServer::start().await;
     let mut raw = Raw::greeted(&server.address).await;
     let message = postcard::to_stdvec(&ping()).unwrap();
@@ -74,12 +74,12 @@ async fn hostile_deadlines_are_served() {
     }
 }
 
-/// Trap 2: the handlers of a client that vanished ran on.
+/// Regression test: handlers used to keep running after their client had disconnected.
 #[tokio::test]
-async fn a_client_that_dies_takes_its_handlers_along() {
+async fn handlers_are_dropped_when_their_client_disconnects() {
     let server = TestServer::start().await;
     let mut raw = Raw::greeted(&server.address).await;
-    let request = NodeRequest::Lock { head: RequestHeader::default(), request: wait(60_000) };
+    let request = NodeRequest::Lock { head: RequestHeader::default(), request: await_request(60_000) };
     for id in 0..3 {
         raw.request(id, &request).await.unwrap();
     }
@@ -95,32 +95,32 @@ async fn a_client_that_dies_takes_its_handlers_along() {
     assert_eq!(server.counters.read().in_flight, 0);
 }
 
-/// Trap 3: a cancelled call drops its handler, and no other.
+/// Cancelling a call drops its handler and no other.
 #[tokio::test]
 async fn a_cancelled_call_drops_its_handler() {
     let server = TestServer::start().await;
     let connection = connect(&server).await;
     let (first, second) =
-        (long_call(&connection, &server).await, long_call(&connection, &server).await);
+        (spawn_long_call(&connection, &server).await, spawn_long_call(&connection, &server).await);
     first.abort();
     server.service.seen.until(|seen| seen.dropped.load(SeqCst) == 1).await;
     assert!(!second.is_finished() && !connection.is_closed());
     let late =
-        connection.lock(RequestHeader::default(), wait(60_000), Duration::from_millis(20)).await;
+        connection.lock(RequestHeader::default(), await_request(60_000), Duration::from_millis(20)).await;
     assert_eq!(late.unwrap_err(), CallError::TimedOut(Duration::from_millis(20)));
     server.service.seen.until(|seen| seen.dropped.load(SeqCst) == 2).await;
     second.abort();
 }
 
-/// Trap 4: the caller of a handler that panicked waited for its whole deadline.
+/// Regression test: when a handler panicked, its caller used to wait until the deadline.
 #[tokio::test]
-async fn a_panic_is_answered_at_once() {
+async fn a_handler_panic_returns_an_error_immediately() {
     let server = TestServer::start().await;
     let connection = connect(&server).await;
-    let other = long_call(&connection, &server).await;
+    let other = spawn_long_call(&connection, &server).await;
     let head = RequestHeader { request_id: 0xbeef, ..RequestHeader::default() };
     let hour = Duration::from_secs(3_600);
-    let call = connection.lock(head, get("panic"), hour);
+    let call = connection.lock(head, get_request("panic"), hour);
     let answer = tokio::time::timeout(LONG, call).await.unwrap().unwrap();
     let fault = answer.result.unwrap_err();
     assert_eq!((fault.code, fault.effect), (Code::Internal, Effect::Unknown));
@@ -133,7 +133,7 @@ async fn a_panic_is_answered_at_once() {
 }
 
 #[tokio::test]
-async fn what_is_not_answered_as_it_is_read_goes_to_its_handler() {
+async fn reads_that_miss_the_fast_path_fall_back_to_the_handler() {
     let server = TestServer::start().await;
     let connection = connect(&server).await;
     let read = async |key: &str| {
@@ -149,12 +149,13 @@ async fn what_is_not_answered_as_it_is_read_goes_to_its_handler() {
     assert_eq!(server.counters.read().requests, 4);
 }
 
-/// Trap 5: one reply over the limit, or one unknown method, ended the connection for all.
+/// Regression test: one oversized reply or unknown method used to close the connection for all
+/// calls.
 #[tokio::test]
-async fn an_oversize_reply_is_a_fault_and_the_connection_lives() {
+async fn an_oversized_reply_fails_the_call_but_keeps_the_connection() {
     let server = TestServer::start().await;
     let connection = connect(&server).await;
-    let other = long_call(&connection, &server).await;
+    let other = spawn_long_call(&connection, &server).await;
     let list =
         |limit| LockRequest::List { prefix: String::new(), waiting: false, after: None, limit };
     let answer = connection.lock(RequestHeader::default(), list(10_000), LONG).await.unwrap();
@@ -173,13 +174,13 @@ async fn an_oversize_reply_is_a_fault_and_the_connection_lives() {
 async fn an_oversize_request_is_refused_before_it_is_sent() {
     let server = TestServer::start().await;
     let connection = connect(&server).await;
-    let other = long_call(&connection, &server).await;
+    let other = spawn_long_call(&connection, &server).await;
     let head = RequestHeader { target: Some("x".repeat(2 << 20)), ..RequestHeader::default() };
     let error = connection.admin(head, AdminRequest::Ping, LONG).await.unwrap_err();
     assert!(error.not_executed() && matches!(error, CallError::TooLarge(_)), "{error}");
     assert!(!other.is_finished() && !connection.is_closed());
     other.abort();
-    // Between nodes the same request is small.
+    // Connections between nodes have a higher size limit, so the same request succeeds there.
     let forward = hail(Plane::Forward);
     let node = NodeConnection::open(&net(), &server.address, &forward, LONG).await.unwrap();
     let head = RequestHeader { target: Some("x".repeat(2 << 20)), ..RequestHeader::default() };
@@ -187,10 +188,10 @@ async fn an_oversize_request_is_refused_before_it_is_sent() {
 }
 
 #[tokio::test]
-async fn an_unknown_method_or_variant_fails_alone() {
+async fn an_unknown_method_or_variant_fails_only_that_request() {
     let server = TestServer::start().await;
     let mut raw = Raw::greeted(&server.address).await;
-    raw.request(1, &NodeRequest::Lock { head: RequestHeader::default(), request: wait(60_000) })
+    raw.request(1, &NodeRequest::Lock { head: RequestHeader::default(), request: await_request(60_000) })
         .await
         .unwrap();
     let mut variant = postcard::to_stdvec(&ping()).unwrap();
@@ -207,12 +208,12 @@ async fn an_unknown_method_or_variant_fails_alone() {
     assert_eq!(server.service.seen.dropped.load(SeqCst), 0, "the waiting call goes on");
 }
 
-/// Trap 6: what is known about a call that failed.
+/// The error of a failed call says whether the request may have been executed.
 #[tokio::test]
-async fn a_broken_connection_says_what_is_known() {
+async fn a_broken_connection_distinguishes_lost_calls_from_unsent_ones() {
     let server = TestServer::start().await;
     let connection = connect(&server).await;
-    let call = long_call(&connection, &server).await;
+    let call = spawn_long_call(&connection, &server).await;
     drop(server);
     let error = call.await.unwrap().unwrap_err();
     assert!(matches!(error, CallError::Lost(_)) && !error.not_executed(), "{error}");
@@ -223,7 +224,7 @@ async fn a_broken_connection_says_what_is_known() {
 }
 
 #[tokio::test]
-async fn the_planes_serve_what_they_are_for() {
+async fn each_connection_plane_serves_only_its_own_requests() {
     let server = TestServer::start().await;
     let open = |plane| {
         let address = server.address.clone();
@@ -242,12 +243,12 @@ async fn the_planes_serve_what_they_are_for() {
         peers.push(peer);
     }
     assert_eq!(server.counters.read().peers, 2);
-    // A request of the wrong plane is refused, one by one.
+    // A request on the wrong plane fails individually.
     let address = &server.address;
     let crossed = NodeConnection::open(&net(), address, &hail(Plane::Peer), LONG).await.unwrap();
-    let error = crossed.lock(RequestHeader::default(), get("a"), LONG).await.unwrap_err();
+    let error = crossed.lock(RequestHeader::default(), get_request("a"), LONG).await.unwrap_err();
     assert!(matches!(error, CallError::Unreadable(_)), "{error}");
-    // Handlers know who asks.
+    // Handlers receive the caller's name and plane.
     let node = connect(&server).await;
     let done = node.admin(RequestHeader::default(), AdminRequest::Directory, LONG).await.unwrap();
     assert_eq!(done.result, Ok(AdminReply::Done("test on client".into())));
@@ -257,7 +258,7 @@ async fn the_planes_serve_what_they_are_for() {
 async fn a_frame_that_does_not_decode_ends_its_connection_only() {
     let server = TestServer::start().await;
     let good = connect(&server).await;
-    let other = long_call(&good, &server).await;
+    let other = spawn_long_call(&good, &server).await;
     let random: Vec<u8> =
         (0..1_u32 << 20).map(|i| i.wrapping_mul(2_654_435_761).to_le_bytes()[3]).collect();
     let body = postcard::to_stdvec(&ping()).unwrap();
@@ -284,13 +285,14 @@ async fn a_frame_that_does_not_decode_ends_its_connection_only() {
     assert_serves(&server).await;
 }
 
-/// Lengths inside a message that claim up to 2^64-1 bytes.
+/// Sends messages whose length fields claim up to 2^64-1 bytes.
 #[tokio::test]
-async fn claimed_lengths_allocate_nothing() {
+async fn huge_length_fields_are_rejected_without_allocating() {
     let server = TestServer::start().await;
     let mut raw = Raw::greeted(&server.address).await;
     for (id, claim) in (1..).zip([1_u64 << 32, 1 << 40, u64::MAX]) {
-        // Lock, a head with an empty request id and no target, List with a prefix of that length.
+        // Encodes a `Lock` request with an empty header, then `List` with a prefix of the claimed
+        // length.
         let mut message = vec![0, 0, 0, 0, 4];
         message.extend(postcard::to_stdvec(&claim).unwrap());
         raw.send(&request_frame(id, (30, 0), &message)).await.unwrap();

@@ -1,7 +1,8 @@
-//! The bytes of every message, as they are for ever: a variant's place is its number on the wire.
+//! Golden encodings of the messages, which must never change. A variant's position is its number on
+//! the wire.
 //!
-//! A change of an existing line of the snapshots breaks running clusters; new lines go at the end
-//! of their list.
+//! Changing an existing line of a snapshot breaks running clusters. Add new lines at the end of
+//! their list.
 
 use dsync::api::*;
 use dsync::peer::*;
@@ -18,7 +19,7 @@ use serde::Serialize;
 use super::golden_logs;
 use super::golden_peer::vote;
 
-fn encoded<T: Serialize>(value: &T) -> String {
+fn encode_hex<T: Serialize>(value: &T) -> String {
     hex(&postcard::to_stdvec(value).unwrap_or_default())
 }
 
@@ -50,7 +51,7 @@ fn holder() -> Holder {
     }
 }
 
-fn step() -> CycleStep {
+fn cycle_step() -> CycleStep {
     CycleStep { waiter: name("a"), session: SessionId(1), lock: name("l"), holder: name("b") }
 }
 
@@ -58,7 +59,7 @@ fn delay() -> Delay {
     Delay { remaining_ms: 9, reason: "why".into() }
 }
 
-fn view() -> LockView {
+fn lock_view() -> LockView {
     let waiter = Waiter {
         owner: name("w"),
         session: SessionId(8),
@@ -83,8 +84,8 @@ fn event(kind: EventKind) -> Event {
     Event { index: 1, at_ms: 2, kind }
 }
 
-/// Each of them, with a value in every field.
-pub(super) fn lock_requests_all() -> Vec<LockRequest> {
+/// Returns a sample of each variant, with every field set.
+pub(super) fn all_lock_requests() -> Vec<LockRequest> {
     let request = Request { key: key(), first_outstanding: 4, command: Command::CloseSession };
     vec![
         LockRequest::Do(request),
@@ -110,7 +111,7 @@ pub(super) fn lock_requests_all() -> Vec<LockRequest> {
 
 #[test]
 fn lock_requests() {
-    let samples = lock_requests_all();
+    let samples = all_lock_requests();
     insta::assert_snapshot!(golden(
         &samples,
         variants!(LockRequest: Do KeepAlive Await Get List Validate WaitGraph Sessions Events Holding
@@ -118,8 +119,8 @@ fn lock_requests() {
     ));
 }
 
-/// Each of them, with a value in every field.
-pub(super) fn commands_all() -> Vec<Command> {
+/// Returns a sample of each variant, with every field set.
+pub(super) fn all_commands() -> Vec<Command> {
     let lock = name("l");
     let token = Token(7);
     let wait_ms = 1_000;
@@ -204,7 +205,7 @@ fn commands_with_notes() -> [Command; 2] {
 
 #[test]
 fn commands() {
-    let mut samples = commands_all();
+    let mut samples = all_commands();
     let records = samples.iter().cloned().map(Command::into_current);
     samples
         .extend(records.filter(|command| matches!(command, Command::Lock(_))).collect::<Vec<_>>());
@@ -226,7 +227,7 @@ fn outcomes() {
         Outcome::Queued { position: 1, blockers: vec![holder()] },
         Outcome::WouldBlock { holders: vec![], delay: Some(delay()) },
         Outcome::Timeout,
-        Outcome::Deadlock(vec![step()]),
+        Outcome::Deadlock(vec![cycle_step()]),
         Outcome::Wounded { lock: name("l"), by: name("b") },
         Outcome::Cancelled,
         Outcome::Released { token: Token(7), remaining: 0 },
@@ -261,7 +262,7 @@ fn events() {
         EventKind::Released { lock: lock.clone(), token, owner: owner.clone(), why: "w".into() },
         EventKind::Revoke { lock, token, session, by: name("b"), grace_ms: 1 },
         EventKind::SessionExpired { session, owner },
-        EventKind::Deadlock(vec![step()]),
+        EventKind::Deadlock(vec![cycle_step()]),
     ];
     insta::assert_snapshot!(golden(
         &samples,
@@ -287,10 +288,10 @@ fn lock_replies() {
         LockReply::Lookup(Lookup::Pending { position: 2 }),
         LockReply::Lookup(Lookup::Done(Outcome::Timeout)),
         LockReply::Lookup(Lookup::Unknown),
-        LockReply::Lock(Some(view())),
-        LockReply::Locks { items: vec![view()], more: true },
+        LockReply::Lock(Some(lock_view())),
+        LockReply::Locks { items: vec![lock_view()], more: true },
         LockReply::Valid(Some(holder())),
-        LockReply::WaitGraph { steps: vec![step()], more: true },
+        LockReply::WaitGraph { steps: vec![cycle_step()], more: true },
         LockReply::Sessions { items: vec![session], more: true },
         LockReply::Events { items: vec![gone], next_index: 3, gap: true },
         LockReply::Holding(GrantStatus::Held),
@@ -321,8 +322,8 @@ fn lock_replies() {
     ));
 }
 
-/// Each of them, with a value in every field.
-pub(super) fn admin_requests_all() -> Vec<AdminRequest> {
+/// Returns a sample of each variant, with every field set.
+pub(super) fn all_admin_requests() -> Vec<AdminRequest> {
     vec![
         AdminRequest::Ping,
         AdminRequest::NodeInfo,
@@ -355,7 +356,7 @@ pub(super) fn admin_requests_all() -> Vec<AdminRequest> {
 
 #[test]
 fn admin_requests() {
-    let samples = admin_requests_all();
+    let samples = all_admin_requests();
     insta::assert_snapshot!(golden(
         &samples,
         variants!(AdminRequest: Ping NodeInfo Directory RaftStatus RaftProbe RaftTransfer RaftReplace
@@ -364,7 +365,7 @@ fn admin_requests() {
     ));
 }
 
-fn entry_of_directory() -> DirectoryEntry {
+fn directory_entry() -> DirectoryEntry {
     DirectoryEntry {
         node: name("n"),
         role: Role::Cache,
@@ -394,7 +395,7 @@ fn admin_replies() {
     let samples = [
         AdminReply::Pong,
         AdminReply::Node(Box::new(golden_logs::node_info())),
-        AdminReply::Directory(vec![entry_of_directory()]),
+        AdminReply::Directory(vec![directory_entry()]),
         AdminReply::Raft(Box::new(golden_logs::raft_status())),
         AdminReply::Probe(probe),
         AdminReply::Done("d".into()),
@@ -435,7 +436,7 @@ fn faults() {
     insta::assert_snapshot!(format!("{codes}{effects}Fault {bytes:02x?}"));
 }
 
-/// The methods themselves, and what goes with every request and reply.
+/// Covers the RPC methods and the envelopes around every request and reply.
 #[test]
 fn services() {
     let head = || RequestHeader { request_id: 300, hops: 1, target: Some("t".into()) };
@@ -451,7 +452,7 @@ fn services() {
         initialized: true,
         cluster: Some(ClusterId(4)),
         voters: vec![("v".into(), 5)],
-        directory: vec![entry_of_directory()],
+        directory: vec![directory_entry()],
     };
     let to = Destination { cluster: ClusterId(1), to: 2, from: 3 };
     let call = RaftCall::Vote { vote: vote(), last: None, pre: false, transfer: true };
@@ -460,22 +461,22 @@ fn services() {
     let words =
         ShutdownReason { node: name("n"), role: Role::Lock, address: "a".into(), why: "w".into() };
     let lines = [
-        encoded(&NodeRequest::Lock { head: head(), request: lock }),
-        encoded(&NodeRequest::Admin { head: head(), request: admin }),
-        encoded(&NodeResponse::Lock(answer(LockReply::Lock(None)).into())),
-        encoded(&NodeResponse::Admin(answer(AdminReply::Pong).into())),
-        encoded(&PeerRequest::Hello { from: hello() }),
-        encoded(&PeerRequest::Raft { to, call }),
-        encoded(&PeerResponse::Hello(Ok(hello()))),
-        encoded(&PeerResponse::Raft(Ok(RaftReply::Conflict))),
-        encoded(&PeerRequest::Ends { words }),
-        encoded(&PeerResponse::Ends(Ok(()))),
-        encoded(&PeerRequest::Exits { exit: golden_logs::exit() }),
-        encoded(&PeerResponse::Exits(Ok(()))),
-        encoded(&PeerRequest::Tokens { news: TokenNews { digest: 1, list: "l".into() } }),
-        encoded(&PeerResponse::Tokens(Ok(TokenNews { digest: 2, list: "l".into() }))),
-        encoded(&PeerRequest::ScanCursor { cursor: 300 }),
-        encoded(&PeerResponse::ScanCursor(Ok(Some(name("k").into())))),
+        encode_hex(&NodeRequest::Lock { head: head(), request: lock }),
+        encode_hex(&NodeRequest::Admin { head: head(), request: admin }),
+        encode_hex(&NodeResponse::Lock(answer(LockReply::Lock(None)).into())),
+        encode_hex(&NodeResponse::Admin(answer(AdminReply::Pong).into())),
+        encode_hex(&PeerRequest::Hello { from: hello() }),
+        encode_hex(&PeerRequest::Raft { to, call }),
+        encode_hex(&PeerResponse::Hello(Ok(hello()))),
+        encode_hex(&PeerResponse::Raft(Ok(RaftReply::Conflict))),
+        encode_hex(&PeerRequest::Ends { words }),
+        encode_hex(&PeerResponse::Ends(Ok(()))),
+        encode_hex(&PeerRequest::Exits { exit: golden_logs::exit() }),
+        encode_hex(&PeerResponse::Exits(Ok(()))),
+        encode_hex(&PeerRequest::Tokens { news: TokenNews { digest: 1, list: "l".into() } }),
+        encode_hex(&PeerResponse::Tokens(Ok(TokenNews { digest: 2, list: "l".into() }))),
+        encode_hex(&PeerRequest::ScanCursor { cursor: 300 }),
+        encode_hex(&PeerResponse::ScanCursor(Ok(Some(name("k").into())))),
     ];
     insta::assert_snapshot!(lines.join("\n"));
 }

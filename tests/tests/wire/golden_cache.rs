@@ -1,5 +1,5 @@
-//! The bytes of every message of the cache service, between its nodes and to their memory, as they
-//! are for ever: a change of an existing line breaks running clusters; new lines go at the end.
+//! Golden encodings of the cache's messages to clients, other nodes and the store. Changing an
+//! existing line breaks running clusters. Add new lines at the end.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::Arc;
@@ -59,7 +59,7 @@ fn session() -> Session {
     Session { epoch: 3, generation: 400 }
 }
 
-fn gid() -> GrantId {
+fn grant_id() -> GrantId {
     GrantId { epoch: 3, seq: 500 }
 }
 
@@ -115,7 +115,7 @@ fn edit() -> Action {
     Edit { kind: EditKind::Touch, condition, expiry, fence: Some(300) }.into()
 }
 
-/// Each of them, with a value in every field.
+/// Returns a sample of each variant, with every field set.
 fn key_requests() -> Vec<KeyRequest> {
     vec![
         KeyRequest::Get { keys: vec![key()], max_stale_ms: Some(300) },
@@ -151,7 +151,7 @@ fn what_format_3_adds() {
         Expiry::AfterIfNone(300),
         Expiry::At(300),
     ];
-    let turns = [LoadTurn::Value(got()), LoadTurn::Yours(300), LoadTurn::Busy];
+    let turns = [LoadTurn::Value(get_result()), LoadTurn::Yours(300), LoadTurn::Busy];
     let text = [
         golden(&kinds, variants!(EditKind: Set Delete Increment Touch Fill Store Remove)),
         golden(&expiries, variants!(Expiry: Kept Never After AfterIfNone At)),
@@ -198,8 +198,8 @@ fn actions_and_outcomes() {
     );
 }
 
-/// Each of them, with a value in every field.
-pub(super) fn requests_all() -> Vec<CacheRequest> {
+/// Returns a sample of each variant, with every field set.
+pub(super) fn all_requests() -> Vec<CacheRequest> {
     let first = [
         CacheRequest::Get { keys: vec![key()], max_stale_ms: Some(300) },
         CacheRequest::Do { changes: vec![(key(), set(Condition::Version(300)))] },
@@ -218,14 +218,14 @@ pub(super) fn requests_all() -> Vec<CacheRequest> {
 
 #[test]
 fn requests() {
-    let requests = requests_all();
+    let requests = all_requests();
     insta::assert_snapshot!(golden(
         &requests,
         variants!(CacheRequest: Get Do Invalidate Inspect Line Keys Stats Lost View Key Usage SetPolicy)
     ));
 }
 
-fn got() -> GetResult {
+fn get_result() -> GetResult {
     GetResult { value: Some(value()), version: 300, from: Source::Shared, ttl_ms: Some(400) }
 }
 
@@ -242,7 +242,7 @@ fn replies() {
     let changed = Changed { outcome: Outcome::Set, version: 300 };
     let lost = LostKey { key: key(), version: 300, at_ms: 400, node: "n".into(), certain: true };
     let replies = [
-        CacheReply::Read(vec![got()]),
+        CacheReply::Read(vec![get_result()]),
         CacheReply::Done(vec![Ok(changed), Err(fault())]),
         CacheReply::Invalidated(300),
         CacheReply::Inspected(inspected()),
@@ -382,12 +382,12 @@ fn what_the_memory_tells() {
 
 #[test]
 fn calls_between_nodes() {
-    let revocation = |take| Revocation { id: 300, session: session(), upto: gid(), take };
+    let revocation = |take| Revocation { id: 300, session: session(), upto: grant_id(), take };
     let calls = [
         CacheCall::Memory(StoreRequest::Look(Query::Size)),
         CacheCall::Prepare(view()),
         CacheCall::Open { epoch: 3, number: 5 },
-        CacheCall::Renew { session: session(), evicted: vec![(key(), gid())] },
+        CacheCall::Renew { session: session(), evicted: vec![(key(), grant_id())] },
         CacheCall::Line { session: session(), key: key(), right: Right::Shared },
         CacheCall::Line { session: session(), key: key(), right: Right::Exclusive },
         CacheCall::Execute { epoch: 3, key: key(), op: op() },
@@ -414,7 +414,7 @@ fn calls_between_nodes() {
         CacheAnswer::Granted {
             right: Right::Shared,
             item: item(),
-            gid: gid(),
+            gid: grant_id(),
             ttl_ms: Some(400),
             after: 300,
         },
@@ -454,7 +454,7 @@ fn parts_of_batches() {
     ];
     let right = Right::Shared;
     let item = item();
-    let gid = gid();
+    let gid = grant_id();
     let answers = [
         HomeAnswer::NotNow("w".into()),
         HomeAnswer::Granted { right, item, gid, ttl_ms: Some(400), after: 300 },

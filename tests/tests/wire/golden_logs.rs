@@ -1,4 +1,4 @@
-//! Samples of what a node says of itself and of its log, for the golden bytes.
+//! Samples of a node's status and log messages, for the golden encoding tests.
 
 use dsync::api::*;
 use dsync_core::compat::format::{Format, Member, Upgrade};
@@ -11,14 +11,14 @@ use dsync_core::raft::change::{MemberList, MemberState, MemberView};
 use dsync_tests::variants;
 use dsync_tests::wire::golden::golden;
 
-/// A request with a value in every field.
+/// Returns a log request with every field set.
 pub(super) fn request() -> AdminRequest {
     let level = LogLevel::Warn;
     let events_only = true;
     AdminRequest::Logs { after: 300, level, events_only, limit: 9, wait_ms: 5_000 }
 }
 
-/// A reply with a value in every field.
+/// Returns a page of log lines with every field set.
 pub(super) fn page() -> LogPage {
     let line = LogLine {
         seq: 300,
@@ -31,7 +31,7 @@ pub(super) fn page() -> LogPage {
     LogPage { incarnation: 2, lines: vec![line], next: 301, missed: true }
 }
 
-/// A node with a value in every field.
+/// Returns a `NodeInfo` with every field set.
 pub(super) fn node_info() -> NodeInfo {
     NodeInfo {
         node: "n".into(),
@@ -57,7 +57,7 @@ pub(super) fn node_info() -> NodeInfo {
     }
 }
 
-/// How far an upgrade is, with a value in every field.
+/// Returns an upgrade status with every field set.
 pub(super) fn upgrade() -> Upgrade {
     let member = Member {
         role: Role::Queue,
@@ -88,7 +88,7 @@ pub(super) fn exit() -> ExitReport {
     ExitReport { node: "n".into(), role: Role::Cache, address: "a".into(), ms_ago: 2, reason }
 }
 
-/// With every condition, kind of fix and result of a lookup.
+/// Returns a node report with a range of conditions, fix kinds and lookup results.
 pub(super) fn node_report() -> NodeReport {
     let conditions = [
         Condition::Other,

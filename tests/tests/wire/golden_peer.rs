@@ -1,4 +1,5 @@
-//! The bytes of Raft's calls, as they are for ever: new lines go at the end of their list.
+//! Golden encodings of Raft's calls, which must never change. Add new lines at the end of their
+//! list.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! The bytes of every message of the queue service, and of its log entries and snapshots, as they
-//! are for ever: a change of an existing line breaks running clusters; new lines go at the end.
+//! Golden encodings of the queue's messages, log entries and snapshots. Changing an existing line
+//! breaks running clusters. Add new lines at the end.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync::api::*;
@@ -49,7 +49,7 @@ fn limits() -> Limits {
     }
 }
 
-pub(super) fn commands_all() -> Vec<Command> {
+pub(super) fn all_commands() -> Vec<Command> {
     [released_commands(), queue_samples::latest_commands()].concat()
 }
 
@@ -272,11 +272,11 @@ fn requests_and_replies() {
     );
 }
 
-/// A snapshot is on disk as it is for ever: what one version wrote the next one reads.
+/// The on-disk encoding must never change, because each version reads what earlier ones wrote.
 #[test]
 fn log_entries_and_snapshots() {
-    // Those of the releases, so that a new command changes no line.
-    let requests = commands_all()
+    // Use only commands up to format 2, so that adding a command does not change the golden file.
+    let requests = all_commands()
         .into_iter()
         .filter(|command| command.spec().since <= Format(2))
         .filter(|command| !matches!(command, Command::Purge | Command::Pause { .. }))
@@ -301,6 +301,7 @@ fn log_entries_and_snapshots() {
     insta::assert_snapshot!([entry, hex(&bytes)].join("\n"));
 }
 
+/// Returns a sample snapshot in this format as hex, after checking that it can be restored.
 fn snapshot_in(format: Format) -> String {
     let request = |command| Request { queue: name("q"), command };
     let batch = Batch { requests: queue_samples::commands().into_iter().map(request).collect() };

@@ -1,4 +1,4 @@
-//! The bytes of requests about schedules, and of their records in the stores.
+//! Golden encodings of schedule requests, replies and stored records.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync_core::queue::JobId;
@@ -30,7 +30,7 @@ fn changes() -> [ScheduleChange; 5] {
     [Put(Box::new(new)), Pause, Resume, Run, Delete]
 }
 
-/// One request of each kind.
+/// Returns one request of each kind.
 pub(super) fn requests_all() -> Vec<ScheduleRequest> {
     let changes = changes().map(|change| ScheduleRequest::Change { name: name(), change });
     changes.into_iter().chain([ScheduleRequest::List { after: Some(name()) }]).collect()

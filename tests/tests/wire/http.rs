@@ -1,4 +1,4 @@
-//! HTTP connections that break.
+//! Tests of HTTP connections that break during a request.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,18 +14,18 @@ use dsync_tests::process::web::{Web, ask};
 use dsync_tests::wire::{Locks, Service, TestServer};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The first client of this listener is gone when it is answered.
-struct FirstIsDeaf {
+/// A listener whose first connection fails on every write, as if the client had disconnected.
+struct FirstConnectionUnwritable {
     inner: Box<dyn Listener>,
     others: AtomicBool,
 }
 
 #[async_trait]
-impl Listener for FirstIsDeaf {
+impl Listener for FirstConnectionUnwritable {
     async fn accept(&self) -> io::Result<(Stream, SocketAddr)> {
         let (stream, from) = self.inner.accept().await?;
         let hears = self.others.swap(true, Ordering::SeqCst);
-        Ok(if hears { (stream, from) } else { (Box::new(Deaf(stream)), from) })
+        Ok(if hears { (stream, from) } else { (Box::new(Unwritable(stream)), from) })
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -33,10 +33,10 @@ impl Listener for FirstIsDeaf {
     }
 }
 
-/// Nothing can be written to it.
-struct Deaf(Stream);
+/// A stream that can be read, but fails on every write.
+struct Unwritable(Stream);
 
-impl AsyncRead for Deaf {
+impl AsyncRead for Unwritable {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -46,7 +46,7 @@ impl AsyncRead for Deaf {
     }
 }
 
-impl AsyncWrite for Deaf {
+impl AsyncWrite for Unwritable {
     fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, _: &[u8]) -> Poll<io::Result<usize>> {
         Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()))
     }
@@ -60,11 +60,11 @@ impl AsyncWrite for Deaf {
     }
 }
 
-/// Nobody knows its token, so that nobody could release it.
+/// The client never received the token, so it could not release the lock itself.
 #[tokio::test]
-async fn a_grant_that_nobody_heard_of_is_released() {
+async fn a_lock_is_released_if_its_grant_cannot_be_sent_to_the_client() {
     let inner = TcpNetwork.listen("127.0.0.1:0").await.unwrap();
-    let listener = Box::new(FirstIsDeaf { inner, others: AtomicBool::new(false) });
+    let listener = Box::new(FirstConnectionUnwritable { inner, others: AtomicBool::new(false) });
     let address = listener.local_addr().unwrap().to_string();
     let locks = Locks::default();
     let service = Service::new("node-1", &address);
@@ -78,6 +78,6 @@ async fn a_grant_that_nobody_heard_of_is_released() {
         }
     };
     tokio::time::timeout(Duration::from_secs(30), free).await.expect("it is held");
-    // This one was heard of, and stays when its client goes.
+    // The second grant reached its client, so the lock stays held after that client disconnects.
     ask(&address, "POST /v1/lock/acquire/a", b"").await.expect(423);
 }

@@ -15,7 +15,7 @@ use tokio::runtime::Runtime;
 
 const LONG: Duration = Duration::from_secs(60);
 
-async fn serve(locks: &Locks, address: &str) -> TestServer {
+async fn start_server(locks: &Locks, address: &str) -> TestServer {
     let listener = TcpNetwork.listen(address).await.unwrap();
     let service = Service::new("node-1", address);
     TestServer::serving(listener, Limits::default(), service, locks.clone())
@@ -23,7 +23,7 @@ async fn serve(locks: &Locks, address: &str) -> TestServer {
 
 async fn start() -> (Locks, TestServer, Client) {
     let locks = Locks::default();
-    let server = serve(&locks, "127.0.0.1:0").await;
+    let server = start_server(&locks, "127.0.0.1:0").await;
     let client = client_of(&server.address, net());
     (locks, server, client)
 }
@@ -35,7 +35,7 @@ fn client_of(address: &str, net: Net) -> Client {
     Client::new(ClientConfig { endpoints, connect_timeout, name }, net)
 }
 
-async fn open(client: &Client, owner: &str) -> Session {
+async fn open_session(client: &Client, owner: &str) -> Session {
     Session::open(client, SessionOptions::new(owner)).await.unwrap()
 }
 
@@ -44,14 +44,14 @@ fn exclusive() -> Acquire {
 }
 
 #[tokio::test]
-async fn a_lock_is_taken_and_given_back() {
+async fn a_lock_is_acquired_and_released() {
     let (locks, _server, client) = start().await;
-    let session = open(&client, "a").await;
+    let session = open_session(&client, "a").await;
     let guard = session.acquire("x", &exclusive()).await.unwrap();
     assert!(guard.is_valid() && guard.token().0 > 0 && guard.name().as_str() == "x");
     let holder = session.validate("x", guard.token()).await.unwrap().unwrap();
     assert_eq!(holder.owner.as_str(), "a");
-    let other = open(&client, "b").await;
+    let other = open_session(&client, "b").await;
     assert!(other.try_acquire("x", &exclusive()).await.unwrap().is_none());
     guard.release().await.unwrap();
     let guard = other.try_acquire("x", &exclusive()).await.unwrap().unwrap();
@@ -64,10 +64,10 @@ async fn a_lock_is_taken_and_given_back() {
 }
 
 #[tokio::test]
-async fn a_waiter_is_granted_and_sharers_share() {
+async fn waiting_shared_upgraded_and_multi_lock_acquires_are_granted() {
     let (locks, _server, client) = start().await;
-    let a = open(&client, "a").await;
-    let b = open(&client, "b").await;
+    let a = open_session(&client, "a").await;
+    let b = open_session(&client, "b").await;
     let guard = a.acquire("x", &exclusive()).await.unwrap();
     let waiter = {
         let b = b.clone();
@@ -96,14 +96,14 @@ async fn a_waiter_is_granted_and_sharers_share() {
     locks.until(|locks| locks.held().is_empty()).await;
 }
 
-/// Made just when the future is dropped: the lock is held under another token then.
+/// The upgrade is granted just before its future is dropped, so the lock is held under a new token.
 #[tokio::test]
-async fn a_lock_whose_upgrade_was_dropped_is_given_back() {
+async fn a_lock_is_released_even_if_its_upgrade_future_was_dropped() {
     let (locks, _server, client) = start().await;
-    let a = open(&client, "a").await;
-    let b = open(&client, "b").await;
+    let a = open_session(&client, "a").await;
+    let b = open_session(&client, "b").await;
     let mut one = a.acquire("x", &Acquire::shared()).await.unwrap();
-    // The same grant once more.
+    // Acquire the same shared grant a second time.
     let again = a.acquire("x", &Acquire::shared()).await.unwrap();
     let two = b.acquire("x", &Acquire::shared()).await.unwrap();
     let mut upgrading = Box::pin(one.convert(Mode::Exclusive, LONG));
@@ -123,8 +123,8 @@ async fn a_lock_whose_upgrade_was_dropped_is_given_back() {
 #[tokio::test]
 async fn dropping_a_waiting_future_withdraws_the_request() {
     let (locks, _server, client) = start().await;
-    let a = open(&client, "a").await;
-    let b = open(&client, "b").await;
+    let a = open_session(&client, "a").await;
+    let b = open_session(&client, "b").await;
     let guard = a.acquire("x", &exclusive()).await.unwrap();
     let waiter = {
         let b = b.clone();
@@ -133,15 +133,16 @@ async fn dropping_a_waiting_future_withdraws_the_request() {
     locks.until(|locks| locks.waiting() == 1).await;
     waiter.abort();
     locks.until(|locks| locks.waiting() == 0).await;
-    assert!(guard.session_holds(&locks) == 1 && b.is_valid());
+    assert!(guard.held_count(&locks) == 1 && b.is_valid());
 }
 
-/// Granted just when the future is dropped, and another request is faster than the withdrawal.
+/// The lock is granted just before the future is dropped, and another request overtakes the
+/// cancellation.
 #[tokio::test]
-async fn what_was_granted_to_a_dropped_future_is_given_back() {
+async fn a_lock_granted_to_a_dropped_future_is_released() {
     let (locks, _server, client) = start().await;
-    let a = open(&client, "a").await;
-    let b = open(&client, "b").await;
+    let a = open_session(&client, "a").await;
+    let b = open_session(&client, "b").await;
     let guard = a.acquire("x", &exclusive()).await.unwrap();
     let other = b.acquire("y", &exclusive()).await.unwrap();
     let how = exclusive();
@@ -155,20 +156,20 @@ async fn what_was_granted_to_a_dropped_future_is_given_back() {
     drop(waiting);
     other.release().await.unwrap();
     locks.until(|locks| locks.held().is_empty()).await;
-    // The numbers of both are given up once the withdrawal is answered.
+    // Once the cancellation is answered, neither request's sequence number is outstanding any more.
     b.acquire("z", &exclusive()).await.unwrap().release().await.unwrap();
     let last = locks.log().pop().unwrap();
     let RequestKey::Session { seq, .. } = last.key else { panic!("not a session's request") };
     assert_eq!(last.first_outstanding, seq);
 }
 
-/// The cluster refuses an owner that waits for two things: the first is withdrawn before the second
-/// is asked for.
+/// The cluster refuses an owner that waits for two locks, so the client must cancel the dropped
+/// request before it sends the next.
 #[tokio::test]
-async fn the_next_request_comes_after_the_withdrawal() {
+async fn a_dropped_acquire_is_cancelled_before_the_next_request_is_sent() {
     let (locks, _server, client) = start().await;
-    let a = open(&client, "a").await;
-    let b = open(&client, "b").await;
+    let a = open_session(&client, "a").await;
+    let b = open_session(&client, "b").await;
     let guard = a.acquire("x", &exclusive()).await.unwrap();
     let how = exclusive();
     tokio::select! {
@@ -184,22 +185,22 @@ async fn the_next_request_comes_after_the_withdrawal() {
 }
 
 trait Holds {
-    fn session_holds(&self, locks: &Locks) -> usize;
+    fn held_count(&self, locks: &Locks) -> usize;
 }
 
 impl Holds for dsync::lock::LockGuard {
-    fn session_holds(&self, locks: &Locks) -> usize {
+    fn held_count(&self, locks: &Locks) -> usize {
         locks.held().iter().filter(|held| *held == self.name().as_str()).count()
     }
 }
 
-/// The node goes away while someone waits and comes back: the place in the queue is kept.
+/// A waiter keeps its place in the queue while the node stops and restarts.
 #[tokio::test]
-async fn a_waiter_outlives_its_connection() {
+async fn a_waiter_keeps_its_place_across_a_reconnect() {
     let (locks, server, client) = start().await;
     let address = server.address.clone();
-    let a = open(&client, "a").await;
-    let b = open(&client, "b").await;
+    let a = open_session(&client, "a").await;
+    let b = open_session(&client, "b").await;
     let guard = a.acquire("x", &exclusive()).await.unwrap();
     let waiter = tokio::spawn(async move { b.acquire("x", &exclusive()).await.map(|g| (g, b)) });
     locks.until(|locks| locks.waiting() == 1).await;
@@ -215,7 +216,7 @@ async fn a_waiter_outlives_its_connection() {
     };
     guard.release().await.unwrap();
     let (guard, _b) = tokio::time::timeout(LONG, waiter).await.unwrap().unwrap().unwrap();
-    assert_eq!(guard.session_holds(&locks), 1);
+    assert_eq!(guard.held_count(&locks), 1);
     let acquires =
         locks.log().iter().filter(|r| matches!(r.command, Command::Acquire { .. })).count();
     assert_eq!(acquires, 2, "the request was logged once");
@@ -223,9 +224,9 @@ async fn a_waiter_outlives_its_connection() {
 }
 
 #[tokio::test]
-async fn a_lost_reply_is_repeated_with_the_same_number() {
+async fn a_request_whose_reply_is_lost_is_retried_with_the_same_sequence_number() {
     let (locks, _server, client) = start().await;
-    let session = open(&client, "a").await;
+    let session = open_session(&client, "a").await;
     locks.lose_replies(1);
     let guard = session.acquire("x", &exclusive()).await.unwrap();
     assert!(session.validate("x", guard.token()).await.unwrap().is_some());
@@ -236,9 +237,9 @@ async fn a_lost_reply_is_repeated_with_the_same_number() {
 }
 
 #[tokio::test]
-async fn numbers_rise_and_open_ones_are_not_given_up() {
+async fn sequence_numbers_and_first_outstanding_advance_with_each_request() {
     let (locks, _server, client) = start().await;
-    let session = open(&client, "a").await;
+    let session = open_session(&client, "a").await;
     for _ in 0..3 {
         session.acquire("x", &exclusive()).await.unwrap().release().await.unwrap();
     }
@@ -264,7 +265,7 @@ async fn keep_alives_keep_a_session_alive() {
 }
 
 #[tokio::test]
-async fn an_expired_session_says_so() {
+async fn an_expired_session_invalidates_its_guards_and_refuses_acquires() {
     let (locks, _server, client) = start().await;
     let options = SessionOptions::new("a").ttl(Duration::from_millis(1_500));
     let session = Session::open(&client, options).await.unwrap();
@@ -276,9 +277,10 @@ async fn an_expired_session_says_so() {
     assert_eq!(error, LockError::SessionLost);
 }
 
-/// Nothing is acknowledged any more: the session gives up before the cluster may.
+/// When keep-alives go unanswered, the session counts itself as lost before the cluster may expire
+/// it.
 #[tokio::test]
-async fn a_cut_off_session_gives_up_in_time() {
+async fn a_disconnected_session_is_lost_at_its_deadline() {
     let (_locks, server, client) = start().await;
     let options = SessionOptions::new("a").ttl(Duration::from_millis(1_500));
     let session = Session::open(&client, options).await.unwrap();
@@ -289,30 +291,31 @@ async fn a_cut_off_session_gives_up_in_time() {
     assert!(TcpNetwork.boot_time() >= deadline);
 }
 
-/// The lease runs while the machine sleeps, though no timer does.
+/// The lease keeps running while the machine is suspended, although timers do not.
 #[tokio::test]
-async fn a_suspended_machine_wakes_without_its_locks() {
+async fn a_session_is_lost_after_a_suspend_longer_than_its_lease() {
     let (_locks, server, _) = start().await;
     let clock = Arc::new(Shifted::default());
     let network: Net = clock.clone();
     let client = client_of(&server.address, network);
-    let session = open(&client, "a").await;
+    let session = open_session(&client, "a").await;
     assert!(session.is_valid());
     clock.slept_ms.store(3_600_000, SeqCst);
     assert!(!session.is_valid());
     tokio::time::timeout(LONG, session.lost()).await.unwrap();
 }
 
-/// The grant arrives while the machine sleeps, so the answer and the loss are there together.
+/// The grant arrives while the machine is suspended, so on waking the client sees both the grant
+/// and the expired session.
 #[tokio::test]
-async fn a_request_that_slept_gives_no_guard() {
+async fn an_acquire_granted_during_a_long_suspend_returns_session_lost() {
     let (locks, server, client) = start().await;
-    let holder = open(&client, "holder").await;
+    let holder = open_session(&client, "holder").await;
     for round in 0..20 {
         let lock = format!("x{round}");
         let clock = Arc::new(Shifted::default());
         let network: Net = clock.clone();
-        let waiter = open(&client_of(&server.address, network), "waiter").await;
+        let waiter = open_session(&client_of(&server.address, network), "waiter").await;
         let guard = holder.acquire(&lock, &exclusive()).await.unwrap();
         let how = exclusive();
         let mut waiting = Box::pin(waiter.acquire(&lock, &how));
@@ -322,14 +325,14 @@ async fn a_request_that_slept_gives_no_guard() {
         }
         guard.release().await.unwrap();
         locks.until(|locks| locks.waiting() == 0).await;
-        // The answer is on its way to the future, which nobody polls.
+        // Let the reply reach the future, which is not being polled.
         tokio::time::sleep(Duration::from_millis(10)).await;
         clock.slept_ms.store(3_600_000, SeqCst);
         assert_eq!(waiting.await.unwrap_err(), LockError::SessionLost);
     }
 }
 
-/// As at the end of `main`: guards are dropped, and nobody runs what they have begun.
+/// As at the end of `main`, guards are dropped but the tasks that they spawn never run.
 #[tokio::test]
 async fn the_end_of_the_runtime_frees_all_locks() {
     let (locks, server, _) = start().await;
@@ -337,8 +340,9 @@ async fn the_end_of_the_runtime_frees_all_locks() {
     let ended = tokio::task::spawn_blocking(move || {
         let runtime = Runtime::new().unwrap();
         runtime.block_on(async {
-            let session = open(&client_of(&address, net()), "a").await;
-            // One in a task that never ends, and one that is dropped at the last moment.
+            let session = open_session(&client_of(&address, net()), "a").await;
+            // Keep one guard in a task that never ends, and drop another just before the runtime
+            // ends.
             let kept = session.acquire("x", &exclusive()).await.unwrap();
             tokio::spawn(async move {
                 kept.lost().await;
@@ -353,7 +357,7 @@ async fn the_end_of_the_runtime_frees_all_locks() {
 #[tokio::test]
 async fn a_guard_dropped_in_a_plain_thread_gives_its_lock_back() {
     let (locks, _server, client) = start().await;
-    let session = open(&client, "a").await;
+    let session = open_session(&client, "a").await;
     let guard = session.acquire("x", &exclusive()).await.unwrap();
     std::thread::spawn(move || drop(guard)).join().unwrap();
     locks.until(|locks| locks.held().is_empty()).await;
@@ -361,9 +365,9 @@ async fn a_guard_dropped_in_a_plain_thread_gives_its_lock_back() {
 }
 
 #[tokio::test]
-async fn a_dropped_close_closes_all_the_same() {
+async fn a_session_is_closed_even_if_the_close_future_is_dropped() {
     let (locks, _server, client) = start().await;
-    let session = open(&client, "a").await;
+    let session = open_session(&client, "a").await;
     session.acquire("x", &exclusive()).await.unwrap().leak();
     let mut closing = Box::pin(session.close());
     assert!(futures::poll!(&mut closing).is_pending());
@@ -372,10 +376,10 @@ async fn a_dropped_close_closes_all_the_same() {
 }
 
 #[tokio::test]
-async fn bad_names_are_refused_here() {
+async fn invalid_names_are_refused_without_contacting_the_server() {
     let (locks, _server, client) = start().await;
     assert!(Session::open(&client, SessionOptions::new("a\nb")).await.is_err());
-    let session = open(&client, "a").await;
+    let session = open_session(&client, "a").await;
     for bad in ["", "a\0", &"x".repeat(256)] {
         let error = session.acquire(bad, &exclusive()).await.unwrap_err();
         assert!(matches!(error, LockError::Fault(_)), "{error}");

@@ -1,4 +1,4 @@
-//! What goes over a connection: frames, greetings, limits, and bytes that stay as they are.
+//! Tests of the wire protocol: framing, handshakes, limits, and encodings that must not change.
 
 mod abuse;
 mod client;

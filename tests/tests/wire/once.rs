@@ -1,4 +1,5 @@
-//! Once is once: what a request does when it is sent again under its id, and for how long it is.
+//! Tests deduplication: what a request does when it is resent with the same id, and how long the id
+//! is remembered.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod by_hand;
@@ -9,12 +10,13 @@ use dsync_core::node::Role;
 use dsync_core::redis::formats::LAYOUT;
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
 
-async fn redis() -> Redis {
+async fn start_redis() -> Redis {
     Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await
 }
 
-/// One node that serves, with the Redis at that port as its store, or else with its own log.
-async fn node(role: Role, redis: Option<u16>) -> Cluster {
+/// Starts one node and waits until it serves. Its store is the Redis on the given port, or else
+/// Raft.
+async fn start_node(role: Role, redis: Option<u16>) -> Cluster {
     let lines = redis.map(|port| format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={port}\n"));
     let lines = lines.unwrap_or_default();
     let mut cluster =
@@ -22,7 +24,7 @@ async fn node(role: Role, redis: Option<u16>) -> Cluster {
     cluster.spawn_all().await;
     cluster.dsctl(&["cluster", "wait", "--for", "all-up", "--timeout", "30s"]).await.expect(0);
     if let Some(port) = redis {
-        // A new store begins at the first format, which keeps no answers.
+        // A new store starts at the first format, which does not keep replies for deduplication.
         let client = ::redis::Client::open(("127.0.0.1", port)).unwrap();
         let is_raised = async || {
             let mut connection = client.get_multiplexed_async_connection().await.ok()?;
@@ -35,13 +37,13 @@ async fn node(role: Role, redis: Option<u16>) -> Cluster {
     cluster
 }
 
-/// Runs `dsctl queue` with these words.
-async fn queue(cluster: &Cluster, words: &str) -> dsync_tests::process::Run {
+/// Runs `dsctl queue` with these space-separated arguments and JSON output.
+async fn dsctl_queue(cluster: &Cluster, words: &str) -> dsync_tests::process::Run {
     let line = format!("queue {words} -o json");
     cluster.dsctl(&line.split(' ').collect::<Vec<_>>()).await
 }
 
-/// A number from the statistics of the queue `q`.
-async fn count(cluster: &Cluster, of: &str) -> u64 {
-    queue(cluster, "stats q").await.ok().get(of).unwrap().as_u64().unwrap()
+/// Returns a field from the statistics of the queue `q`.
+async fn queue_stat(cluster: &Cluster, of: &str) -> u64 {
+    dsctl_queue(cluster, "stats q").await.ok().get(of).unwrap().as_u64().unwrap()
 }

@@ -1,4 +1,4 @@
-//! Samples of the messages of the queue service that came after format 2.
+//! Samples of the queue messages that were added after format 2.
 
 use dsync::api::Explained;
 use dsync_core::queue::export::{CensusPage, Counted, Exported, Fetched, JobKey};

@@ -1,4 +1,5 @@
-//! Commands that are records mean the same as those which they supersede, in both directions.
+//! Record-style commands and the older commands that they supersede convert into each other without
+//! changing their meaning.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync_core::compat::format::{Format, Rule};
@@ -15,7 +16,7 @@ use super::{golden, golden_queue};
 /// The last format without records.
 const EARLIER: Format = Format(3);
 
-/// Those of the formats without records.
+/// Returns the batches from the recorded logs of releases whose format has no records.
 fn recorded_batches<B: DeserializeOwned>(machine: &str) -> Vec<B> {
     let logs = recorded().into_iter().map(|release| Recording::read(&release, machine));
     let logs = logs.filter(|log| Format(log.format) <= EARLIER);
@@ -28,8 +29,8 @@ fn recorded_batches<B: DeserializeOwned>(machine: &str) -> Vec<B> {
 }
 
 #[test]
-fn a_lock_command_is_translated_back_to_itself() {
-    for command in golden::commands_all() {
+fn lock_commands_round_trip_through_the_current_format() {
+    for command in golden::all_commands() {
         let current = command.clone().into_current();
         assert!(!matches!(current, dsync_core::superseded_lock_command!()), "{command:?}");
         assert_eq!((current.spec(), current.locks()), (command.spec(), command.locks()));
@@ -39,8 +40,8 @@ fn a_lock_command_is_translated_back_to_itself() {
 }
 
 #[test]
-fn a_queue_command_is_translated_back_to_itself() {
-    let plain = golden_queue::commands_all().into_iter();
+fn queue_commands_round_trip_through_the_current_format() {
+    let plain = golden_queue::all_commands().into_iter();
     for command in plain.flat_map(|command| [command.clone().once(&name("q"), 1), command]) {
         let current = command.clone().into_current();
         assert!(!matches!(current.plain(), dsync_core::superseded_queue_command!()), "{command:?}");
@@ -53,7 +54,7 @@ fn a_queue_command_is_translated_back_to_itself() {
 
 /// A retry may reach a node of another version, which must give it the same key.
 #[test]
-fn a_push_has_the_key_that_released_nodes_give_it() {
+fn a_push_has_the_same_dedup_key_as_on_released_nodes() {
     let pushes = golden_queue::released_commands().into_iter().map(queue::Command::into_current);
     let pushes = pushes.filter(|command| matches!(command, queue::Command::Enqueue(_)));
     let key = |push: queue::Command| {
@@ -66,7 +67,7 @@ fn a_push_has_the_key_that_released_nodes_give_it() {
 }
 
 #[test]
-fn no_command_of_a_recorded_log_loses_anything() {
+fn commands_in_released_logs_convert_between_formats_without_loss() {
     let batches = recorded_batches::<lock::Batch>("lock");
     let commands = batches.into_iter().flat_map(|batch| batch.requests).map(|one| one.command);
     let mut records = 0;
@@ -86,7 +87,7 @@ fn no_command_of_a_recorded_log_loses_anything() {
 }
 
 #[test]
-fn a_take_that_opens_its_session_has_a_note_and_a_longest_hold_from_format_4() {
+fn a_take_that_opens_a_session_supports_a_note_and_max_hold_from_format_4() {
     let session = Some(NewSession { owner: name("o"), meta: String::new(), ttl_ms: 60_000 });
     let requester = Requester::Take { session, line: Vec::new(), self_renewing: false };
     let plain = Acquire::new(vec![LockSpec { lock: name("l"), mode: Mode::Exclusive }], requester);
@@ -106,7 +107,7 @@ fn a_take_that_opens_its_session_has_a_note_and_a_longest_hold_from_format_4() {
 }
 
 #[test]
-fn what_no_earlier_queue_command_could_say_is_refused() {
+fn queue_records_that_no_earlier_format_can_express_are_refused() {
     let (mut pushes, mut acks) = (0, 0);
     for command in golden_queue::released_commands().into_iter().map(queue::Command::into_current) {
         if let queue::Command::Enqueue(push) = &command

@@ -1,4 +1,4 @@
-//! Logs that releases recorded come to the same states, with the same answers.
+//! Replaying the logs that releases recorded must produce the same states and replies.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
@@ -16,8 +16,9 @@ use dsync_core::raft::LogPosition;
 use dsync_tests::released::recording::Input;
 use dsync_tests::released::{Machine, Recording, recorded, releases, replay};
 
-/// Every log of that machine, in one go and restored from snapshots on the way.
-fn same<M: Machine>() {
+/// Replays every recorded log of this machine, both straight through and with restores from
+/// snapshots along the way.
+fn assert_replays_match<M: Machine>() {
     for release in recorded() {
         let log = Recording::read(&release, M::NAME);
         for restored in [false, true] {
@@ -30,29 +31,31 @@ fn same<M: Machine>() {
 }
 
 #[test]
-fn the_lock_machine_does_what_it_did() {
-    same::<LockMachine>();
+fn the_lock_machine_reproduces_the_results_of_released_logs() {
+    assert_replays_match::<LockMachine>();
 }
 
 #[test]
-fn the_queue_machine_does_what_it_did() {
-    same::<QueueMachine>();
+fn the_queue_machine_reproduces_the_results_of_released_logs() {
+    assert_replays_match::<QueueMachine>();
 }
 
 #[test]
-fn the_memory_machine_does_what_it_did() {
-    same::<BackingMachine>();
+fn the_cache_machine_reproduces_the_results_of_released_logs() {
+    assert_replays_match::<BackingMachine>();
 }
 
-/// A log of the first release, to be altered.
-fn first<M: Machine>() -> Recording {
+/// Returns the first release's log for this machine.
+fn first_release_log<M: Machine>() -> Recording {
     Recording::read(releases().first().unwrap(), M::NAME)
 }
 
-/// Changes a byte in the middle of each entry of the first part, one at a time. Gives how often it was seen:
-/// that of a request which is refused, or undone by a later one, need not matter.
-fn changed_bytes_seen<M: Machine>() -> usize {
-    let log = first::<M>();
+/// Flips a bit in each entry of the log's first part, one entry at a time, and returns how many
+/// flips the replay detects.
+///
+/// A flip can go undetected if its request is refused, or undone by a later one.
+fn count_detected_bit_flips<M: Machine>() -> usize {
+    let log = first_release_log::<M>();
     let part = &log.parts[0];
     let range = (part.entries[0].index, part.entries[part.entries.len() - 1].index);
     let seen = |at: &usize| {
@@ -68,11 +71,11 @@ fn changed_bytes_seen<M: Machine>() -> usize {
 }
 
 #[test]
-fn a_changed_byte_of_the_log_is_seen() {
+fn replay_detects_a_changed_byte_in_the_log() {
     let seen = [
-        changed_bytes_seen::<LockMachine>(),
-        changed_bytes_seen::<QueueMachine>(),
-        changed_bytes_seen::<BackingMachine>(),
+        count_detected_bit_flips::<LockMachine>(),
+        count_detected_bit_flips::<QueueMachine>(),
+        count_detected_bit_flips::<BackingMachine>(),
     ];
     println!("{seen:?} of a hundred each");
     assert!(seen.iter().all(|count| *count > 0), "{seen:?} of a hundred each");
@@ -80,9 +83,9 @@ fn a_changed_byte_of_the_log_is_seen() {
 
 /// The lock machine with one rule changed: a lock whose lease was lost is free a millisecond earlier.
 #[derive(Debug, Default, PartialEq)]
-struct Hasty(LockMachine);
+struct ShorterLockDelay(LockMachine);
 
-impl Machine for Hasty {
+impl Machine for ShorterLockDelay {
     const NAME: &'static str = LockMachine::NAME;
     type Batch = Batch;
     type Applied = Applied;
@@ -123,8 +126,8 @@ impl Machine for Hasty {
 }
 
 #[test]
-fn a_changed_rule_is_seen() {
-    let difference = replay::<Hasty>(&first::<LockMachine>(), false).unwrap_err();
+fn replay_detects_a_changed_state_machine_rule() {
+    let difference = replay::<ShorterLockDelay>(&first_release_log::<LockMachine>(), false).unwrap_err();
     let told = difference.to_string();
     let (from, to) = difference.entries;
     assert!(told.contains(&format!("the lock machine, log entries {from} to {to}: ")), "{told}");

@@ -1,4 +1,4 @@
-//! The bytes of ordered writes, of their results, and of the messages about leases.
+//! Golden encodings of ordered writes, their results, and the messages about leases.
 
 use dsync_core::cache::op::{Condition, Outcome};
 use dsync_core::cache::readers::{Grant, Report, ReportReply, Time, Wish};

@@ -1,4 +1,4 @@
-//! A command of `dsctl` that manages a queue is given again, with its `--request-id`.
+//! Repeats `dsctl` commands that manage a queue, with the same `--request-id`.
 
 use std::time::Duration;
 
@@ -8,54 +8,56 @@ use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Outcome};
 use dsync_tests::process::Cluster;
 
-use super::table::{ask, job, pop};
-use super::{count, node, queue, redis};
+use super::table::{send_command, job, pop_command};
+use super::{queue_stat, start_node, dsctl_queue, start_redis};
 
-/// Adds so many dead letters to the queue `q`.
-async fn bury(cluster: &Cluster, letters: usize) {
+/// Adds `letters` dead letters to the queue `q`.
+async fn add_dead_letters(cluster: &Cluster, letters: usize) {
     let client = cluster.client("once");
     let name = Name::parse("queue", "q").unwrap();
     for some in vec![(); letters].chunks(500) {
-        // Before those that are ready.
+        // Use the highest priority, so that the pop takes these jobs and not those that are already
+        // ready.
         let jobs = some.iter().map(|()| job(9)).collect();
-        ask(&client, &name, Command::Push { jobs }, 0).await;
-        let taking = pop(u32::try_from(some.len()).unwrap(), false);
-        let Outcome::Popped(popped) = ask(&client, &name, taking, 0).await else {
+        send_command(&client, &name, Command::Push { jobs }, 0).await;
+        let taking = pop_command(u32::try_from(some.len()).unwrap(), false);
+        let Outcome::Popped(popped) = send_command(&client, &name, taking, 0).await else {
             panic!("no pop")
         };
         let receipts = popped.jobs.into_iter().map(|job| job.receipt).collect();
-        ask(&client, &name, Command::Reject { receipts, error: String::new() }, 0).await;
+        send_command(&client, &name, Command::Reject { receipts, error: String::new() }, 0).await;
     }
 }
 
 #[expect(clippy::cognitive_complexity, reason = "a story of many steps")]
-async fn twice(cluster: &Cluster) {
+async fn check_repeated_commands(cluster: &Cluster) {
     for verb in ["purge", "delete"] {
         let words = format!("{verb} q --confirm q --request-id 77");
-        queue(cluster, "push q old").await.ok();
-        let first = queue(cluster, &words).await.ok();
-        assert_eq!(queue(cluster, &words).await.ok(), first);
-        queue(cluster, "push q new").await.ok();
-        assert_eq!(queue(cluster, &words).await.ok(), first);
-        assert_eq!(count(cluster, "ready").await, 1, "{verb}");
+        dsctl_queue(cluster, "push q old").await.ok();
+        let first = dsctl_queue(cluster, &words).await.ok();
+        assert_eq!(dsctl_queue(cluster, &words).await.ok(), first);
+        dsctl_queue(cluster, "push q new").await.ok();
+        assert_eq!(dsctl_queue(cluster, &words).await.ok(), first);
+        assert_eq!(queue_stat(cluster, "ready").await, 1, "{verb}");
     }
-    queue(cluster, "delete nothing --confirm nothing --request-id 77").await.expect(66);
+    dsctl_queue(cluster, "delete nothing --confirm nothing --request-id 77").await.expect(66);
     for verb in ["redrive", "purge"] {
         let words = format!("dlq {verb} q --all --request-id 77");
-        bury(cluster, 3).await;
-        let first = queue(cluster, &words).await.ok();
-        bury(cluster, 5).await;
-        assert_eq!(queue(cluster, &words).await.ok(), first);
-        assert_eq!(count(cluster, "dead").await, 5, "{verb}");
+        add_dead_letters(cluster, 3).await;
+        let first = dsctl_queue(cluster, &words).await.ok();
+        add_dead_letters(cluster, 5).await;
+        assert_eq!(dsctl_queue(cluster, &words).await.ok(), first);
+        assert_eq!(queue_stat(cluster, "dead").await, 5, "{verb}");
     }
-    // Several equal commands are not repetitions of each other.
+    // A large purge sends several identical commands, which must not be deduplicated.
     for id in ["", " --request-id 78"] {
-        bury(cluster, 2_100).await;
-        queue(cluster, &format!("dlq purge q --all{id}")).await.ok();
-        assert_eq!(count(cluster, "dead").await, 0);
+        add_dead_letters(cluster, 2_100).await;
+        dsctl_queue(cluster, &format!("dlq purge q --all{id}")).await.ok();
+        assert_eq!(queue_stat(cluster, "dead").await, 0);
     }
-    // Nor if they have one id, as with `dsctl` of earlier versions.
-    bury(cluster, 2).await;
+    // They must not be deduplicated even if they share a request id, as they did in earlier
+    // versions of `dsctl`.
+    add_dead_letters(cluster, 2).await;
     let client = cluster.client("earlier");
     let name = Name::parse("queue", "q").unwrap();
     let command = Command::PurgeDead { ids: Vec::new(), max: 1 };
@@ -65,16 +67,16 @@ async fn twice(cluster: &Cluster) {
         let answer = client.hand_on_queue(head, request.clone(), Duration::ZERO).await.unwrap();
         assert!(matches!(answer.result, Ok(QueueReply::Outcome { .. })), "{answer:?}");
     }
-    assert_eq!(count(cluster, "dead").await, 0);
+    assert_eq!(queue_stat(cluster, "dead").await, 0);
 }
 
 #[tokio::test]
-async fn what_removes_jobs_does_it_once_with_raft() {
-    twice(&node(Role::Queue, None).await).await;
+async fn a_repeated_purge_delete_or_redrive_takes_effect_once_with_raft() {
+    check_repeated_commands(&start_node(Role::Queue, None).await).await;
 }
 
 #[tokio::test]
-async fn what_removes_jobs_does_it_once_with_redis() {
-    let redis = redis().await;
-    twice(&node(Role::Queue, Some(redis.port())).await).await;
+async fn a_repeated_purge_delete_or_redrive_takes_effect_once_with_redis() {
+    let redis = start_redis().await;
+    check_repeated_commands(&start_node(Role::Queue, Some(redis.port())).await).await;
 }

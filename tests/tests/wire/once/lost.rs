@@ -1,4 +1,5 @@
-//! An answer is lost, and then nothing passes for longer than it is kept.
+//! A reply is lost, and the connection then stays down for longer than the store remembers that
+//! reply.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::{count, node, queue, redis};
+use super::{queue_stat, start_node, dsctl_queue, start_redis};
 
 /// The consumer whose first pop is not answered.
 const VICTIM: &str = "victim";
@@ -20,46 +21,46 @@ const LONG: Duration = Duration::from_secs(17);
 const BRIEF: Duration = Duration::from_millis(300);
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Way {
-    /// The victim has not asked yet.
+enum LinkState {
+    /// The victim has not sent its pop yet.
     Before,
     Down,
     Up,
 }
 
-/// Stands before a server, and goes down for a while when the victim has asked.
+/// A TCP proxy that drops the reply to the victim's pop, and then stays down for a while.
 struct Relay {
     port: u16,
-    way: Arc<watch::Sender<Way>>,
+    way: Arc<watch::Sender<LinkState>>,
 }
 
 impl Relay {
-    async fn before(server: String, down: Duration) -> Self {
+    async fn start(server: String, down: Duration) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let way = watch::Sender::new(Way::Before);
+        let way = watch::Sender::new(LinkState::Before);
         let relay = Self { port, way: Arc::new(way) };
         let way = Arc::clone(&relay.way);
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                if *way.borrow() != Way::Down {
+                if *way.borrow() != LinkState::Down {
                     let server = TcpStream::connect(&server).await.unwrap();
-                    tokio::spawn(pass(client, server, Arc::clone(&way), down));
+                    tokio::spawn(relay_connection(client, server, Arc::clone(&way), down));
                 }
             }
         });
         relay
     }
 
-    fn lift(&self) {
-        assert_ne!(self.way.send_replace(Way::Up), Way::Before, "no answer was lost");
+    fn end_outage(&self) {
+        assert_ne!(self.way.send_replace(LinkState::Up), LinkState::Before, "no answer was lost");
     }
 }
 
-async fn pass(
+async fn relay_connection(
     mut client: TcpStream,
     mut server: TcpStream,
-    way: Arc<watch::Sender<Way>>,
+    way: Arc<watch::Sender<LinkState>>,
     down: Duration,
 ) -> Option<()> {
     let mut request = vec![];
@@ -69,16 +70,16 @@ async fn pass(
         tokio::select! {
             read = client.read_buf(&mut request) => read.ok().filter(|n| *n > 0).map(drop)?,
             read = server.read_buf(&mut answer) => read.ok().filter(|n| *n > 0).map(drop)?,
-            _ = changes.wait_for(|way| *way == Way::Down) => return None,
+            _ = changes.wait_for(|way| *way == LinkState::Down) => return None,
         }
         server.write_all(&request).await.ok()?;
         let is_it = request.windows(VICTIM.len()).any(|bytes| bytes == VICTIM.as_bytes());
-        if is_it && *way.borrow() == Way::Before {
+        if is_it && *way.borrow() == LinkState::Before {
             server.read_buf(&mut answer).await.ok()?;
-            way.send_replace(Way::Down);
+            way.send_replace(LinkState::Down);
             drop(client);
             sleep(down).await;
-            way.send_replace(Way::Up);
+            way.send_replace(LinkState::Up);
             return None;
         }
         client.write_all(&answer).await.ok()?;
@@ -87,21 +88,22 @@ async fn pass(
     }
 }
 
-async fn fill(cluster: &Cluster) {
+async fn push_three_jobs(cluster: &Cluster) {
     for job in ["a", "b", "c"] {
-        queue(cluster, &format!("push q {job}")).await.ok();
+        dsctl_queue(cluster, &format!("push q {job}")).await.ok();
     }
 }
 
-async fn pop(endpoint: &str) -> Run {
+async fn pop_as_victim(endpoint: &str) -> Run {
     let words = ["queue", "pop", "q", "--ack", "--wait", "30s", "--timeout", "40s", "-o", "json"];
     let mut command = dsctl::command(endpoint, &words);
     command.env("DSCTL_OWNER", VICTIM);
     dsctl::run_command(command).await
 }
 
-/// The pop has the first job, or says that it may have taken it. It never takes a second one.
-async fn judge(run: &Run, down: Duration, (cluster, relay): (&Cluster, &Relay)) {
+/// Asserts that the pop returned the first job or reported an unknown outcome, and that it did not
+/// take a second job.
+async fn assert_one_job_taken(run: &Run, down: Duration, (cluster, relay): (&Cluster, &Relay)) {
     if down == BRIEF {
         assert_eq!(run.ok().pointer("/items/0/payload").unwrap(), "a");
     } else {
@@ -109,72 +111,72 @@ async fn judge(run: &Run, down: Duration, (cluster, relay): (&Cluster, &Relay)) 
         assert_eq!(error.pointer("/error/outcome"), Some(&"unknown".into()), "{error}");
         assert!(error.pointer("/error/request_id").unwrap().is_null(), "it is too late for it");
     }
-    relay.lift();
-    assert_eq!(ready(cluster).await, 2);
+    relay.end_outage();
+    assert_eq!(ready_count(cluster).await, 2);
 }
 
-async fn ready(cluster: &Cluster) -> u64 {
-    let answers = async || (queue(cluster, "stats q").await.code == 0).then_some(());
+async fn ready_count(cluster: &Cluster) -> u64 {
+    let answers = async || (dsctl_queue(cluster, "stats q").await.code == 0).then_some(());
     cluster.wait_until("the store", answers).await;
-    count(cluster, "ready").await
+    queue_stat(cluster, "ready").await
 }
 
 #[tokio::test]
-async fn a_pop_that_acknowledges_takes_one_job_if_the_node_is_away() {
+async fn a_pop_with_ack_takes_one_job_if_the_reply_from_the_node_is_lost() {
     for down in [LONG, BRIEF] {
-        let mut cluster = node(Role::Queue, None).await;
-        let relay = Relay::before(cluster.node(0).listen.clone(), down).await;
-        fill(&cluster).await;
-        let run = pop(&format!("127.0.0.1:{}", relay.port)).await;
-        judge(&run, down, (&cluster, &relay)).await;
+        let mut cluster = start_node(Role::Queue, None).await;
+        let relay = Relay::start(cluster.node(0).listen.clone(), down).await;
+        push_three_jobs(&cluster).await;
+        let run = pop_as_victim(&format!("127.0.0.1:{}", relay.port)).await;
+        assert_one_job_taken(&run, down, (&cluster, &relay)).await;
     }
 }
 
 #[tokio::test]
-async fn a_pop_that_acknowledges_takes_one_job_if_redis_is_away() {
+async fn a_pop_with_ack_takes_one_job_if_the_reply_from_redis_is_lost() {
     for down in [LONG, BRIEF] {
-        let redis = redis().await;
-        let relay = Relay::before(format!("127.0.0.1:{}", redis.port()), down).await;
-        let cluster = node(Role::Queue, Some(relay.port)).await;
-        fill(&cluster).await;
-        judge(&pop(&cluster.endpoints()).await, down, (&cluster, &relay)).await;
+        let redis = start_redis().await;
+        let relay = Relay::start(format!("127.0.0.1:{}", redis.port()), down).await;
+        let cluster = start_node(Role::Queue, Some(relay.port)).await;
+        push_three_jobs(&cluster).await;
+        assert_one_job_taken(&pop_as_victim(&cluster.endpoints()).await, down, (&cluster, &relay)).await;
     }
 }
 
 /// Before format 2 no answer is kept, so even a short outage leaves the outcome unknown.
 #[tokio::test]
-async fn a_pop_that_acknowledges_is_not_repeated_at_the_first_format() {
-    let redis = redis().await;
+async fn a_pop_with_ack_is_not_retried_in_format_1() {
+    let redis = start_redis().await;
     ::redis::cmd("SET").arg(LAYOUT).arg("1/256").exec(&mut redis.connection()).unwrap();
-    let relay = Relay::before(format!("127.0.0.1:{}", redis.port()), BRIEF).await;
+    let relay = Relay::start(format!("127.0.0.1:{}", redis.port()), BRIEF).await;
     let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", relay.port);
     let mut cluster =
         Cluster::prepare(Plan { size: 1, role: Some(Role::Queue), lines, ..Plan::default() });
     cluster.spawn_all().await;
     cluster.dsctl(&["cluster", "wait", "--for", "all-up", "--timeout", "30s"]).await.expect(0);
-    fill(&cluster).await;
-    judge(&pop(&cluster.endpoints()).await, LONG, (&cluster, &relay)).await;
+    push_three_jobs(&cluster).await;
+    assert_one_job_taken(&pop_as_victim(&cluster.endpoints()).await, LONG, (&cluster, &relay)).await;
 }
 
 #[tokio::test]
-async fn over_http_too() {
-    let redis = redis().await;
-    let relay = Relay::before(format!("127.0.0.1:{}", redis.port()), LONG).await;
-    let cluster = node(Role::Queue, Some(relay.port)).await;
-    fill(&cluster).await;
+async fn an_http_pop_with_ack_takes_one_job_if_its_reply_is_lost() {
+    let redis = start_redis().await;
+    let relay = Relay::start(format!("127.0.0.1:{}", redis.port()), LONG).await;
+    let cluster = start_node(Role::Queue, Some(relay.port)).await;
+    push_three_jobs(&cluster).await;
     let line = format!("POST /v1/queue/pop/q?ack=true&wait=20s&owner={VICTIM}");
     let problem = web::ask(&cluster.endpoints(), &line, b"").await.json();
     assert_eq!(problem.get("outcome"), Some(&"unknown".into()), "{problem}");
     assert_eq!(problem.get("retryable"), Some(&false.into()), "{problem}");
-    relay.lift();
-    assert_eq!(ready(&cluster).await, 2);
+    relay.end_outage();
+    assert_eq!(ready_count(&cluster).await, 2);
 }
 
-/// It waits in parts, of which its caller notices nothing.
+/// The wait is split into shorter ones, which the caller must not notice.
 #[tokio::test]
-async fn a_pop_that_acknowledges_waits_for_a_job_that_is_due_later() {
-    let cluster = node(Role::Queue, None).await;
-    queue(&cluster, "push q late --delay 3s").await.ok();
+async fn a_pop_with_ack_waits_for_a_delayed_job() {
+    let cluster = start_node(Role::Queue, None).await;
+    dsctl_queue(&cluster, "push q late --delay 3s").await.ok();
     let popped =
         web::ask(&cluster.endpoints(), "POST /v1/queue/pop/q?ack=true&wait=20s", b"").await;
     assert_eq!(popped.json().pointer("/items/0/payload").unwrap(), "late");

@@ -1,6 +1,7 @@
-//! Every request of every role, sent twice under one id while others go on: the second one changes
-//! nothing, and gets the first answer. This holds for as long as the request's `Spec` says, and clients
-//! must not repeat it for longer.
+//! Sends every request of every role twice with the same id, with other requests in between. The
+//! repetition must change nothing and get the first reply.
+//!
+//! This holds for as long as the request's `Spec` says, and clients must not retry for longer.
 
 use std::time::Duration;
 
@@ -23,12 +24,12 @@ use dsync_core::queue::{
 };
 use dsync_core::raft::LogPosition;
 
-use super::{node, redis};
+use super::{start_node, start_redis};
 use crate::{golden, golden_cache, golden_queue};
 
 const HOUR_MS: u64 = 3_600_000;
 
-const fn known(seconds: u64) -> Idempotency {
+const fn deduplicated_for(seconds: u64) -> Idempotency {
     Idempotency::Deduplicated(Duration::from_secs(seconds))
 }
 
@@ -36,22 +37,22 @@ fn name(text: &str) -> Name {
     Name::parse("name", text).unwrap()
 }
 
-fn under(request_id: u128) -> CallOptions {
+fn with_request_id(request_id: u128) -> CallOptions {
     CallOptions { timeout: Duration::from_secs(30), request_id, target: None }
 }
 
 #[tokio::test]
-async fn every_request_takes_effect_once() {
-    let redis = redis().await;
+async fn every_request_takes_effect_once_when_sent_twice() {
+    let redis = start_redis().await;
     for store in [None, Some(redis.port())] {
-        let cluster = node(Role::Queue, store).await;
-        queues(Queues::Node(cluster.client("once"))).await;
-        cache(&node(Role::Cache, store).await.client("once")).await;
+        let cluster = start_node(Role::Queue, store).await;
+        check_queue_commands(QueueTarget::Node(cluster.client("once"))).await;
+        check_cache_requests(&start_node(Role::Cache, store).await.client("once")).await;
     }
-    locks(&node(Role::Lock, None).await.client("once")).await;
+    check_lock_requests(&start_node(Role::Lock, None).await.client("once")).await;
     let mut machine = Box::<QueueMachine>::default();
     machine.set_format(Format::LATEST);
-    queues(Queues::Machine(machine, 0)).await;
+    check_queue_commands(QueueTarget::Machine(machine, 0)).await;
 }
 
 pub(super) fn job(priority: u8) -> NewJob {
@@ -67,7 +68,7 @@ pub(super) fn job(priority: u8) -> NewJob {
     }
 }
 
-pub(super) fn pop(max: u32, ack: bool) -> Command {
+pub(super) fn pop_command(max: u32, ack: bool) -> Command {
     Command::Pop { request: rand::random(), max, lease_ms: HOUR_MS, ack, consumer: name("w") }
 }
 
@@ -75,9 +76,9 @@ fn change(queue: &Name, command: Command) -> QueueRequest {
     QueueRequest::Do { queue: queue.clone(), command, wait_ms: 0, durability: None }
 }
 
-/// Sends a command under that id; 0: a new one.
-pub(super) async fn ask(client: &Client, queue: &Name, command: Command, id: u128) -> Outcome {
-    match client.queue(change(queue, command), under(id)).await.unwrap().result.unwrap() {
+/// Sends a queue command with the given request id. An id of 0 selects a new one.
+pub(super) async fn send_command(client: &Client, queue: &Name, command: Command, id: u128) -> Outcome {
+    match client.queue(change(queue, command), with_request_id(id)).await.unwrap().result.unwrap() {
         QueueReply::Outcome { outcome, .. } => outcome,
         other @ (QueueReply::Seen { .. }
         | QueueReply::Ring(_)
@@ -88,17 +89,19 @@ pub(super) async fn ask(client: &Client, queue: &Name, command: Command, id: u12
     }
 }
 
-/// A node, or the machine alone with its time: there a repetition comes at the last moment.
-enum Queues {
+/// Where queue commands run: on a real node, or on a bare state machine with its own clock, which
+/// allows repeating a command at the last permitted moment.
+enum QueueTarget {
     Node(Client),
     Machine(Box<QueueMachine>, u64),
 }
 
-impl Queues {
-    /// The outcome, without times.
+impl QueueTarget {
+    /// Runs a command and returns its outcome, with ages and lease times set to zero for
+    /// comparison.
     async fn run(&mut self, queue: &Name, command: Command, id: u128) -> Outcome {
         let mut outcome = match self {
-            Self::Node(client) => ask(client, queue, command, id).await,
+            Self::Node(client) => send_command(client, queue, command, id).await,
             Self::Machine(machine, now) => {
                 let request = Request { queue: queue.clone(), command: command.once(queue, id) };
                 let at = LogPosition { index: machine.index() + 1, term: 1, t_ms: *now };
@@ -111,7 +114,7 @@ impl Queues {
         outcome
     }
 
-    /// Adds a job and takes it.
+    /// Pushes a job, pops it, and returns the receipts.
     async fn lease(&mut self, queue: &Name, pop: Command) -> Vec<Receipt> {
         self.run(queue, Command::Push { jobs: vec![job(9)] }, rand::random()).await;
         let Outcome::Popped(popped) = self.run(queue, pop, rand::random()).await else { panic!() };
@@ -120,7 +123,7 @@ impl Queues {
 
     /// Adds a dead letter and two ready jobs.
     async fn fill(&mut self, queue: &Name) {
-        let receipts = self.lease(queue, pop(1, false)).await;
+        let receipts = self.lease(queue, pop_command(1, false)).await;
         self.run(queue, Command::Reject { receipts, error: String::new() }, rand::random()).await;
         self.run(queue, Command::Push { jobs: vec![job(0), job(0)] }, rand::random()).await;
     }
@@ -130,7 +133,7 @@ impl Queues {
         let seen = match self {
             Self::Machine(machine, now) => machine.query(*now, &query),
             Self::Node(client) => {
-                let answer = client.queue(QueueRequest::Read(query), under(0)).await.unwrap();
+                let answer = client.queue(QueueRequest::Read(query), with_request_id(0)).await.unwrap();
                 let Ok(QueueReply::Seen { seen, .. }) = answer.result else { panic!() };
                 seen
             }
@@ -140,10 +143,13 @@ impl Queues {
     }
 }
 
-/// The commands of that kind, each with what others do before the repetition. A command without an arm is sent as
-/// `golden_queue` has it; give it one if it needs real receipts, or if another command would show a second effect.
+/// Returns the test commands for this kind, each paired with a command to run before the
+/// repetition.
+///
+/// A kind without a match arm uses its sample from `golden_queue`. Add an arm if the command needs
+/// real receipts, or if another command in between would reveal a second effect.
 #[expect(clippy::wildcard_enum_match_arm, reason = "a new command is tested without an edit here")]
-fn queue_rows(
+fn queue_cases(
     kind: &Command,
     (request, receipts): (u128, Vec<Receipt>),
 ) -> Vec<(Command, Command)> {
@@ -152,8 +158,8 @@ fn queue_rows(
     let limit = |max_jobs| Command::Limit { limits: Limits { max_jobs, ..Limits::default() } };
     let row = |command| vec![(command, Command::Resume)];
     match kind {
-        Command::Push { .. } => vec![(Command::Push { jobs: vec![job(9)] }, pop(1, true))],
-        Command::Pop { .. } => [row(pop(1, false)), row(pop(1, true))].concat(),
+        Command::Push { .. } => vec![(Command::Push { jobs: vec![job(9)] }, pop_command(1, true))],
+        Command::Pop { .. } => [row(pop_command(1, false)), row(pop_command(1, true))].concat(),
         Command::Ack { .. } => row(Command::Ack { receipts }),
         Command::Nack { .. } => row(Command::Nack { receipts, delay_ms: Some(HOUR_MS), error }),
         Command::Reject { .. } => row(Command::Reject { receipts, error }),
@@ -167,10 +173,10 @@ fn queue_rows(
         Command::Submit { .. } => {
             let options = JobOptions { if_exists: IfExists::Replace, ..JobOptions::default() };
             let replacing = Submission { job: job(9), options };
-            let submit = |one| (Command::Submit { jobs: vec![one] }, pop(1, true));
+            let submit = |one| (Command::Submit { jobs: vec![one] }, pop_command(1, true));
             vec![submit(job(9).into()), submit(replacing)]
         }
-        // Clients may not send them.
+        // Clients may not send internal commands.
         other if other.is_internal() => Vec::new(),
         other => row(other.clone()),
     }
@@ -179,13 +185,13 @@ fn queue_rows(
 /// Fails for a command whose operation is missing in the script, or whose reply is decoded as another outcome.
 #[tokio::test]
 async fn the_redis_script_executes_every_queue_command() {
-    let redis = redis().await;
-    let cluster = node(Role::Queue, Some(redis.port())).await;
+    let redis = start_redis().await;
+    let cluster = start_node(Role::Queue, Some(redis.port())).await;
     let mut machine = Box::<QueueMachine>::default();
     machine.set_format(Format::LATEST);
-    let mut script = Queues::Node(cluster.client("script"));
-    let mut machine = Queues::Machine(machine, 0);
-    for (number, command) in golden_queue::commands_all().into_iter().enumerate() {
+    let mut script = QueueTarget::Node(cluster.client("script"));
+    let mut machine = QueueTarget::Machine(machine, 0);
+    for (number, command) in golden_queue::all_commands().into_iter().enumerate() {
         if command.is_internal() {
             continue;
         }
@@ -200,16 +206,16 @@ async fn the_redis_script_executes_every_queue_command() {
     }
 }
 
-async fn queues(mut place: Queues) {
-    for (number, kind) in golden_queue::commands_all().iter().enumerate() {
+async fn check_queue_commands(mut place: QueueTarget) {
+    for (number, kind) in golden_queue::all_commands().iter().enumerate() {
         let queue = name(&format!("q{number}"));
-        let taking = pop(1, false);
+        let taking = pop_command(1, false);
         let Command::Pop { request, .. } = taking else { panic!() };
         let receipts = place.lease(&queue, taking).await;
-        for (command, meanwhile) in queue_rows(kind, (request, receipts)) {
+        for (command, meanwhile) in queue_cases(kind, (request, receipts)) {
             place.fill(&queue).await;
-            if let Queues::Machine(_, now) = &mut place {
-                // The answers of the last millisecond of a slice are kept for the shortest time.
+            if let QueueTarget::Machine(_, now) = &mut place {
+                // Replies from the last millisecond of a time slice are kept for the shortest time.
                 *now = (*now + 1).next_multiple_of(8_192) + 8_191;
             }
             let id = rand::random();
@@ -218,7 +224,7 @@ async fn queues(mut place: Queues) {
                 place.fill(&queue).await;
             }
             place.run(&queue, meanwhile, rand::random()).await;
-            if let (Queues::Machine(_, now), Ok(ms)) =
+            if let (QueueTarget::Machine(_, now), Ok(ms)) =
                 (&mut place, command.known_for().as_millis().try_into())
             {
                 *now += u64::saturating_sub(ms, 1);
@@ -226,10 +232,11 @@ async fn queues(mut place: Queues) {
             let before = place.state(&queue).await;
             let again = place.run(&queue, command.clone(), id).await;
             assert_eq!(place.state(&queue).await, before, "{command:?} had a second effect");
-            // After 8 s a push is known by the ids of its jobs, and a job that was returned has been taken again.
+            // The reply can differ in two cases: after 8 s a push is deduplicated only by its job
+            // ids, and a job that was returned has been popped again.
             let is_late = matches!(
                 (&place, kind),
-                (Queues::Machine(..), Command::Push { .. } | Command::Submit { .. })
+                (QueueTarget::Machine(..), Command::Push { .. } | Command::Submit { .. })
             );
             if !is_late && !matches!(kind, Command::Release { .. } | Command::GiveBack { .. }) {
                 assert_eq!(again, first, "{command:?}");
@@ -238,19 +245,19 @@ async fn queues(mut place: Queues) {
     }
 }
 
-async fn lock_change(client: &Client, key: RequestKey, command: lock::Command) -> lock::Outcome {
+async fn send_lock_command(client: &Client, key: RequestKey, command: lock::Command) -> lock::Outcome {
     let request = LockRequest::Do(lock::Request { key, first_outstanding: 0, command });
     let expected = match key {
         RequestKey::Session { .. } => Idempotency::Idempotent,
-        RequestKey::Detached(_) => known(600),
+        RequestKey::Detached(_) => deduplicated_for(600),
     };
     assert_eq!(request.rules().idempotency, expected);
-    let reply = client.lock(request, under(0)).await.unwrap().result.unwrap();
+    let reply = client.lock(request, with_request_id(0)).await.unwrap().result.unwrap();
     let LockReply::Outcome(outcome) = reply else { panic!("{reply:?}") };
     outcome
 }
 
-fn open(ephemeral: bool) -> lock::Command {
+fn open_session_command(ephemeral: bool) -> lock::Command {
     let owner = name("o");
     let meta = String::new();
     lock::Command::OpenSession { ttl_ms: HOUR_MS, owner, meta, ephemeral }
@@ -263,8 +270,8 @@ fn acquire(lock: &Name) -> lock::Command {
     lock::Command::Acquire { wants, owner, wait_ms: 0, policy, age: 0, max_hold_ms: 0 }
 }
 
-/// A command of that kind about a lock that the session holds, and its key.
-fn lock_row(
+/// Returns a request key and a command of this kind for a lock that the session holds.
+fn lock_case(
     kind: &lock::Command,
     (lock, token, session): (Name, Token, SessionId),
 ) -> (RequestKey, lock::Command) {
@@ -280,7 +287,7 @@ fn lock_row(
     let waiting_ttl_ms = HOUR_MS;
     let wait_ms = 0;
     match kind {
-        C::OpenSession { .. } => (detached, open(false)),
+        C::OpenSession { .. } => (detached, open_session_command(false)),
         C::CloseSession => (own, C::CloseSession),
         C::Acquire { .. } => (own, acquire(&lock)),
         C::Cancel { .. } => (own, C::Cancel { target: RequestKey::Session { session, seq: 8 } }),
@@ -310,16 +317,16 @@ fn lock_row(
 }
 
 async fn holders(client: &Client, lock: &Name) -> Vec<(Token, Mode, u32)> {
-    let reply = client.lock(LockRequest::Get { lock: lock.clone() }, under(0)).await.unwrap();
+    let reply = client.lock(LockRequest::Get { lock: lock.clone() }, with_request_id(0)).await.unwrap();
     let Ok(LockReply::Lock(view)) = reply.result else { panic!("{reply:?}") };
     view.iter().flat_map(|view| &view.holders).map(|h| (h.token, h.mode, h.count)).collect()
 }
 
-async fn locks(client: &Client) {
-    for request in golden::lock_requests_all() {
+async fn check_lock_requests(client: &Client) {
+    for request in golden::all_lock_requests() {
         let expected = match request {
             LockRequest::Do(_) => continue,
-            // It renews each time.
+            // Every keep-alive renews the session, so repeating one is harmless.
             LockRequest::KeepAlive { .. } => Idempotency::Idempotent,
             LockRequest::Await { .. }
             | LockRequest::Get { .. }
@@ -335,43 +342,44 @@ async fn locks(client: &Client) {
         };
         assert_eq!(request.rules().idempotency, expected, "{request:?}");
     }
-    for (number, kind) in golden::commands_all().iter().enumerate() {
+    for (number, kind) in golden::all_commands().iter().enumerate() {
         let lock = name(&format!("lock{number}"));
-        let opened = lock_change(client, RequestKey::Detached(rand::random()), open(false)).await;
+        let opened = send_lock_command(client, RequestKey::Detached(rand::random()), open_session_command(false)).await;
         let lock::Outcome::SessionOpened { session, .. } = opened else { panic!("{opened:?}") };
-        lock_change(client, RequestKey::Session { session, seq: 1 }, acquire(&lock)).await;
+        send_lock_command(client, RequestKey::Session { session, seq: 1 }, acquire(&lock)).await;
         let (token, ..) = holders(client, &lock).await.remove(0);
-        let (mut key, mut command) = lock_row(kind, (lock.clone(), token, session));
+        let (mut key, mut command) = lock_case(kind, (lock.clone(), token, session));
         if let lock::Command::AcquireWith { wants, max_hold_ms, .. }
         | lock::Command::TakeInSession { wants, max_hold_ms, .. } = &mut command
         {
             *wants = vec![LockSpec { lock: name(&format!("{lock}/other")), mode: Mode::Exclusive }];
             *max_hold_ms = HOUR_MS;
             let opened =
-                lock_change(client, RequestKey::Detached(rand::random()), open(true)).await;
+                send_lock_command(client, RequestKey::Detached(rand::random()), open_session_command(true)).await;
             let lock::Outcome::SessionOpened { session, .. } = opened else { panic!("{opened:?}") };
             key = RequestKey::Session { session, seq: 1 };
         }
-        let first = lock_change(client, key, command.clone()).await;
+        let first = send_lock_command(client, key, command.clone()).await;
         let is_refused =
             matches!(first, lock::Outcome::Invalid(_) | lock::Outcome::NotHolder { .. });
         assert!(!is_refused, "{command:?}: {first:?}");
-        lock_change(client, RequestKey::Session { session, seq: 10 }, acquire(&lock)).await;
+        send_lock_command(client, RequestKey::Session { session, seq: 10 }, acquire(&lock)).await;
         let before = holders(client, &lock).await;
-        assert_eq!(lock_change(client, key, command.clone()).await, first, "{command:?}");
+        assert_eq!(send_lock_command(client, key, command.clone()).await, first, "{command:?}");
         assert_eq!(holders(client, &lock).await, before, "{command:?} had a second effect");
     }
 }
 
-fn set() -> Action {
+fn set_action() -> Action {
     let value = Value { bytes: b"1".to_vec().into(), ..Value::default() };
     Action::Set { value, condition: Condition::Always, ttl_ms: None }
 }
 
-/// The requests of that kind about a key, and whether others may set it before the repetition.
-fn cache_rows(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Idempotency, bool)> {
+/// Returns the test requests of this kind for a key, each with its expected idempotency and whether
+/// the key is set again before the repetition.
+fn cache_cases(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Idempotency, bool)> {
     let change = |action: Action| match action {
-        // They are known until the next change of the key, which no client can rule out.
+        // Changes are deduplicated only until the key's next change, which no client can rule out.
         Action::Set { .. } | Action::Delete { .. } | Action::Increment { .. } | Action::Edit(_) => {
             (
                 CacheRequest::Do { changes: vec![(key.clone(), action)] },
@@ -383,18 +391,19 @@ fn cache_rows(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Idempotency
     match kind {
         CacheRequest::Do { .. } => {
             let delete = Action::Delete { condition: Condition::Always };
-            [set(), Action::Increment { by: 1 }, delete].map(change).to_vec()
+            [set_action(), Action::Increment { by: 1 }, delete].map(change).to_vec()
         }
         CacheRequest::Invalidate { .. } => {
             let of = Selector::Prefix(key.to_string());
-            vec![(CacheRequest::Invalidate { of }, known(30), true)]
+            vec![(CacheRequest::Invalidate { of }, deduplicated_for(30), true)]
         }
         CacheRequest::Key(KeyRequest::Do { .. }) => {
             let fenced = Edit { fence: Some(1), ..Edit::new(EditKind::Increment(1)) };
             vec![change(fenced.into())]
         }
-        // They change no value: `cache/loads.rs` and the random histories of the stores repeat them. The last three
-        // do, but nobody repeats them.
+        // Load, fence and policy requests change no value, and are repeated by `cache/loads.rs` and
+        // the stores' random histories. `InvalidateExcept`, `Flush` and `Run` do change values, but
+        // are never retried.
         CacheRequest::Key(
             KeyRequest::Load { .. }
             | KeyRequest::RenewLoad { .. }
@@ -420,10 +429,10 @@ fn cache_rows(kind: &CacheRequest, key: &Name) -> Vec<(CacheRequest, Idempotency
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "all other replies are compared whole")]
-async fn cache(client: &Client) {
+async fn check_cache_requests(client: &Client) {
     let key = name("key");
     let run = async |request: &CacheRequest, id| match client
-        .cache(request.clone(), under(id))
+        .cache(request.clone(), with_request_id(id))
         .await
         .unwrap()
         .result
@@ -435,10 +444,10 @@ async fn cache(client: &Client) {
         CacheReply::Done(mut done) => format!("{:?}", done.remove(0).unwrap().outcome),
         other => format!("{other:?}"),
     };
-    let fill = CacheRequest::Do { changes: vec![(key.clone(), set())] };
+    let fill = CacheRequest::Do { changes: vec![(key.clone(), set_action())] };
     let read = CacheRequest::Get { keys: vec![key.clone()], max_stale_ms: None };
-    let kinds = golden_cache::requests_all();
-    for (request, repetition, refill) in kinds.iter().flat_map(|kind| cache_rows(kind, &key)) {
+    let kinds = golden_cache::all_requests();
+    for (request, repetition, refill) in kinds.iter().flat_map(|kind| cache_cases(kind, &key)) {
         assert_eq!(request.rules().idempotency, repetition, "{request:?}");
         run(&fill, 0).await;
         let id = rand::random();
