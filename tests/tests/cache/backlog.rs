@@ -1,4 +1,4 @@
-//! More is written than the way to the backing store carries.
+//! Tests a write burst that exceeds the bandwidth of the link to the backing store.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use dsync_tests::process::web::Web;
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
 use futures::future::join_all;
 
-/// The burst needs ten seconds of the link. The nodes' own repetitions must not keep it full after that.
+/// The burst takes ten seconds to cross the link. The nodes' own retries must not keep the link
+/// saturated after that.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_cache_serves_again_after_a_burst_that_its_link_to_redis_cannot_carry() {
     let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;

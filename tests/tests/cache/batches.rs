@@ -1,4 +1,4 @@
-//! Changes and misses that travel together keep their own outcomes, on both stores.
+//! Tests that batched changes and cache misses each get their own outcome, on both stores.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
@@ -19,7 +19,8 @@ use dsync_tests::process::resp::Resp;
 use futures::future::join_all;
 use rustix::process::Signal;
 
-/// First at its home, then at the node that has the key alone.
+/// Sends concurrent increments through all three nodes, so that the key's home applies them, and
+/// then through one node, which has the key exclusively.
 async fn each_increment_has_its_own_sum_and_version(nodes: &Nodes) {
     let hands = [0, 1, 2].map(|at| nodes.at(at));
     let mut all = Vec::new();
@@ -39,7 +40,7 @@ async fn each_increment_has_its_own_sum_and_version(nodes: &Nodes) {
     assert_eq!(all.filter(|changed| changed.outcome == Outcome::Overflow).count(), 20);
 }
 
-async fn the_last_of_concurrent_changes_can_be_repeated(nodes: &Nodes) {
+async fn check_last_concurrent_change_is_idempotent(nodes: &Nodes) {
     let client = client_of(vec![nodes.cluster.nodes[0].listen.clone()], "repeater");
     let add = async |request_id| {
         let changes = vec![(key("repeated"), Action::Increment { by: 1 })];
@@ -52,7 +53,7 @@ async fn the_last_of_concurrent_changes_can_be_repeated(nodes: &Nodes) {
     assert_eq!(add(last.1).await, last);
 }
 
-async fn each_key_has_its_own_outcome_whatever_its_size(nodes: &Nodes) {
+async fn check_per_key_outcomes_with_large_values(nodes: &Nodes) {
     let writer = nodes.at(0);
     let reader = nodes.at(1);
     let names: Vec<_> = (0..40).map(|at| format!("k{at}")).collect();
@@ -72,19 +73,19 @@ async fn each_key_has_its_own_outcome_whatever_its_size(nodes: &Nodes) {
 }
 
 #[tokio::test]
-async fn outcomes_on_raft() {
+async fn batched_changes_get_individual_outcomes_on_raft() {
     let nodes = Nodes::start(false, false, "").await;
     each_increment_has_its_own_sum_and_version(&nodes).await;
-    the_last_of_concurrent_changes_can_be_repeated(&nodes).await;
-    each_key_has_its_own_outcome_whatever_its_size(&nodes).await;
+    check_last_concurrent_change_is_idempotent(&nodes).await;
+    check_per_key_outcomes_with_large_values(&nodes).await;
 }
 
 #[tokio::test]
-async fn outcomes_on_redis() {
+async fn batched_changes_get_individual_outcomes_on_redis() {
     let nodes = Nodes::start(true, false, "").await;
     each_increment_has_its_own_sum_and_version(&nodes).await;
-    the_last_of_concurrent_changes_can_be_repeated(&nodes).await;
-    each_key_has_its_own_outcome_whatever_its_size(&nodes).await;
+    check_last_concurrent_change_is_idempotent(&nodes).await;
+    check_per_key_outcomes_with_large_values(&nodes).await;
 }
 
 #[tokio::test]
@@ -100,9 +101,10 @@ async fn with_write_back_concurrent_increments_stay_at_their_node() {
     nodes.cluster.wait_until("increments that the store has not seen", stays_dirty).await;
 }
 
-/// The lease is so long that the first key waits until the node with its copy goes on.
+/// The lease is long enough that the write to `held` blocks until the frozen node with its copy
+/// resumes.
 #[tokio::test]
-async fn a_key_that_waits_for_a_revocation_holds_up_no_other_on_redis() {
+async fn a_pending_revocation_does_not_block_other_keys_on_redis() {
     let nodes = Nodes::start(true, false, "CACHE_LEASE_MS=10000\n").await;
     let home = nodes.home_of("held").await;
     let writer = nodes.at((home + 1) % 3);
@@ -126,9 +128,9 @@ async fn a_key_that_waits_for_a_revocation_holds_up_no_other_on_redis() {
     held.await.unwrap();
 }
 
-/// The calls that all nodes have made to other nodes, and their requests to the store.
-/// Metrics are refreshed at intervals, so this waits until they include this number of writes.
-async fn calls(nodes: &Nodes, writes: u64) -> [u64; 2] {
+/// Returns the total number of calls between nodes, and of requests to the store. Metrics are
+/// refreshed at intervals, so this first waits until they include `writes` writes.
+async fn count_calls(nodes: &Nodes, writes: u64) -> [u64; 2] {
     let current = async || {
         let pages = nodes.cluster.nodes.iter().map(|node| http_get(&node.metrics, "/metrics"));
         let metrics = join_all(pages).await.join("\n");
@@ -144,7 +146,7 @@ async fn calls(nodes: &Nodes, writes: u64) -> [u64; 2] {
 
 async fn readers_after_a_write_do_not_ask_the_store(nodes: &Nodes) {
     let clients = [0, 1, 2].map(|at| nodes.at(at));
-    let [_, before] = calls(nodes, 0).await;
+    let [_, before] = count_calls(nodes, 0).await;
     for round in 0..90 {
         let value = round.to_string();
         clients[round % 3].set("shared", &value).await.unwrap();
@@ -152,7 +154,7 @@ async fn readers_after_a_write_do_not_ask_the_store(nodes: &Nodes) {
             assert_eq!(client.get("shared").await.unwrap().as_ref(), Some(&value));
         }
     }
-    let requests = calls(nodes, 90).await[1] - before;
+    let requests = count_calls(nodes, 90).await[1] - before;
     assert!((1..300).contains(&requests), "{requests} requests for 90 writes");
     let keeps_its_copy = async || {
         clients[0].set("shared", "last").await.unwrap();
@@ -163,15 +165,15 @@ async fn readers_after_a_write_do_not_ask_the_store(nodes: &Nodes) {
 }
 
 #[tokio::test]
-async fn readers_do_not_ask_the_store_and_revocations_share_calls_on_redis() {
+async fn reads_bypass_the_store_and_revocations_are_batched_on_redis() {
     let nodes = Nodes::start(true, false, "").await;
     readers_after_a_write_do_not_ask_the_store(&nodes).await;
     let keys: Vec<_> = (0..600).map(|at| format!("k{at}")).collect();
     let at = async |node: usize| Resp::open(&nodes.cluster.nodes[node].listen).await;
     at(1).await.ask(&format!("MGET {}", keys.join(" "))).await;
     at(2).await.ask(&format!("MGET {}", keys.join(" "))).await;
-    let [before, _] = calls(&nodes, 91).await;
+    let [before, _] = count_calls(&nodes, 91).await;
     assert_eq!(at(0).await.ask(&format!("MSET {} x", keys.join(" x "))).await, "+OK");
-    let made = calls(&nodes, 691).await[0] - before;
+    let made = count_calls(&nodes, 691).await[0] - before;
     assert!(made < 700, "{made} calls to revoke about 800 copies at other nodes");
 }

@@ -1,4 +1,4 @@
-//! What is kept, and for how long, where there is room for little.
+//! Tests which copies a node keeps, and for how long, when its capacity is small.
 #![expect(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -8,15 +8,15 @@ use dsync::cache::Key;
 use dsync_tests::cache::nodes::Nodes;
 use dsync_tests::cache::test_client::{CacheTestClient, key, set, set_for};
 
-/// Keys that a node may have.
+/// Maximum number of keys that a node may cache.
 const ROOM: usize = 100;
 
-/// One shard of so many keys.
-async fn small() -> Nodes {
+/// Starts nodes that each cache at most `ROOM` keys, in a single shard.
+async fn start_small_nodes() -> Nodes {
     Nodes::start(true, false, &format!("CACHE_BYTES=16MB\nCACHE_ENTRIES={ROOM}\n")).await
 }
 
-fn names(of: &str, count: usize) -> Vec<Key> {
+fn numbered_keys(of: &str, count: usize) -> Vec<Key> {
     (0..count).map(|n| key(&format!("{of}-{n}"))).collect()
 }
 
@@ -32,14 +32,14 @@ async fn stats(client: &CacheTestClient) -> CacheStats {
     *stats
 }
 
-/// Copies whose time is over are used often, and give way to the first that is worth something.
+/// Expired copies make room for live ones, even if they were read often.
 #[tokio::test]
-async fn what_is_over_makes_room_for_what_lives() {
-    let nodes = small().await;
+async fn expired_copies_are_evicted_in_favor_of_live_ones() {
+    let nodes = start_small_nodes().await;
     let writer = nodes.at(0);
     let reader = nodes.at(1);
-    let old = names("old", ROOM);
-    let new = names("new", ROOM);
+    let old = numbered_keys("old", ROOM);
+    let new = numbered_keys("new", ROOM);
     let mut changes: Vec<_> = old.iter().map(|key| (key.clone(), set_for("x", 2_000))).collect();
     changes.extend(new.iter().map(|key| (key.clone(), set("y"))));
     writer.ask(CacheRequest::Do { changes }).await.unwrap();
@@ -53,13 +53,13 @@ async fn what_is_over_makes_room_for_what_lives() {
     assert!(here > ROOM * 9 / 10, "{here} of {ROOM} are kept: {:?}", stats(&reader).await);
 }
 
-/// A home knows who has a key, and of no other key.
+/// A home node's directory tracks only the keys that some node has cached.
 #[tokio::test]
-async fn a_directory_is_no_larger_than_what_nodes_have() {
-    let nodes = small().await;
+async fn directory_size_is_bounded_by_the_number_of_cached_copies() {
+    let nodes = start_small_nodes().await;
     let reader = nodes.at(1);
     for some in 0..200 {
-        read(&reader, names(&format!("absent-{some}"), 250)).await;
+        read(&reader, numbered_keys(&format!("absent-{some}"), 250)).await;
     }
     nodes
         .cluster

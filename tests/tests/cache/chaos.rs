@@ -1,5 +1,6 @@
-//! Twelve clients, four of them by the Redis protocol, fifty keys, a minute: nodes are killed, stand still,
-//! and are cut off from each other; whatever a client is told must be linearizable for each key.
+//! Checks that each key's history is linearizable while nodes are killed, frozen and partitioned.
+//!
+//! Twelve clients, four of which use the Redis protocol, work on fifty keys for up to a minute.
 #![expect(clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
@@ -21,11 +22,11 @@ use tokio::time::{Instant, sleep};
 
 const CLIENTS: u32 = 8;
 const RESP_CLIENTS: u32 = 4;
-const LASTS: Duration = Duration::from_secs(60);
-const PATIENCE: Duration = Duration::from_millis(2_500);
+const RUN_DURATION: Duration = Duration::from_secs(60);
+const CLIENT_TIMEOUT: Duration = Duration::from_millis(2_500);
 
-/// A hand at each node alone, and one at any.
-fn hands(nodes: &Nodes, name: &str) -> Vec<CacheTestClient> {
+/// Returns one client for each single node, plus one that may use any node.
+fn clients_for_all_nodes(nodes: &Nodes, name: &str) -> Vec<CacheTestClient> {
     let mut hands: Vec<CacheTestClient> = nodes
         .cluster
         .nodes
@@ -33,10 +34,10 @@ fn hands(nodes: &Nodes, name: &str) -> Vec<CacheTestClient> {
         .map(|node| CacheTestClient::new(client_of(vec![node.listen.clone()], name).fail_fast()))
         .collect();
     hands.push(CacheTestClient::new(nodes.cluster.client(name)));
-    hands.into_iter().map(|client| client.within(PATIENCE)).collect()
+    hands.into_iter().map(|client| client.within(CLIENT_TIMEOUT)).collect()
 }
 
-async fn disturb(nodes: &mut Nodes, seed: u64, until: Instant) -> [u32; 3] {
+async fn inject_random_faults(nodes: &mut Nodes, seed: u64, until: Instant) -> [u32; 3] {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut done = [0; 3];
     while Instant::now() < until {
@@ -76,7 +77,7 @@ async fn fill_with_locks(nodes: &Nodes, counter: &str) -> Vec<String> {
     let mut locks = Vec::new();
     let lock = Set::new("0").if_absent().ttl(Duration::from_secs(3_600));
     cache.set(counter, lock.clone()).await.expect("it has room");
-    // A store that evicts would give them only half.
+    // With the eviction policy, locks could take only half of the store.
     cache.set_policy(Policy::Refuse).await.expect("it is set");
     while cache.usage().await.expect("it has a usage").pinned_bytes < (1 << 20) - 12_000 {
         let more: Vec<String> = (0..4).map(|n| format!("lock-{}", locks.len() + n)).collect();
@@ -88,9 +89,9 @@ async fn fill_with_locks(nodes: &Nodes, counter: &str) -> Vec<String> {
     locks
 }
 
-async fn what_clients_see_is_linearizable(on_redis: bool, evicts: bool, seed: u64) {
+async fn check_linearizability(on_redis: bool, evicts: bool, seed: u64) {
     let (lines, lasts) =
-        if evicts { ("CACHE_MEMORY_BYTES=1MiB\n", LASTS / 2) } else { ("", LASTS) };
+        if evicts { ("CACHE_MEMORY_BYTES=1MiB\n", RUN_DURATION / 2) } else { ("", RUN_DURATION) };
     let asked = std::env::var("DSYNC_CHAOS_SEED").ok().and_then(|text| text.parse().ok());
     let seed = asked.unwrap_or(seed);
     let mut nodes = Nodes::start(on_redis, true, lines).await;
@@ -109,18 +110,18 @@ async fn what_clients_see_is_linearizable(on_redis: bool, evicts: bool, seed: u6
         if evicts { fill_with_locks(&nodes, &mix.name(mix.keys)).await } else { Vec::new() };
     let mut workers: Vec<_> = (0..CLIENTS)
         .map(|number| {
-            let hands = hands(&nodes, &format!("client-{number}"));
+            let hands = clients_for_all_nodes(&nodes, &format!("client-{number}"));
             tokio::spawn(work(number, seed, mix, hands, Arc::clone(&shared)))
         })
         .collect();
     workers.extend((0..RESP_CLIENTS).map(|number| {
-        // Half of them give up as soon as cache adapters do.
-        let patience = if number < 2 { PATIENCE } else { Duration::from_secs(1) };
+        // Half of these clients time out as quickly as cache adapters do.
+        let patience = if number < 2 { CLIENT_TIMEOUT } else { Duration::from_secs(1) };
         let at = |node: &Node| RespClient::new(&node.listen, 2 + number % 2, patience);
         let hands = nodes.cluster.nodes.iter().map(at).collect();
         tokio::spawn(resp_load::work(number, seed, mix, hands, Arc::clone(&shared)))
     }));
-    let done = disturb(&mut nodes, seed, Instant::now() + lasts).await;
+    let done = inject_random_faults(&mut nodes, seed, Instant::now() + lasts).await;
     nodes.all_serve(3).await;
     sleep(Duration::from_secs(1)).await;
     shared.stop.store(true, Ordering::Relaxed);
@@ -134,7 +135,7 @@ async fn what_clients_see_is_linearizable(on_redis: bool, evicts: bool, seed: u6
     println!("by the Redis protocol: {by_resp:?}");
     let violations = shared.journal.violations();
     assert!(violations.is_empty(), "{} violations:\n{}", violations.len(), violations.join("\n"));
-    // Enough to see a violation; how much more there is depends on the machine.
+    // These minimums suffice to detect a violation. The actual counts depend on the machine.
     assert!(summary.reads > 600 && summary.writes > 150, "the cluster served: {summary:?}");
     assert!(by_resp.reads > 250 && by_resp.writes > 40, "the gateway served: {by_resp:?}");
     assert!(done.iter().all(|count| *count > 0), "each kind of fault came: {done:?}");
@@ -148,21 +149,21 @@ async fn what_clients_see_is_linearizable(on_redis: bool, evicts: bool, seed: u6
 }
 
 #[tokio::test]
-async fn what_clients_see_is_linearizable_on_raft() {
-    what_clients_see_is_linearizable(false, false, 11).await;
+async fn histories_are_linearizable_under_faults_on_raft() {
+    check_linearizability(false, false, 11).await;
 }
 
 #[tokio::test]
-async fn what_clients_see_is_linearizable_on_redis() {
-    what_clients_see_is_linearizable(true, false, 12).await;
+async fn histories_are_linearizable_under_faults_on_redis() {
+    check_linearizability(true, false, 12).await;
 }
 
 #[tokio::test]
-async fn with_evictions_it_is_linearizable_on_raft() {
-    what_clients_see_is_linearizable(false, true, 11).await;
+async fn with_evictions_histories_are_linearizable_on_raft() {
+    check_linearizability(false, true, 11).await;
 }
 
 #[tokio::test]
-async fn with_evictions_it_is_linearizable_on_redis() {
-    what_clients_see_is_linearizable(true, true, 12).await;
+async fn with_evictions_histories_are_linearizable_on_redis() {
+    check_linearizability(true, true, 12).await;
 }

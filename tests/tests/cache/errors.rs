@@ -1,4 +1,5 @@
-//! What a cache node refuses: bad requests, a name that is taken, a node of another store.
+//! Tests what a cache node rejects: invalid requests, a node ID that is in use, and a peer that
+//! uses another store.
 #![expect(
     clippy::expect_used,
     clippy::panic,
@@ -28,11 +29,11 @@ fn set_with(bytes: usize, tags: usize, ttl_ms: Option<u64>) -> Action {
     Action::Set { value, condition: Condition::Always, ttl_ms }
 }
 
-fn none_done(fault: &Fault, code: Code) {
+fn assert_rejected_without_effect(fault: &Fault, code: Code) {
     assert_eq!((fault.code, fault.effect), (code, Effect::None), "{fault:?}");
 }
 
-async fn bad_requests_are_refused_and_nothing_is_done(on_redis: bool) {
+async fn check_invalid_requests_have_no_effect(on_redis: bool) {
     let nodes = Nodes::start(on_redis, false, "").await;
     let client = nodes.at(0);
     client.set("k", "one").await.unwrap();
@@ -42,30 +43,30 @@ async fn bad_requests_are_refused_and_nothing_is_done(on_redis: bool) {
         (set_with(1, 0, Some(0)), Code::InvalidArgument),
         (set_with(1, 0, Some(TTL_STORED_MAX_MS + 1)), Code::InvalidArgument),
     ] {
-        none_done(&client.act("k", action).await.unwrap_err(), code);
+        assert_rejected_without_effect(&client.act("k", action).await.unwrap_err(), code);
     }
-    // Several in one request: one that is bad spoils it, before any is made.
+    // One invalid change fails the whole request, before any change is applied.
     let changes = vec![(key("k"), set("two")), (key("l"), set_with(1, 0, Some(0)))];
-    none_done(&client.ask(CacheRequest::Do { changes }).await.unwrap_err(), Code::InvalidArgument);
+    assert_rejected_without_effect(&client.ask(CacheRequest::Do { changes }).await.unwrap_err(), Code::InvalidArgument);
     let keys = |count: usize| (0..count).map(|n| key(&format!("k{n}"))).collect::<Vec<_>>();
     for count in [0, KEYS_MAX + 1] {
         let request = CacheRequest::Get { keys: keys(count), max_stale_ms: None };
-        none_done(&client.ask(request).await.unwrap_err(), Code::InvalidArgument);
+        assert_rejected_without_effect(&client.ask(request).await.unwrap_err(), Code::InvalidArgument);
         let changes = keys(count).into_iter().map(|key| (key, set("x"))).collect();
         let request = CacheRequest::Do { changes };
-        none_done(&client.ask(request).await.unwrap_err(), Code::InvalidArgument);
+        assert_rejected_without_effect(&client.ask(request).await.unwrap_err(), Code::InvalidArgument);
     }
-    // A key that is none is not even a request.
+    // An invalid key is rejected before a request can be built.
     for text in ["", &"k".repeat(NAME_MAX + 1), "a\nb"] {
         let fault = Name::parse("key", text).unwrap_err();
-        none_done(&fault, Code::InvalidArgument);
+        assert_rejected_without_effect(&fault, Code::InvalidArgument);
     }
     assert_eq!(client.get("k").await.unwrap().as_deref(), Some("one"));
-    what_is_just_possible(&client).await;
-    what_is_no_number(&client).await;
+    check_requests_at_the_limits_succeed(&client).await;
+    check_invalid_increments_fail(&client).await;
 }
 
-async fn what_is_just_possible(client: &CacheTestClient) {
+async fn check_requests_at_the_limits_succeed(client: &CacheTestClient) {
     let largest = set_with(VALUE_MAX, TAGS_MAX, Some(TTL_STORED_MAX_MS));
     assert_eq!(client.act("large", largest).await.unwrap().outcome, Outcome::Set);
     let got = client.got("large", None).await.unwrap().value.unwrap();
@@ -80,7 +81,7 @@ async fn what_is_just_possible(client: &CacheTestClient) {
     assert!(got.iter().all(|one| one.value.is_none()));
 }
 
-async fn what_is_no_number(client: &CacheTestClient) {
+async fn check_invalid_increments_fail(client: &CacheTestClient) {
     let add = |by| Action::Increment { by };
     for text in ["", "x", "1.5", "+1", "007", " 1", "9223372036854775808"] {
         client.set("n", text).await.unwrap();
@@ -95,28 +96,28 @@ async fn what_is_no_number(client: &CacheTestClient) {
 
 #[tokio::test]
 async fn bad_requests_are_refused_and_nothing_is_done_on_raft() {
-    bad_requests_are_refused_and_nothing_is_done(false).await;
+    check_invalid_requests_have_no_effect(false).await;
 }
 
 #[tokio::test]
 async fn bad_requests_are_refused_and_nothing_is_done_on_redis() {
-    bad_requests_are_refused_and_nothing_is_done(true).await;
+    check_invalid_requests_have_no_effect(true).await;
 }
 
-/// Cache nodes on a Redis, which know of others at those addresses and no more.
-fn on_redis(redis: &Redis, size: usize, others: &str) -> Cluster {
+/// Prepares cache nodes on `redis`, with `others` as their `CLUSTER_ADDRESSES`.
+fn prepare_redis_cluster(redis: &Redis, size: usize, others: &str) -> Cluster {
     let redis = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
     let lines = format!("{redis}CLUSTER_ADDRESSES={others}\n");
     Cluster::prepare(Plan { size, role: Some(Role::Cache), lines, ..Plan::default() })
 }
 
-fn hand_at(cluster: &Cluster, at: usize) -> CacheTestClient {
+fn client_at(cluster: &Cluster, at: usize) -> CacheTestClient {
     let listen = cluster.nodes.get(at).expect("a node of that place").listen.clone();
     CacheTestClient::new(client_of(vec![listen], "hand").fail_fast())
 }
 
-async fn serves(cluster: &Cluster, count: usize) {
-    let client = hand_at(cluster, 0);
+async fn wait_until_serving(cluster: &Cluster, count: usize) {
+    let client = client_at(cluster, 0);
     cluster
         .wait_until("the cache to serve", async || {
             let view = client.view().await.ok()?;
@@ -126,15 +127,15 @@ async fn serves(cluster: &Cluster, count: usize) {
 }
 
 #[tokio::test]
-async fn a_name_that_is_taken_is_reported_and_takes_no_part() {
+async fn a_node_with_a_duplicate_id_reports_it_and_does_not_join() {
     let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
-    let mut first = on_redis(&redis, 2, "");
+    let mut first = prepare_redis_cluster(&redis, 2, "");
     first.spawn_all().await;
-    serves(&first, 2).await;
-    hand_at(&first, 0).set("k", "one").await.unwrap();
-    let before = hand_at(&first, 0).view().await.unwrap();
-    // Another `node-cache-1`, somewhere else.
-    let mut second = on_redis(&redis, 1, "");
+    wait_until_serving(&first, 2).await;
+    client_at(&first, 0).set("k", "one").await.unwrap();
+    let before = client_at(&first, 0).view().await.unwrap();
+    // Start a second node named `node-cache-1`, at another address.
+    let mut second = prepare_redis_cluster(&redis, 1, "");
     second.spawn_all().await;
     let taken = "NODE_ID node-cache-1 is in use by a running node at";
     let node = second.nodes.first().expect("it has one");
@@ -143,32 +144,32 @@ async fn a_name_that_is_taken_is_reported_and_takes_no_part() {
         .await;
     let ready = http_get(&node.metrics, "/readyz").await;
     assert!(ready.contains("503"), "it takes no part: {ready}");
-    let fault = hand_at(&second, 0).within(Duration::from_secs(3)).act("k", set("theirs")).await;
-    // It may be handed on to those that do take part; by itself it changes nothing.
+    let fault = client_at(&second, 0).within(Duration::from_secs(3)).act("k", set("theirs")).await;
+    // The request may be forwarded to the members. The duplicate node itself changes nothing.
     if let Err(fault) = fault {
         assert_eq!(fault.code, Code::Unavailable, "{fault:?}");
     }
-    let after = hand_at(&first, 0).view().await.unwrap();
+    let after = client_at(&first, 0).view().await.unwrap();
     assert_eq!(after.epoch, before.epoch, "the others go on undisturbed");
     assert_eq!(after.members, before.members);
-    hand_at(&first, 0).set("k", "two").await.unwrap();
-    assert_eq!(hand_at(&first, 1).get("k").await.unwrap().as_deref(), Some("two"));
-    // Once the first one is gone for good, its name is free.
+    client_at(&first, 0).set("k", "two").await.unwrap();
+    assert_eq!(client_at(&first, 1).get("k").await.unwrap().as_deref(), Some("two"));
+    // Once the original node is gone for good, its name is free.
     first.node(0).kill();
-    serves(&second, 2).await;
-    assert_eq!(hand_at(&second, 0).get("k").await.unwrap().as_deref(), Some("two"));
+    wait_until_serving(&second, 2).await;
+    assert_eq!(client_at(&second, 0).get("k").await.unwrap().as_deref(), Some("two"));
 }
 
 #[tokio::test]
-async fn a_node_of_another_store_stays_apart() {
+async fn a_node_that_uses_another_store_does_not_join() {
     let stores = tokio::join!(
         Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }),
         Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() })
     );
-    let mut first = on_redis(&stores.0, 1, "");
+    let mut first = prepare_redis_cluster(&stores.0, 1, "");
     first.spawn_all().await;
-    serves(&first, 1).await;
-    hand_at(&first, 0).set("k", "one").await.unwrap();
+    wait_until_serving(&first, 1).await;
+    client_at(&first, 0).set("k", "one").await.unwrap();
     let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", stores.1.port());
     let mut second =
         Cluster::prepare(Plan { size: 1, role: Some(Role::Cache), lines, ..Plan::default() });
@@ -179,7 +180,7 @@ async fn a_node_of_another_store_stays_apart() {
         .expect("it has one")
         .edit("PEER_ADDRESSES=", &format!("PEER_ADDRESSES={other}"));
     second.spawn_all().await;
-    let client = hand_at(&second, 0).within(Duration::from_secs(1));
+    let client = client_at(&second, 0).within(Duration::from_secs(1));
     let said = second
         .wait_until("the node of another store to say so", async || {
             let fault = client.get("k").await.err()?;
@@ -187,7 +188,7 @@ async fn a_node_of_another_store_stays_apart() {
         })
         .await;
     assert_eq!(said.code, Code::Unavailable);
-    // Neither a value nor a view goes from one to the other.
-    assert_eq!(hand_at(&first, 0).get("k").await.unwrap().as_deref(), Some("one"));
-    assert_eq!(hand_at(&first, 0).view().await.unwrap().members.len(), 1);
+    // Neither values nor views cross between the two stores.
+    assert_eq!(client_at(&first, 0).get("k").await.unwrap().as_deref(), Some("one"));
+    assert_eq!(client_at(&first, 0).view().await.unwrap().members.len(), 1);
 }

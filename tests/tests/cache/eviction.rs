@@ -1,4 +1,4 @@
-//! A full store, with the same scenarios on both kinds.
+//! Tests eviction from a full store, with the same scenarios on Raft and on Redis.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -14,7 +14,7 @@ use futures::future::join_all;
 const LIMIT: u64 = 1 << 20;
 const HOUR: Duration = Duration::from_secs(3_600);
 
-fn names(of: &str, count: usize) -> Vec<String> {
+fn numbered_keys(of: &str, count: usize) -> Vec<String> {
     (0..count).map(|n| format!("{of}/{n:04}")).collect()
 }
 
@@ -26,50 +26,50 @@ async fn set_all(cache: &CacheClient, keys: &[String], set: &Set) {
     }
 }
 
-async fn present(cache: &CacheClient, keys: &[String]) -> usize {
+async fn count_present(cache: &CacheClient, keys: &[String]) -> usize {
     cache.get_many(keys).await.unwrap().iter().filter(|read| read.value.is_some()).count()
 }
 
 /// Writes three times the store's size.
 async fn flood(cache: &CacheClient) {
-    set_all(cache, &names("flood", 1_000), &Set::new(vec![0; 3_000])).await;
+    set_all(cache, &numbered_keys("flood", 1_000), &Set::new(vec![0; 3_000])).await;
 }
 
-async fn keeps_what_is_read_and_locks(nodes: &Nodes) {
+async fn check_hot_keys_and_locks_are_kept(nodes: &Nodes) {
     let writer = nodes.client(0);
     let reader = nodes.client(1);
     assert_eq!(writer.usage().await.unwrap().policy, Policy::Evict);
-    let hot = names("hot", 20);
-    let cold = names("cold", 20);
-    let locks = names("lock", 20);
+    let hot = numbered_keys("hot", 20);
+    let cold = numbered_keys("cold", 20);
+    let locks = numbered_keys("lock", 20);
     set_all(&writer, &[hot.clone(), cold.clone()].concat(), &Set::new(vec![0; 3_000])).await;
     set_all(&writer, &locks, &Set::new("me").if_absent().ttl(30 * 24 * HOUR)).await;
     writer.clone().fenced(Token(7)).set("fenced", vec![0; 3_000]).await.unwrap();
     for _ in 0..5 {
-        present(&reader, &hot).await;
+        count_present(&reader, &hot).await;
     }
     flood(&writer).await;
     let usage = writer.usage().await.unwrap();
     assert!(usage.size.bytes <= LIMIT && usage.evicted > 600, "{usage:?}");
-    assert_eq!(present(&reader, &[hot, locks].concat()).await, 40);
-    // Keys are chosen from samples, which may miss one.
-    assert!(present(&reader, &cold).await < 10);
+    assert_eq!(count_present(&reader, &[hot, locks].concat()).await, 40);
+    // Eviction picks its victims by sampling, so some cold keys may survive.
+    assert!(count_present(&reader, &cold).await < 10);
     assert_eq!(
-        present(&reader, &names("flood", 1_000).split_off(990)).await,
+        count_present(&reader, &numbered_keys("flood", 1_000).split_off(990)).await,
         10,
         "young keys go last"
     );
 }
 
-async fn the_fence_has_stayed(nodes: &Nodes) {
+async fn check_fence_survives_eviction(nodes: &Nodes) {
     let reader = nodes.client(1);
-    // It has most likely been evicted.
+    // The key has most likely been evicted already. Delete it to be sure.
     reader.delete("fenced").await.unwrap();
     let late = reader.fenced(Token(6)).set("fenced", "x").await;
     assert!(matches!(late, Err(CacheError::StaleFence { largest: 7, .. })), "{late:?}");
 }
 
-async fn metrics_show_it(nodes: &Nodes) {
+async fn check_eviction_metrics(nodes: &Nodes) {
     let shown = async || {
         let page = http_get(&nodes.cluster.nodes.first()?.metrics, "/metrics").await;
         let has_evicted = !page.contains("dsync_cache_store_evictions_total 0");
@@ -79,18 +79,19 @@ async fn metrics_show_it(nodes: &Nodes) {
     nodes.client(0).invalidate_prefix("").await.unwrap();
 }
 
-/// An invalidation finds only what the store has.
-async fn no_copy_outlives_its_key(nodes: &Nodes) {
+/// An invalidation finds only keys that are in the store, so eviction must also drop the nodes'
+/// copies.
+async fn check_eviction_drops_cached_copies(nodes: &Nodes) {
     let writer = nodes.client(0);
-    let keys = names("read", 600);
+    let keys = numbered_keys("read", 600);
     for some in keys.chunks(50) {
         set_all(&writer, some, &Set::new(vec![0; 4_000])).await;
-        present(&nodes.client(1), some).await;
-        present(&nodes.client(2), some).await;
+        count_present(&nodes.client(1), some).await;
+        count_present(&nodes.client(2), some).await;
     }
     assert!(writer.invalidate_prefix("read/").await.unwrap() < 300);
     for node in 0..3 {
-        assert_eq!(present(&nodes.client(node), &keys).await, 0);
+        assert_eq!(count_present(&nodes.client(node), &keys).await, 0);
     }
 }
 
@@ -123,29 +124,30 @@ async fn locks_get_three_quarters_of_the_store(nodes: &Nodes) {
     assert_eq!(cache.invalidate_prefix("lock/").await, Ok(u64::try_from(taken).unwrap()));
 }
 
-/// Django creates a session as a lock is taken, for two weeks. It saves only some of them again.
-async fn sessions_are_ordinary_values(nodes: &Nodes) {
+/// Django creates a session with a set-if-absent and a TTL of two weeks, which looks like taking a
+/// lock. It writes only some sessions again.
+async fn check_django_sessions_are_not_pinned(nodes: &Nodes) {
     let cache = nodes.client(0);
     let session = Set::new("lang=en").ttl(HOUR);
     let pinned = cache.usage().await.unwrap().pinned_bytes;
-    let users = names("user", 20);
+    let users = numbered_keys("user", 20);
     set_all(&cache, &users, &Set::new(vec![0; 300]).ttl(HOUR)).await;
-    let of_django = names(":1:django.contrib.sessions.cache", 1_500);
-    for (saved, anonymous) in names("visitor", 1_500).chunks(50).zip(of_django.chunks(50)) {
+    let of_django = numbered_keys(":1:django.contrib.sessions.cache", 1_500);
+    for (saved, anonymous) in numbered_keys("visitor", 1_500).chunks(50).zip(of_django.chunks(50)) {
         set_all(&cache, anonymous, &session.clone().if_absent().ttl(14 * 24 * HOUR)).await;
         set_all(&cache, saved, &session.clone().if_absent()).await;
         set_all(&cache, saved, &session).await;
-        assert_eq!(present(&cache, &users).await, 20);
+        assert_eq!(count_present(&cache, &users).await, 20);
     }
     assert_eq!(cache.usage().await.unwrap().pinned_bytes, pinned);
     cache.invalidate_prefix("").await.unwrap();
 }
 
-async fn refusing_is_a_choice(nodes: &mut Nodes) {
+async fn check_refuse_policy(nodes: &mut Nodes) {
     let cache = nodes.client(0);
     cache.set_policy(Policy::Refuse).await.unwrap();
     let large = || Set::new(vec![0; 400_000]);
-    set_all(&cache, &names("large", 2), &large()).await;
+    set_all(&cache, &numbered_keys("large", 2), &large()).await;
     let full = cache.set("more", large()).await;
     assert!(matches!(full, Err(CacheError::Full { limit: LIMIT, .. })), "{full:?}");
     for node in 0..3 {
@@ -160,54 +162,54 @@ async fn refusing_is_a_choice(nodes: &mut Nodes) {
     assert_eq!(page.items.len(), 2);
 }
 
-async fn a_full_store(on_redis: bool) {
+async fn run_full_store_checks(on_redis: bool) {
     let mut nodes = Nodes::start(on_redis, false, "CACHE_MEMORY_BYTES=1MiB\n").await;
-    keeps_what_is_read_and_locks(&nodes).await;
-    the_fence_has_stayed(&nodes).await;
-    metrics_show_it(&nodes).await;
-    no_copy_outlives_its_key(&nodes).await;
-    sessions_are_ordinary_values(&nodes).await;
+    check_hot_keys_and_locks_are_kept(&nodes).await;
+    check_fence_survives_eviction(&nodes).await;
+    check_eviction_metrics(&nodes).await;
+    check_eviction_drops_cached_copies(&nodes).await;
+    check_django_sessions_are_not_pinned(&nodes).await;
     locks_get_three_quarters_of_the_store(&nodes).await;
-    refusing_is_a_choice(&mut nodes).await;
+    check_refuse_policy(&mut nodes).await;
 }
 
 #[tokio::test]
-async fn a_full_store_makes_room_on_raft() {
-    a_full_store(false).await;
+async fn a_full_store_evicts_keys_according_to_its_policy_on_raft() {
+    run_full_store_checks(false).await;
 }
 
 #[tokio::test]
-async fn a_full_store_makes_room_on_redis() {
-    a_full_store(true).await;
+async fn a_full_store_evicts_keys_according_to_its_policy_on_redis() {
+    run_full_store_checks(true).await;
 }
 
 async fn counters_and_locks_survive_ordinary_caching(on_redis: bool) {
     let nodes = Nodes::start(on_redis, false, "CACHE_MEMORY_BYTES=1MiB\n").await;
     let cache = nodes.client(0);
-    let counters = names("limit", 10);
+    let counters = numbered_keys("limit", 10);
     cache.usage().await.unwrap();
     for round in 0..4 {
         for key in &counters {
             let add = async |_| nodes.at(0).act(key, Action::Increment { by: 1 }).await.unwrap();
             join_all((0..10).map(add)).await;
         }
-        let pages = names(&format!("page{round}"), 200);
-        assert_eq!(present(&cache, &pages).await, 0);
+        let pages = numbered_keys(&format!("page{round}"), 200);
+        assert_eq!(count_present(&cache, &pages).await, 0);
         set_all(&cache, &pages, &Set::new(vec![0; 3_000])).await;
     }
     for key in &counters {
         assert_eq!(nodes.at(1).get(key).await.unwrap().as_deref(), Some("40"), "{key}");
     }
 
-    // Django's `get_or_set` writes its values as a lock is taken.
+    // Django's `get_or_set` writes its values with a set-if-absent, which looks like taking a lock.
     let add = |ttl| Set::new(vec![0; 128]).if_absent().ttl(ttl);
-    let values = names("unread", 3_000);
-    let locks = names("lock", 20);
+    let values = numbered_keys("unread", 3_000);
+    let locks = numbered_keys("lock", 20);
     set_all(&cache, &values, &add(24 * HOUR)).await;
     assert!(cache.usage().await.unwrap().pinned_bytes.abs_diff(LIMIT / 2) < 2_000);
     set_all(&cache, &locks, &add(HOUR)).await;
     flood(&cache).await;
-    assert_eq!(present(&cache, &[locks, names("unread", 200)].concat()).await, 220);
+    assert_eq!(count_present(&cache, &[locks, numbered_keys("unread", 200)].concat()).await, 220);
     let is_counted = async || {
         let page = http_get(&nodes.cluster.nodes.first()?.metrics, "/metrics").await;
         let count =
@@ -234,7 +236,7 @@ fn used_memory(connection: &mut redis::Connection) -> u64 {
 
 /// Other data in the same Redis, such as jobs, is not counted.
 #[tokio::test]
-async fn redis_takes_about_what_is_counted() {
+async fn redis_memory_use_is_close_to_the_accounted_size() {
     let nodes = Nodes::start_on(Some(Redis::start(RedisPlan::default()).await), false, "").await;
     let cache = nodes.client(0);
     let mut raw = nodes.redis.as_ref().unwrap().connection();
@@ -250,7 +252,7 @@ async fn redis_takes_about_what_is_counted() {
         (&long, Set::new("x").ttl(HOUR)),
     ] {
         let before = (used_memory(&mut raw), cache.usage().await.unwrap().size.bytes);
-        set_all(&cache, &names(kind, 4_000), &set).await;
+        set_all(&cache, &numbered_keys(kind, 4_000), &set).await;
         let used = used_memory(&mut raw) - before.0;
         let counted = cache.usage().await.unwrap().size.bytes - before.1;
         let told = format!("{kind:.9}: {used} used, {counted} counted");
@@ -260,11 +262,11 @@ async fn redis_takes_about_what_is_counted() {
 }
 
 #[tokio::test]
-async fn a_redis_that_is_emptied_gets_its_policy_back() {
+async fn the_eviction_policy_is_restored_after_redis_is_flushed() {
     let nodes = Nodes::start(true, false, "").await;
     let mut raw = nodes.redis.as_ref().unwrap().connection();
     for _ in 0..2 {
-        // Only this node has heard of it.
+        // Only node 0 knows of the new policy when Redis is flushed.
         nodes.client(0).set_policy(Policy::Refuse).await.unwrap();
         redis::cmd("FLUSHALL").exec(&mut raw).unwrap();
         let is_back = async || {

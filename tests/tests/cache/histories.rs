@@ -1,5 +1,5 @@
-//! Nodes that see other data than their peers, or than a moment ago: none of them serves a stale value, and no
-//! version is given twice.
+//! Tests nodes whose Redis data differs from their peers' or has been rolled back. No node may
+//! serve a stale value, and no version may be reused.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::sync::Arc;
@@ -19,8 +19,9 @@ fn query(redis: &Redis, words: &str) -> String {
     command.arg(words.split(' ').collect::<Vec<_>>()).query(&mut redis.connection()).unwrap()
 }
 
-/// A port whose new connections lead to `target`, as a name does that can be pointed elsewhere.
-async fn name_for(target: Arc<AtomicU16>) -> u16 {
+/// Starts a proxy that forwards new connections to the port in `target`, and returns its port. It
+/// stands in for a DNS name that can be repointed.
+async fn start_switchable_proxy(target: Arc<AtomicU16>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     tokio::spawn(async move {
@@ -32,12 +33,14 @@ async fn name_for(target: Arc<AtomicU16>) -> u16 {
     port
 }
 
-/// The first node says that it is apart, and does not answer with what the others have changed since.
-async fn serves_nothing_stale(nodes: &Nodes) {
+/// Checks that the first node reports using another store, and fails requests instead of returning
+/// values that the others have since changed.
+async fn check_first_node_serves_nothing_stale(nodes: &Nodes) {
     let told =
         async || nodes.cluster.nodes[0].logged().contains("uses another store").then_some(());
     nodes.cluster.wait_until("the node to notice", told).await;
-    // The others need a view without it; by then it would have one of its own.
+    // Wait until the others serve in a view without the first node. By then, a faulty first node
+    // would have formed a view of its own.
     let alone = async || {
         nodes.at(1).view().await.ok().filter(|view| view.serving && view.members.len() == 2)
     };
@@ -56,7 +59,7 @@ async fn a_node_with_another_database_serves_nothing() {
     node.kill();
     node.edit("REDIS_HOST=", "REDIS_DB=3\nREDIS_HOST=");
     node.spawn();
-    serves_nothing_stale(&nodes).await;
+    check_first_node_serves_nothing_stale(&nodes).await;
     assert!(!nodes.cluster.nodes[0].logged().contains("has lost all its data"));
 }
 
@@ -66,7 +69,7 @@ async fn a_node_whose_address_leads_to_an_empty_server_serves_nothing() {
     let real = nodes.redis.as_ref().unwrap().port();
     let empty = Redis::start(RedisPlan::default()).await;
     let target = Arc::new(AtomicU16::new(real));
-    let name = name_for(Arc::clone(&target)).await;
+    let name = start_switchable_proxy(Arc::clone(&target)).await;
     nodes.cluster.node(0).edit(&format!("REDIS_PORT={real}"), &format!("REDIS_PORT={name}"));
     for port in [real, empty.port()] {
         nodes.all_serve(3).await;
@@ -74,7 +77,7 @@ async fn a_node_whose_address_leads_to_an_empty_server_serves_nothing() {
         nodes.cluster.node(0).kill();
         nodes.cluster.node(0).spawn();
     }
-    serves_nothing_stale(&nodes).await;
+    check_first_node_serves_nothing_stale(&nodes).await;
     target.store(real, Ordering::Relaxed);
     nodes.all_serve(3).await;
     assert_eq!(
@@ -84,10 +87,10 @@ async fn a_node_whose_address_leads_to_an_empty_server_serves_nothing() {
     );
 }
 
-/// The server takes the data of a copy without a restart. The nodes are frozen meanwhile, so that they cannot
-/// have seen it as a replica.
+/// The Redis server replaces its data with an older copy, without a restart. The nodes are frozen
+/// meanwhile, so they never see it as a replica.
 #[tokio::test]
-async fn data_that_is_replaced_in_a_running_server_gives_no_version_again() {
+async fn versions_are_not_reused_after_a_running_server_is_rolled_back() {
     let args = ["--repl-diskless-sync-delay", "0"].map(str::to_owned).to_vec();
     let plan = RedisPlan { append_only: true, args, ..RedisPlan::default() };
     let nodes = Nodes::start_on(Some(Redis::start(plan).await), false, "").await;
@@ -121,9 +124,9 @@ async fn data_that_is_replaced_in_a_running_server_gives_no_version_again() {
     assert_eq!(stale.outcome, Outcome::Unmet(Some(next)));
 }
 
-/// Nothing but the data changes: the server loads its own snapshot of a moment ago.
+/// The server reloads its own earlier snapshot, so only its data changes.
 #[tokio::test]
-async fn a_server_that_reloads_older_data_gives_no_version_again() {
+async fn versions_are_not_reused_after_a_server_reloads_an_old_snapshot() {
     let args = ["--enable-debug-command", "local"].map(str::to_owned).to_vec();
     let redis = Redis::start(RedisPlan { args, ..RedisPlan::default() }).await;
     let nodes = Nodes::start_on(Some(redis), false, "").await;

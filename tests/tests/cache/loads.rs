@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// Loads a key, and does something else while the loader runs.
+/// Loads `key` with a loader that awaits `other` before it returns its value.
 async fn load_during(cache: &CacheClient, key: &str, load: &Load, other: impl Future) -> Loaded {
     let loader = async || {
         other.await;
@@ -22,7 +22,7 @@ async fn load_during(cache: &CacheClient, key: &str, load: &Load, other: impl Fu
     cache.get_or_load(key, load, loader).await.unwrap()
 }
 
-async fn one_loads_for_all(nodes: &Nodes) {
+async fn check_concurrent_loads_run_one_loader(nodes: &Nodes) {
     let runs = AtomicU32::new(0);
     let load = Load::new();
     let caches = [0, 1, 2].map(|node| nodes.client(node));
@@ -36,7 +36,7 @@ async fn one_loads_for_all(nodes: &Nodes) {
     assert_eq!(runs.into_inner(), 1);
 }
 
-async fn a_change_in_between_wins(nodes: &Nodes) {
+async fn check_concurrent_change_supersedes_load(nodes: &Nodes) {
     let cache = nodes.client(0);
     let other = nodes.client(1);
     let load = Load::new().tag("t").unwrap();
@@ -84,7 +84,7 @@ async fn a_loader_that_fails_or_dies_is_replaced(nodes: &Nodes) {
     assert!(matches!(replaced, Loaded::Fresh { stored: Ok(_), .. }), "{replaced:?}");
 }
 
-async fn an_expired_value_serves_while_another_loads(nodes: &Nodes) {
+async fn check_stale_value_is_served_during_load(nodes: &Nodes) {
     let cache = nodes.client(0);
     let other = nodes.client(1);
     let load = Load::new().ttl(Duration::from_millis(50)).stale_while_loading(HOUR);
@@ -105,7 +105,7 @@ async fn an_expired_value_serves_while_another_loads(nodes: &Nodes) {
     assert!(matches!(load_during(&cache, "old", &load, waiting).await, Loaded::Fresh { .. }));
 }
 
-async fn times_to_live(nodes: &Nodes) {
+async fn check_ttl_operations(nodes: &Nodes) {
     let cache = nodes.client(0);
     let other = nodes.client(1);
     let hours = async || other.get("t").await.unwrap().ttl.map(|ttl| ttl.as_secs().div_ceil(3_600));
@@ -122,7 +122,7 @@ async fn times_to_live(nodes: &Nodes) {
     assert_eq!(other.get("t").await.unwrap().as_bytes(), Some(&b"x"[..]));
 }
 
-async fn fences(nodes: &Nodes) {
+async fn check_fenced_writes(nodes: &Nodes) {
     let cache = nodes.client(0);
     let [old, new] = [4, 5].map(|token| nodes.client(1).fenced(Token(token)));
     new.set("f", "1").await.unwrap();
@@ -137,7 +137,7 @@ async fn fences(nodes: &Nodes) {
     old.set("f", "4").await.unwrap();
 }
 
-async fn long_keys(nodes: &Nodes) {
+async fn check_long_keys(nodes: &Nodes) {
     let cache = nodes.client(0);
     let other = nodes.client(1);
     let of = Selector::Prefix("url/".into());
@@ -153,28 +153,28 @@ async fn long_keys(nodes: &Nodes) {
     assert!(other.get_many(&long).await.unwrap().iter().all(|read| read.value.is_none()));
 }
 
-async fn all(on_redis: bool, lines: &str) {
+async fn run_all_checks(on_redis: bool, lines: &str) {
     let nodes = Nodes::start(on_redis, false, lines).await;
-    one_loads_for_all(&nodes).await;
-    a_change_in_between_wins(&nodes).await;
+    check_concurrent_loads_run_one_loader(&nodes).await;
+    check_concurrent_change_supersedes_load(&nodes).await;
     a_loader_that_fails_or_dies_is_replaced(&nodes).await;
-    an_expired_value_serves_while_another_loads(&nodes).await;
-    times_to_live(&nodes).await;
-    fences(&nodes).await;
-    long_keys(&nodes).await;
+    check_stale_value_is_served_during_load(&nodes).await;
+    check_ttl_operations(&nodes).await;
+    check_fenced_writes(&nodes).await;
+    check_long_keys(&nodes).await;
 }
 
 #[tokio::test]
-async fn on_raft() {
-    Box::pin(all(false, "")).await;
+async fn loads_ttls_fences_and_long_keys_work_on_raft() {
+    Box::pin(run_all_checks(false, "")).await;
 }
 
 #[tokio::test]
-async fn on_redis() {
-    Box::pin(all(true, "")).await;
+async fn loads_ttls_fences_and_long_keys_work_on_redis() {
+    Box::pin(run_all_checks(true, "")).await;
 }
 
 #[tokio::test]
-async fn on_redis_with_write_back() {
-    Box::pin(all(true, "WRITE_POLICY=back\n")).await;
+async fn loads_ttls_fences_and_long_keys_work_on_redis_with_write_back() {
+    Box::pin(run_all_checks(true, "WRITE_POLICY=back\n")).await;
 }

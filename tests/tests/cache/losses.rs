@@ -1,4 +1,4 @@
-//! Nodes that write back and are killed: who lists what may be lost, and that no version comes back.
+//! Tests killing write-back nodes: the keys that may be lost are listed, and no version is reused.
 #![expect(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::cognitive_complexity, reason = "a story of many steps")]
 
@@ -14,43 +14,43 @@ use dsync_tests::process::{Redis, RedisPlan};
 use futures::StreamExt as _;
 use rustix::process::Signal;
 
-/// Nothing is written by itself while the test runs.
+/// Write-back settings under which no dirty key is flushed on a timer during a test.
 const BACK: &str = "WRITE_POLICY=back\nCACHE_MAX_DIRTY_MS=60000\n";
-/// Keys of a test: each node is the home of some.
+/// Number of keys in a test, enough that each node is the home of some.
 const KEYS: usize = 24;
 
-async fn lost(nodes: &Nodes, at: usize) -> Vec<LostKey> {
+async fn list_lost_keys(nodes: &Nodes, at: usize) -> Vec<LostKey> {
     let reply = nodes.at(at).ask(CacheRequest::Lost { from: 0 }).await.unwrap();
     let CacheReply::Lost { items: lost, more: false } = reply else { panic!("another answer") };
     lost
 }
 
-/// What a node lists, by key.
-async fn listed(nodes: &Nodes, at: usize) -> BTreeMap<String, LostKey> {
-    let all = lost(nodes, at).await.into_iter();
+/// Returns the lost keys that node `at` lists, indexed by key.
+async fn lost_keys_by_name(nodes: &Nodes, at: usize) -> BTreeMap<String, LostKey> {
+    let all = list_lost_keys(nodes, at).await.into_iter();
     all.map(|one| (one.key.to_string(), one)).collect()
 }
 
-/// A key that a node has changed without the backing store.
+/// A key that a node has changed without writing it to the backing store.
 #[derive(Debug)]
 struct Dirty {
     name: String,
     home: usize,
-    /// What the backing store has.
+    /// The version in the backing store.
     kept: u64,
-    /// What the node was given: 0 for a key that was not there.
+    /// The version that the node received with the key, or 0 if the key did not exist.
     given: u64,
-    /// The first and the last that only the node has.
+    /// `first` and `last` are the oldest and newest versions that exist only at the node.
     first: u64,
     last: u64,
 }
 
-async fn dirty_at(nodes: &Nodes, at: usize) -> Vec<Dirty> {
+async fn make_keys_dirty_at(nodes: &Nodes, at: usize) -> Vec<Dirty> {
     let hand = nodes.at(at);
     let mut all = Vec::new();
     for number in 0..KEYS {
         let name = format!("k/{number}");
-        // A key that was not there is written through.
+        // The first write of a new key is written through.
         let kept = nodes.at(number % 2).set(&name, "kept").await.unwrap();
         let given = if number % 2 == at { 0 } else { kept };
         let first = hand.set(&name, "lost").await.unwrap();
@@ -64,13 +64,13 @@ async fn dirty_at(nodes: &Nodes, at: usize) -> Vec<Dirty> {
     all
 }
 
-async fn what_a_killed_node_had_is_listed(on_redis: bool) {
+async fn check_dirty_keys_are_listed_as_lost(on_redis: bool) {
     let mut nodes = Nodes::start(on_redis, false, BACK).await;
     let owner = nodes.cluster.nodes.first().unwrap().name.clone();
-    let dirty = dirty_at(&nodes, 0).await;
+    let dirty = make_keys_dirty_at(&nodes, 0).await;
     nodes.cluster.node(0).kill();
     nodes.all_serve(2).await;
-    let others = [listed(&nodes, 1).await, listed(&nodes, 2).await];
+    let others = [lost_keys_by_name(&nodes, 1).await, lost_keys_by_name(&nodes, 2).await];
     for one in &dirty {
         let lists: Vec<&LostKey> = others.iter().filter_map(|list| list.get(&one.name)).collect();
         if one.home == 0 {
@@ -80,39 +80,39 @@ async fn what_a_killed_node_had_is_listed(on_redis: bool) {
         let [told] = lists.as_slice() else { panic!("{one:?}: {lists:?}") };
         assert_eq!((&told.node, told.version, told.certain), (&owner, one.given, false), "{one:?}");
     }
-    // Before the dead node is back, and after it.
+    // Check half of the keys before the killed node restarts, and the rest afterwards.
     let (early, late) = dirty.split_at(KEYS / 2);
     for one in early {
-        no_version_comes_back(&nodes, one).await;
+        assert_lost_versions_are_not_reused(&nodes, one).await;
     }
     nodes.cluster.spawn_all().await;
     nodes.all_serve(3).await;
     for one in late {
-        no_version_comes_back(&nodes, one).await;
+        assert_lost_versions_are_not_reused(&nodes, one).await;
     }
-    let own = listed(&nodes, 0).await;
+    let own = lost_keys_by_name(&nodes, 0).await;
     for one in &dirty {
         let told = own.get(&one.name).unwrap_or_else(|| panic!("not listed: {one:?}"));
         assert_eq!((&told.node, told.version, told.certain), (&owner, one.first, false), "{one:?}");
     }
     assert_eq!(own.len(), KEYS, "and nothing else");
-    // What was listed before is listed by the run after it; who stops takes nothing along.
+    // The list survives a restart, and a graceful stop adds nothing to it.
     nodes.cluster.node(0).kill();
     nodes.cluster.spawn_all().await;
     nodes.all_serve(3).await;
-    assert_eq!(listed(&nodes, 0).await, own);
+    assert_eq!(lost_keys_by_name(&nodes, 0).await, own);
     nodes.at(1).set("k/0", "written when it stops").await.unwrap();
-    let before = (lost(&nodes, 0).await, lost(&nodes, 2).await);
+    let before = (list_lost_keys(&nodes, 0).await, list_lost_keys(&nodes, 2).await);
     let stopped = nodes.cluster.node(1);
     stopped.signal(Signal::TERM);
     assert_eq!(stopped.exit_code(Duration::from_secs(8)).await, 0);
     nodes.all_serve(2).await;
-    assert_eq!((lost(&nodes, 0).await, lost(&nodes, 2).await), before, "it wrote what it had");
+    assert_eq!((list_lost_keys(&nodes, 0).await, list_lost_keys(&nodes, 2).await), before, "it wrote what it had");
     let read = nodes.at(2).get("k/0").await.unwrap();
     assert_eq!(read.as_deref(), Some("written when it stops"));
 }
 
-async fn no_version_comes_back(nodes: &Nodes, one: &Dirty) {
+async fn assert_lost_versions_are_not_reused(nodes: &Nodes, one: &Dirty) {
     let hand = nodes.at(1);
     let got = hand.got(&one.name, None).await.unwrap();
     assert_eq!(got.version, one.kept, "{one:?}");
@@ -129,24 +129,25 @@ async fn no_version_comes_back(nodes: &Nodes, one: &Dirty) {
 }
 
 #[tokio::test]
-async fn what_a_killed_node_had_is_listed_on_raft() {
-    what_a_killed_node_had_is_listed(false).await;
+async fn dirty_keys_of_a_killed_node_are_listed_as_lost_on_raft() {
+    check_dirty_keys_are_listed_as_lost(false).await;
 }
 
 #[tokio::test]
-async fn what_a_killed_node_had_is_listed_on_redis() {
-    what_a_killed_node_had_is_listed(true).await;
+async fn dirty_keys_of_a_killed_node_are_listed_as_lost_on_redis() {
+    check_dirty_keys_are_listed_as_lost(true).await;
 }
 
-/// The keys of the dead node are wanted at once, so their homes fence it off before the view changes.
-async fn a_death_skips_versions_once_for_each_home(on_redis: bool) {
+/// The dead node's keys are requested immediately, so their homes fence the node off before the
+/// view changes.
+async fn check_version_skips_after_a_crash(on_redis: bool) {
     let mut nodes = Nodes::start(on_redis, false, BACK).await;
-    let dirty = dirty_at(&nodes, 0).await;
+    let dirty = make_keys_dirty_at(&nodes, 0).await;
     let before = dirty.iter().map(|one| one.last).max().unwrap();
     nodes.cluster.node(0).kill();
     let hand = nodes.at(1);
     let set = async |one: &Dirty| {
-        // It may fail while the view changes.
+        // The write may fail while the view changes.
         if let Ok(next) = hand.set(&one.name, "next").await {
             assert!(next > one.last, "{next} was given out before: {one:?}");
         }
@@ -154,23 +155,25 @@ async fn a_death_skips_versions_once_for_each_home(on_redis: bool) {
     futures::future::join_all(dirty.iter().map(set)).await;
     nodes.all_serve(2).await;
     let skips = (hand.set("new", "x").await.unwrap() - before) / SKIP;
-    // Two homes and the next view; a busy machine may change the view again.
+    // Expect one skip for each of the two homes and one for the next view. A busy machine may
+    // change the view again.
     assert!(skips <= 6, "versions were skipped {skips} times");
 }
 
 #[tokio::test]
-async fn a_death_skips_versions_once_for_each_home_on_raft() {
-    a_death_skips_versions_once_for_each_home(false).await;
+async fn a_node_crash_skips_versions_only_once_per_home_node_on_raft() {
+    check_version_skips_after_a_crash(false).await;
 }
 
 #[tokio::test]
-async fn a_death_skips_versions_once_for_each_home_on_redis() {
-    a_death_skips_versions_once_for_each_home(true).await;
+async fn a_node_crash_skips_versions_only_once_per_home_node_on_redis() {
+    check_version_skips_after_a_crash(true).await;
 }
 
-/// Of a node that writes through nothing is lost, and nothing is listed; nor is there a file.
+/// A killed write-through node loses nothing, lists no lost keys, and keeps no journal of dirty
+/// keys.
 #[tokio::test]
-async fn a_node_that_writes_through_takes_nothing_along() {
+async fn a_killed_write_through_node_loses_nothing() {
     let mut nodes = Nodes::start(false, false, "").await;
     for number in 0..KEYS {
         let name = format!("k/{number}");
@@ -185,7 +188,7 @@ async fn a_node_that_writes_through_takes_nothing_along() {
     nodes.cluster.spawn_all().await;
     nodes.all_serve(3).await;
     for at in 0..3 {
-        assert_eq!(lost(&nodes, at).await, Vec::new());
+        assert_eq!(list_lost_keys(&nodes, at).await, Vec::new());
     }
     let next = nodes.at(1).set("k/0", "three").await.unwrap();
     assert!(next > versions && next < 1_000, "no version is passed over: {next}");
@@ -199,27 +202,27 @@ async fn a_node_that_writes_through_takes_nothing_along() {
     }
 }
 
-/// A node is killed, and before anybody has noticed another one leaves: the killed one is still in the
-/// next view. What it had is listed when it misses in the one after it.
+/// A node is killed, and another leaves before that is noticed, so the next view still has the
+/// killed node. Its dirty keys must be listed once a later view drops it.
 #[tokio::test]
-async fn what_a_killed_node_had_is_listed_though_another_view_comes_first() {
+async fn lost_keys_are_listed_even_after_an_intervening_view_change() {
     let mut nodes = Nodes::start(true, false, BACK).await;
-    let dirty = dirty_at(&nodes, 0).await;
+    let dirty = make_keys_dirty_at(&nodes, 0).await;
     nodes.cluster.node(0).kill();
     tokio::time::sleep(Duration::from_millis(300)).await;
     let leaver = nodes.cluster.node(1);
     leaver.signal(Signal::TERM);
     assert_eq!(leaver.exit_code(Duration::from_secs(8)).await, 0);
     nodes.all_serve(1).await;
-    let listed = listed(&nodes, 2).await;
+    let listed = lost_keys_by_name(&nodes, 2).await;
     let missing: Vec<&Dirty> =
         dirty.iter().filter(|one| one.home == 2 && !listed.contains_key(&one.name)).collect();
     assert!(missing.is_empty(), "not listed: {missing:?}");
     assert!(listed.values().all(|one| !one.certain && one.node == "node-cache-1"), "{listed:?}");
 }
 
-/// Nodes come and go as planned while one of them has thousands of changes that the backing store has not.
-/// `DSYNC_DIRTY_KEYS` asks for more.
+/// Stops and restarts nodes gracefully while one of them has thousands of dirty keys.
+/// `DSYNC_DIRTY_KEYS` overrides the number of keys.
 async fn nothing_is_lost_by_planned_stops(on_redis: bool) {
     let many = std::env::var("DSYNC_DIRTY_KEYS").map_or(4_000_usize, |text| text.parse().unwrap());
     let mut nodes = Nodes::start(on_redis, false, BACK).await;
@@ -249,7 +252,7 @@ async fn nothing_is_lost_by_planned_stops(on_redis: bool) {
         nodes.all_serve(3).await;
     }
     for at in 0..3 {
-        assert_eq!(lost(&nodes, at).await, Vec::new());
+        assert_eq!(list_lost_keys(&nodes, at).await, Vec::new());
     }
 }
 
@@ -263,11 +266,12 @@ async fn planned_stops_lose_nothing_on_redis() {
     nothing_is_lost_by_planned_stops(true).await;
 }
 
-/// A node that stops gives the others a second to take over. Its dirty keys have longer.
+/// A stopping node gives the others a second to take over, but waits longer to flush its dirty
+/// keys.
 #[tokio::test]
 async fn a_planned_stop_waits_for_a_backing_store_that_stalls() {
     let mut nodes = Nodes::start(true, false, &format!("{BACK}CACHE_LEASE_MS=6000\n")).await;
-    let dirty = dirty_at(&nodes, 0).await;
+    let dirty = make_keys_dirty_at(&nodes, 0).await;
     nodes.redis.as_ref().unwrap().stop();
     nodes.cluster.node(0).signal(Signal::TERM);
     tokio::time::sleep(Duration::from_millis(1_500)).await;
@@ -276,16 +280,17 @@ async fn a_planned_stop_waits_for_a_backing_store_that_stalls() {
     nodes.cluster.spawn_all().await;
     nodes.all_serve(3).await;
     for at in 0..3 {
-        assert_eq!(lost(&nodes, at).await, Vec::new());
+        assert_eq!(list_lost_keys(&nodes, at).await, Vec::new());
     }
     for one in &dirty {
         assert_eq!(nodes.at(1).get(&one.name).await.unwrap().as_deref(), Some("gone"), "{one:?}");
     }
 }
 
-/// Redis, which keeps nothing on disk, and all nodes start anew at once: nobody knows what there was.
+/// Redis, without persistence, restarts together with all nodes, so no running process remembers
+/// the earlier versions.
 #[tokio::test]
-async fn a_memory_that_has_forgotten_everything_gives_no_version_again() {
+async fn versions_are_not_reused_after_the_store_loses_all_data() {
     let redis = Redis::start(RedisPlan::default()).await;
     let mut nodes = Nodes::start_on(Some(redis), false, "").await;
     let mut last = 0;

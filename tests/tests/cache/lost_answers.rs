@@ -1,4 +1,4 @@
-//! A change reaches the backing store, and its answer does not reach the node.
+//! Tests writes whose request to the backing store, or whose reply from it, is lost.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io;
@@ -31,8 +31,8 @@ enum Loss {
     Requests { first: Arc<OnceLock<Instant>>, period: Duration },
 }
 
-/// Carries a connection to a distant Redis.
-async fn carry(mut node: TcpStream, port: u16, loss: Loss) -> io::Result<()> {
+/// Proxies one connection to Redis, delaying replies and applying `loss`.
+async fn proxy_connection(mut node: TcpStream, port: u16, loss: Loss) -> io::Result<()> {
     let mut redis = TcpStream::connect(("127.0.0.1", port)).await?;
     let (mut request, mut reply) = (vec![0; 1 << 20], vec![0; 1 << 20]);
     loop {
@@ -54,7 +54,7 @@ async fn carry(mut node: TcpStream, port: u16, loss: Loss) -> io::Result<()> {
                 {
                     redis.shutdown().await?;
                     redis.read_to_end(&mut reply).await?;
-                    // Its key expires meanwhile.
+                    // The key of the lost write expires during this silence.
                     tokio::time::sleep(*silence).await;
                     return Ok(());
                 }
@@ -83,7 +83,7 @@ async fn start_with(lines: &str, loss: Loss) -> Nodes {
     let port = redis.port();
     tokio::spawn(async move {
         while let Ok((node, _)) = listener.accept().await {
-            tokio::spawn(carry(node, port, loss.clone()));
+            tokio::spawn(proxy_connection(node, port, loss.clone()));
         }
     });
     let mut cluster = Cluster::prepare(Plan { role: Some(Role::Cache), lines, ..Plan::default() });
@@ -94,7 +94,7 @@ async fn start_with(lines: &str, loss: Loss) -> Nodes {
 }
 
 #[tokio::test]
-async fn a_change_that_has_expired_since_is_not_reported_as_refused() {
+async fn a_write_that_expires_before_its_retry_is_reported_as_unknown() {
     let nodes = start("", Arc::default()).await;
     let client = nodes.any();
     client.set("k", "old").await.unwrap();
@@ -151,8 +151,8 @@ async fn a_node_with_write_back_resends_beyond_the_window() {
 }
 
 #[tokio::test]
-async fn a_busy_node_with_write_back_loses_no_other_change() {
-    // An increment is only written back if the number gets no longer.
+async fn lost_replies_do_not_lose_other_writes_of_a_write_back_node() {
+    // An increment is written back only if the number gains no digit.
     const FIRST: i64 = 1_000_000;
     let lines = "WRITE_POLICY=back\nCACHE_MAX_DIRTY_MS=60000\nCACHE_LEASE_MS=6000\n";
     let was_lost = Arc::<AtomicBool>::default();

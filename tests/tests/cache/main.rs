@@ -1,4 +1,4 @@
-//! The coherent cache: its memories, its nodes, and faults.
+//! Tests of the coherent cache: its backing stores, its nodes, and their behavior under faults.
 #![recursion_limit = "256"]
 
 mod backlog;

@@ -1,4 +1,4 @@
-//! Three cache nodes, with both memories: what a user does, and what happens when nodes end.
+//! Tests three cache nodes on both backing stores: ordinary use, and node failures.
 #![expect(
     clippy::panic,
     clippy::unwrap_used,
@@ -22,10 +22,10 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
-/// The lease of these nodes.
+/// The lease duration of the cache nodes in these tests.
 const LEASE: Duration = Duration::from_secs(2);
 
-async fn a_value_goes_from_node_to_node(on_redis: bool) {
+async fn check_writes_are_visible_at_all_nodes(on_redis: bool) {
     let nodes = Nodes::start(on_redis, false, "").await;
     let [a, b, c] = [nodes.at(0), nodes.at(1), nodes.at(2)];
     assert_eq!(a.get("k").await.unwrap(), None);
@@ -54,13 +54,13 @@ async fn a_value_goes_from_node_to_node(on_redis: bool) {
     assert!(seen.lines.iter().all(|(_, line)| is_current(line.as_ref().unwrap())), "{seen:?}");
     assert_eq!(seen.directory.contains("shared"), on_redis, "{seen:?}");
     assert_eq!(seen.holders.len(), if on_redis { 3 } else { 0 });
-    conditions(&nodes).await;
-    many(&nodes).await;
-    one_key_again_and_again(&nodes).await;
-    Box::pin(a_tag_that_is_taken_away_meanwhile(&nodes)).await;
+    check_conditions_increments_and_ttls(&nodes).await;
+    check_batches_and_invalidation(&nodes).await;
+    check_repeated_key_in_one_batch(&nodes).await;
+    Box::pin(check_tag_removed_during_invalidation(&nodes)).await;
 }
 
-async fn conditions(nodes: &Nodes) {
+async fn check_conditions_increments_and_ttls(nodes: &Nodes) {
     let [a, b] = [nodes.at(0), nodes.at(1)];
     let two = a.got("k", None).await.unwrap().version;
     let unmet = a.act("k", set_if("x", Condition::Absent)).await.unwrap();
@@ -88,7 +88,7 @@ async fn conditions(nodes: &Nodes) {
     }
 }
 
-async fn many(nodes: &Nodes) {
+async fn check_batches_and_invalidation(nodes: &Nodes) {
     let [a, b] = [nodes.at(0), nodes.at(1)];
     let tagged = |text: &str| {
         let value = Value {
@@ -117,8 +117,9 @@ async fn many(nodes: &Nodes) {
     assert_eq!(a.get("q/1").await.unwrap(), None);
 }
 
-/// The changes of one key in a request are made in order, and each has its own result in its place.
-async fn one_key_again_and_again(nodes: &Nodes) {
+/// Checks that several changes to one key in a request are applied in order, and that each result
+/// is returned at the position of its change.
+async fn check_repeated_key_in_one_batch(nodes: &Nodes) {
     let [a, b] = [nodes.at(0), nodes.at(1)];
     let names = ["o/z", "o/a", "o/z", "o/m", "o/a", "o/z"];
     let set = |(name, number): (&&str, u32)| {
@@ -141,7 +142,7 @@ async fn one_key_again_and_again(nodes: &Nodes) {
 }
 
 /// A key that loses its tag while the tag is invalidated keeps its value.
-async fn a_tag_that_is_taken_away_meanwhile(nodes: &Nodes) {
+async fn check_tag_removed_during_invalidation(nodes: &Nodes) {
     let [a, b] = [nodes.at(0), nodes.at(1)];
     let tags = tags_of(vec![key("t")]);
     for round in 0..20 {
@@ -157,7 +158,7 @@ async fn a_tag_that_is_taken_away_meanwhile(nodes: &Nodes) {
         assert!(done.iter().all(Result::is_ok), "{done:?}");
         let (deleted, set) = tokio::join!(b.invalidate(Selector::Tag(key("t"))), async {
             sleep(Duration::from_millis(round % 10)).await;
-            a.act("t/99", plain("new")).await
+            a.act("t/99", unconditional_set("new")).await
         });
         assert!(deleted.unwrap() >= 99 && set.unwrap().outcome == Outcome::Set);
         assert_eq!(b.get("t/99").await.unwrap().as_deref(), Some("new"), "round {round}");
@@ -165,23 +166,24 @@ async fn a_tag_that_is_taken_away_meanwhile(nodes: &Nodes) {
     }
 }
 
-fn plain(text: &str) -> Action {
+fn unconditional_set(text: &str) -> Action {
     let value = Value { bytes: Bytes::from(text.as_bytes()), ..Value::default() };
     Action::Set { value, condition: Condition::Always, ttl_ms: None }
 }
 
 #[tokio::test]
 async fn a_value_goes_from_node_to_node_on_raft() {
-    a_value_goes_from_node_to_node(false).await;
+    check_writes_are_visible_at_all_nodes(false).await;
 }
 
 #[tokio::test]
 async fn a_value_goes_from_node_to_node_on_redis() {
-    a_value_goes_from_node_to_node(true).await;
+    check_writes_are_visible_at_all_nodes(true).await;
 }
 
-/// C7: who shares a key and is killed, or stands still, holds a writer up no longer than its lease.
-async fn a_silent_sharer_holds_a_writer_up_for_its_lease(on_redis: bool) {
+/// C7: a node that has a copy of a key and is killed or frozen delays a writer for no longer than
+/// its lease.
+async fn check_unresponsive_reader_delay(on_redis: bool) {
     let mut nodes = Nodes::start(on_redis, false, "").await;
     let home = nodes.home_of("k").await;
     let writer = (home + 1) % 3;
@@ -210,17 +212,18 @@ async fn a_silent_sharer_holds_a_writer_up_for_its_lease(on_redis: bool) {
 }
 
 #[tokio::test]
-async fn a_silent_sharer_holds_a_writer_up_for_its_lease_on_raft() {
-    a_silent_sharer_holds_a_writer_up_for_its_lease(false).await;
+async fn an_unresponsive_reader_delays_writes_for_at_most_its_lease_on_raft() {
+    check_unresponsive_reader_delay(false).await;
 }
 
 #[tokio::test]
-async fn a_silent_sharer_holds_a_writer_up_for_its_lease_on_redis() {
-    a_silent_sharer_holds_a_writer_up_for_its_lease(true).await;
+async fn an_unresponsive_reader_delays_writes_for_at_most_its_lease_on_redis() {
+    check_unresponsive_reader_delay(true).await;
 }
 
-/// A home that is killed is replaced, and one that stops is replaced without a wait.
-async fn a_home_ends(on_redis: bool) {
+/// Checks that a killed home node is replaced, and that one that stops gracefully is replaced
+/// without waiting for its lease.
+async fn check_home_node_is_replaced(on_redis: bool) {
     let mut nodes = Nodes::start(on_redis, false, "").await;
     let home = nodes.home_of("k").await;
     let other = (home + 1) % 3;
@@ -250,18 +253,19 @@ async fn a_home_ends(on_redis: bool) {
 }
 
 #[tokio::test]
-async fn a_home_ends_on_raft() {
-    a_home_ends(false).await;
+async fn a_home_ends_and_another_node_takes_over_its_keys_on_raft() {
+    check_home_node_is_replaced(false).await;
 }
 
 #[tokio::test]
-async fn a_home_ends_on_redis() {
-    a_home_ends(true).await;
+async fn a_home_ends_and_another_node_takes_over_its_keys_on_redis() {
+    check_home_node_is_replaced(true).await;
 }
 
-/// Without a backing store a node tells errors, or an old copy to who allows it, and never an old value.
+/// Without its backing store, a node returns errors. It returns a stale copy only to callers that
+/// allow stale reads.
 #[tokio::test]
-async fn redis_is_gone_and_comes_back() {
+async fn redis_outage_fails_requests_unless_stale_reads_are_allowed() {
     let mut nodes = Nodes::start(true, false, "").await;
     let [a, b] = [nodes.at(0), nodes.at(1)];
     a.set("k", "one").await.unwrap();
@@ -289,9 +293,9 @@ async fn redis_is_gone_and_comes_back() {
     assert_eq!(b.get("k").await.unwrap().as_deref(), Some("two"));
 }
 
-/// Else `--if-version` changes a value that its caller has never seen.
+/// If a version were reused, `--if-version` could change a value that its caller has never seen.
 #[tokio::test]
-async fn an_emptied_redis_gives_no_version_twice() {
+async fn versions_are_not_reused_after_redis_is_flushed() {
     let mut nodes = Nodes::start(true, false, "").await;
     let first = nodes.at(0).set("k", "one").await.unwrap();
     let redis = nodes.redis.as_mut().unwrap();
@@ -299,7 +303,7 @@ async fn an_emptied_redis_gives_no_version_twice() {
     let again = async || nodes.at(0).set("k", "two").await.ok();
     let second = nodes.cluster.wait_until("a new view", again).await;
     assert!(second > first, "{first} and then {second}");
-    // Of what was there before they know from their own disks.
+    // After a restart, the nodes learn from their own disks that the store was in use before.
     nodes.cluster.kill_all();
     nodes.redis.as_mut().unwrap().restart_in(TempDir::new().unwrap()).await;
     nodes.cluster.spawn_all().await;
@@ -308,15 +312,15 @@ async fn an_emptied_redis_gives_no_version_twice() {
     assert!(third > second, "{second} and then {third}");
 }
 
-/// C4: whatever is read and written, the copies of a node take no more than they may.
-async fn copies_stay_within_their_limit(policy: &str) {
+/// C4: the copies cached at a node stay within its memory limit, whatever is read and written.
+async fn check_cached_copies_stay_within_limit(policy: &str) {
     let lines = format!("CACHE_BYTES=1MiB\nCACHE_POLICY={policy}\n");
     let nodes = Nodes::start(true, false, &lines).await;
     let [a, b] = [nodes.at(0), nodes.at(1)];
-    // One large value needs the place of thousands of small ones.
+    // One large value needs the space of thousands of small ones.
     for part in 0..12 {
         let names: Vec<_> = (0..250).map(|n| key(&format!("s/{part}/{n}"))).collect();
-        let small = |name: &Key| (name.clone(), plain("x"));
+        let small = |name: &Key| (name.clone(), unconditional_set("x"));
         let changes = names.iter().map(small).collect();
         a.ask(CacheRequest::Do { changes }).await.unwrap();
         a.ask(CacheRequest::Get { keys: names, max_stale_ms: None }).await.unwrap();
@@ -352,10 +356,10 @@ async fn copies_stay_within_their_limit(policy: &str) {
 
 #[tokio::test]
 async fn copies_stay_within_their_limit_with_tinylfu() {
-    copies_stay_within_their_limit("tinylfu").await;
+    check_cached_copies_stay_within_limit("tinylfu").await;
 }
 
 #[tokio::test]
 async fn copies_stay_within_their_limit_with_lru() {
-    copies_stay_within_their_limit("lru").await;
+    check_cached_copies_stay_within_limit("lru").await;
 }

@@ -1,4 +1,4 @@
-//! The backing store in the nodes' own log: one node, in this process, on real files.
+//! Tests the Raft backing store with a single in-process node on real files.
 #![expect(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
@@ -37,7 +37,7 @@ fn name<T: TryFrom<String, Error = dsync_core::Fault>>(text: &str) -> T {
     text.to_owned().try_into().unwrap()
 }
 
-/// The backing store of a cluster of one, and what keeps it up.
+/// The backing store of a single-node cluster, with the Raft group and engine that it runs on.
 struct Node {
     backing: BackingStore,
     group: RaftGroup,
@@ -108,15 +108,15 @@ async fn ask(backing: &BackingStore, req: StoreRequest) -> Result<StoreReply, Ca
     backing.ask(&req, Instant::now() + Duration::from_secs(10)).await
 }
 
-fn sign(count: u64) -> StoreRequest {
+fn heartbeat_request(count: u64) -> StoreRequest {
     let node = name("n1");
     let address = "127.0.0.1:7".to_owned();
     let member = Member { node, incarnation: 3, address, lease_ms: 2_000, writes_back: false };
     StoreRequest::Live(HeartbeatRequest { member, count, leaves: false })
 }
 
-async fn live(backing: &BackingStore, count: u64) -> HeartbeatReply {
-    match ask(backing, sign(count)).await {
+async fn send_heartbeat(backing: &BackingStore, count: u64) -> HeartbeatReply {
+    match ask(backing, heartbeat_request(count)).await {
         Ok(StoreReply::Seen(heartbeat_reply)) => heartbeat_reply,
         other => panic!("{other:?}"),
     }
@@ -140,11 +140,11 @@ async fn size(backing: &BackingStore) -> (u64, u64, u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_written_is_there_after_a_restart() {
+async fn written_values_survive_a_restart() {
     let folder = tempfile::TempDir::new().unwrap();
     let node = start(folder.path()).await;
     let backing = node.backing.clone();
-    let heartbeat_reply = live(&backing, 1).await;
+    let heartbeat_reply = send_heartbeat(&backing, 1).await;
     assert_eq!(
         (heartbeat_reply.view.epoch, heartbeat_reply.serving, heartbeat_reply.run.as_str()),
         (0, 0, "raft/ordered")
@@ -175,7 +175,7 @@ async fn what_is_written_is_there_after_a_restart() {
         writer.await.unwrap();
     }
     println!("2000 writes by 400 writers: {:?}", begun.elapsed());
-    // A large one goes through the log too.
+    // A value of the maximum size goes through the log too.
     assert!(matches!(
         ask(&backing, set("large", 1 << 80, VALUE_MAX, None)).await,
         Ok(StoreReply::Done(CommandResult::Written { .. }))
@@ -193,14 +193,14 @@ async fn what_is_written_is_there_after_a_restart() {
     };
     assert_eq!((outcome, item.version), (Some(Outcome::Set), 2_001));
     assert_eq!(node.engine.peek(|state| state.machine().serving()), 1);
-    assert_eq!(node.backing.serve(sign(2), Instant::now() + Duration::from_secs(2)).await.map(
+    assert_eq!(node.backing.serve(heartbeat_request(2), Instant::now() + Duration::from_secs(2)).await.map(
         |reply| matches!(reply, StoreReply::Seen(heartbeat_reply) if heartbeat_reply.beats.first().is_some_and(|b| b.count == 2))
     ), Ok(true));
     node.group.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_over_goes_though_nobody_writes() {
+async fn expired_keys_are_removed_without_further_writes() {
     let folder = tempfile::TempDir::new().unwrap();
     let node = start(folder.path()).await;
     let backing = &node.backing;
@@ -218,7 +218,7 @@ async fn what_is_over_goes_though_nobody_writes() {
         assert!(Instant::now() < deadline, "{:?}", size(backing).await);
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    // Twenty of these do not fit.
+    // Twenty values of the maximum size do not fit into the store.
     let mut full = 0;
     for n in 0..20_u32 {
         let reply = ask(backing, set(&format!("l{n}"), u128::from(n) + 100, VALUE_MAX, None)).await;
@@ -228,16 +228,17 @@ async fn what_is_over_goes_though_nobody_writes() {
     node.group.shutdown().await;
 }
 
-async fn is_there(backing: &BackingStore, key: &str) -> bool {
+async fn key_exists(backing: &BackingStore, key: &str) -> bool {
     match ask(backing, StoreRequest::Look(Query::Get(name(key)))).await {
         Ok(StoreReply::Found(QueryResult::Item { item, .. })) => item.value.is_some(),
         other => panic!("{other:?}"),
     }
 }
 
-/// A new leader's clock begins where the log ends: what its predecessor's had let go must stay gone.
+/// A new leader's clock resumes at the time of the last log entry. Keys that expired by the
+/// previous leader's clock must stay expired.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_seen_to_be_over_does_not_come_back_with_another_leader() {
+async fn expired_keys_do_not_reappear_under_a_new_leader() {
     let folder = tempfile::TempDir::new().unwrap();
     let mut node = start(folder.path()).await;
     let view = View { epoch: 1, ..View::default() };
@@ -249,14 +250,14 @@ async fn what_was_seen_to_be_over_does_not_come_back_with_another_leader() {
         let sent = Instant::now();
         ask(&node.backing, set(&key, round + 1, 10, Some(1_000))).await.unwrap();
         // After a stall, the key may have expired already. The store counts whole milliseconds.
-        assert!(is_there(&node.backing, &key).await || sent.elapsed().as_millis() >= 999);
-        while is_there(&node.backing, &key).await {
+        assert!(key_exists(&node.backing, &key).await || sent.elapsed().as_millis() >= 999);
+        while key_exists(&node.backing, &key).await {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         node.group.shutdown().await;
         drop(node);
         node = start(folder.path()).await;
-        assert!(!is_there(&node.backing, &key).await, "{key} is back");
+        assert!(!key_exists(&node.backing, &key).await, "{key} is back");
     }
     node.group.shutdown().await;
 }

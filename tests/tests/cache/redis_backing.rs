@@ -1,4 +1,5 @@
-//! The backing store in Redis as a node uses it: a server that is restarted is another backing store.
+//! Tests the Redis backing store through the interface that a node uses. A restarted server counts
+//! as a new backing store.
 #![expect(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::future::Future;
@@ -50,15 +51,15 @@ async fn ask(backing: &BackingStore, req: StoreRequest) -> Result<StoreReply, Ca
     backing.ask(&req, Instant::now() + Duration::from_secs(2)).await
 }
 
-fn me() -> Member {
+fn own_member() -> Member {
     let node = name("n1");
     let address = "127.0.0.1:7".to_owned();
     Member { node, incarnation: 3, address, lease_ms: 2_000, writes_back: false }
 }
 
-async fn live(backing: &BackingStore, count: u64) -> Result<HeartbeatReply, CausedFault> {
+async fn send_heartbeat(backing: &BackingStore, count: u64) -> Result<HeartbeatReply, CausedFault> {
     let reply =
-        ask(backing, StoreRequest::Live(HeartbeatRequest { member: me(), count, leaves: false }))
+        ask(backing, StoreRequest::Live(HeartbeatRequest { member: own_member(), count, leaves: false }))
             .await?;
     let StoreReply::Seen(heartbeat_reply) = reply else { panic!("{reply:?}") };
     Ok(heartbeat_reply)
@@ -79,19 +80,19 @@ fn get() -> StoreRequest {
     StoreRequest::Look(Query::Get(name("k")))
 }
 
-async fn is(backing: &BackingStore, command: Command) -> bool {
+async fn command_succeeds(backing: &BackingStore, command: Command) -> bool {
     ask(backing, StoreRequest::Do(command)).await == Ok(StoreReply::Done(CommandResult::Is(true)))
 }
 
-/// A view of that run is put in force, after the one of that epoch.
-async fn begin(backing: &BackingStore, after: u64, run: &str) {
+/// Installs and takes over a view for the Redis run ID `run`, in the epoch that follows `after`.
+async fn install_view(backing: &BackingStore, after: u64, run: &str) {
     let view =
-        View { epoch: after + 1, run: run.to_owned(), members: vec![me()], ..View::default() };
-    assert!(is(backing, Command::Replace { epoch: after, view }).await);
-    assert!(is(backing, Command::TakeOver { epoch: after + 1, skip: 0 }).await);
+        View { epoch: after + 1, run: run.to_owned(), members: vec![own_member()], ..View::default() };
+    assert!(command_succeeds(backing, Command::Replace { epoch: after, view }).await);
+    assert!(command_succeeds(backing, Command::TakeOver { epoch: after + 1, skip: 0 }).await);
 }
 
-async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut look: impl FnMut() -> F) -> T {
+async fn poll_until<T, F: Future<Output = Option<T>>>(what: &str, mut look: impl FnMut() -> F) -> T {
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
         if let Some(found) = look().await {
@@ -102,23 +103,23 @@ async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut look: impl FnMu
     }
 }
 
-fn refused(reply: Result<StoreReply, CausedFault>, why: &str) {
+fn assert_unavailable(reply: Result<StoreReply, CausedFault>, why: &str) {
     let fault = reply.unwrap_err();
     assert_eq!((fault.code, fault.effect), (Code::Unavailable, Effect::None), "{fault:?}");
     assert!(fault.message.contains(why), "{fault:?}");
 }
 
 #[tokio::test]
-async fn a_server_that_is_restarted_is_another_memory() {
+async fn a_restarted_server_is_not_used_until_a_new_view_is_formed() {
     let mut server = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
     let (backing, _stop) = backing(&server).await;
     assert_eq!(backing.store(), Store::Redis);
-    refused(ask(&backing, get()).await, "has not connected to");
-    let first = live(&backing, 1).await.unwrap();
+    assert_unavailable(ask(&backing, get()).await, "has not connected to");
+    let first = send_heartbeat(&backing, 1).await.unwrap();
     assert_eq!((first.view.epoch, first.serving, first.run.len()), (0, 0, 40));
     assert_eq!(first.beats.len(), 1);
-    refused(ask(&backing, get()).await, "have not formed a new view since");
-    begin(&backing, 0, &first.run).await;
+    assert_unavailable(ask(&backing, get()).await, "have not formed a new view since");
+    install_view(&backing, 0, &first.run).await;
     let reply = ask(&backing, set(1, 1, "old")).await.unwrap();
     let StoreReply::Done(CommandResult::Written { outcome: Some(Outcome::Set), item, .. }) = reply
     else {
@@ -127,45 +128,45 @@ async fn a_server_that_is_restarted_is_another_memory() {
     assert_eq!(item.version, 1);
 
     server.restart().await;
-    // Whatever this node sends now is of an epoch that this run does not know of.
-    until("the new connection", || async {
+    // The node's requests now belong to an epoch that began before this Redis process started.
+    poll_until("the new connection", || async {
         let fault = ask(&backing, get()).await.unwrap_err();
         fault.message.contains("restarted").then_some(())
     })
     .await;
     let reply = ask(&backing, set(1, 2, "lost")).await;
-    refused(reply, "restarted");
-    refused(ask(&backing, get()).await, "restarted");
+    assert_unavailable(reply, "restarted");
+    assert_unavailable(ask(&backing, get()).await, "restarted");
     let takes = StoreRequest::Do(Command::TakeOver { epoch: 1, skip: 0 });
-    refused(ask(&backing, takes).await, "restarted");
+    assert_unavailable(ask(&backing, takes).await, "restarted");
 
-    let second = live(&backing, 2).await.unwrap();
+    let second = send_heartbeat(&backing, 2).await.unwrap();
     assert!(second.run != first.run, "{second:?}");
     assert_eq!((second.view.epoch, second.serving), (1, 1), "its file has all of it");
-    refused(ask(&backing, set(1, 3, "lost")).await, "have not formed a new view since");
-    let view = View { epoch: 2, run: second.run, members: vec![me()], ..View::default() };
-    assert!(is(&backing, Command::Replace { epoch: 1, view }).await);
+    assert_unavailable(ask(&backing, set(1, 3, "lost")).await, "have not formed a new view since");
+    let view = View { epoch: 2, run: second.run, members: vec![own_member()], ..View::default() };
+    assert!(command_succeeds(&backing, Command::Replace { epoch: 1, view }).await);
     assert_eq!(ask(&backing, set(1, 4, "lost")).await, Ok(StoreReply::Done(CommandResult::Fenced)));
     let repeated = ask(&backing, set(1, 1, "old")).await;
     assert!(
         matches!(repeated, Ok(StoreReply::Done(CommandResult::Written { .. }))),
         "{repeated:?}"
     );
-    assert!(is(&backing, Command::TakeOver { epoch: 2, skip: 0 }).await);
+    assert!(command_succeeds(&backing, Command::TakeOver { epoch: 2, skip: 0 }).await);
     let reply = ask(&backing, get()).await.unwrap();
     let StoreReply::Found(QueryResult::Item { item, .. }) = reply else { panic!("{reply:?}") };
     assert_eq!(item.value.unwrap().bytes.as_slice(), b"old");
 }
 
 #[tokio::test]
-async fn another_nodes_view_counts_with_the_next_sign_of_life() {
+async fn a_view_from_another_node_takes_effect_at_the_next_heartbeat() {
     let server = Redis::start(RedisPlan::default()).await;
     let ((one, _stop), (two, _stop_too)) = (backing(&server).await, backing(&server).await);
-    let run = live(&one, 1).await.unwrap().run;
-    live(&two, 1).await.unwrap();
-    begin(&one, 0, &run).await;
-    refused(ask(&two, set(1, 1, "x")).await, "have not formed a new view since");
-    live(&two, 2).await.unwrap();
+    let run = send_heartbeat(&one, 1).await.unwrap().run;
+    send_heartbeat(&two, 1).await.unwrap();
+    install_view(&one, 0, &run).await;
+    assert_unavailable(ask(&two, set(1, 1, "x")).await, "have not formed a new view since");
+    send_heartbeat(&two, 2).await.unwrap();
     assert!(matches!(
         ask(&two, set(1, 1, "x")).await,
         Ok(StoreReply::Done(CommandResult::Written { .. }))
@@ -173,11 +174,11 @@ async fn another_nodes_view_counts_with_the_next_sign_of_life() {
 }
 
 #[tokio::test]
-async fn a_write_without_an_answer_is_done_once() {
+async fn a_write_retried_after_a_timeout_is_applied_once() {
     let server = Redis::start(RedisPlan::default()).await;
     let (backing, _stop) = backing(&server).await;
-    let run = live(&backing, 1).await.unwrap().run;
-    begin(&backing, 0, &run).await;
+    let run = send_heartbeat(&backing, 1).await.unwrap().run;
+    install_view(&backing, 0, &run).await;
     let add = || {
         let write = WritePayload::Apply(Op { request: 9, action: Action::Increment { by: 5 } });
         StoreRequest::Do(Command::Write { key: name("n"), by: Writer::Home(1), id: 9, write })
@@ -187,8 +188,8 @@ async fn a_write_without_an_answer_is_done_once() {
     let late = backing.ask(&asked, Instant::now() + Duration::from_millis(300)).await;
     assert_eq!(late.unwrap_err().effect, Effect::Unknown);
     server.cont();
-    let reply = until("an answer", || async {
-        live(&backing, 2).await.ok()?;
+    let reply = poll_until("an answer", || async {
+        send_heartbeat(&backing, 2).await.ok()?;
         ask(&backing, add()).await.ok()
     })
     .await;
@@ -199,26 +200,26 @@ async fn a_write_without_an_answer_is_done_once() {
 }
 
 #[tokio::test]
-async fn a_stopped_server_answers_nothing() {
+async fn a_killed_server_is_reported_as_unavailable() {
     let mut server = Redis::start(RedisPlan::default()).await;
     let (backing, _stop) = backing(&server).await;
-    let run = live(&backing, 1).await.unwrap().run;
-    begin(&backing, 0, &run).await;
+    let run = send_heartbeat(&backing, 1).await.unwrap().run;
+    install_view(&backing, 0, &run).await;
     server.kill9();
-    until("the problem", || async { (!backing.problems().is_empty()).then_some(()) }).await;
-    let fault = live(&backing, 2).await.unwrap_err();
+    poll_until("the problem", || async { (!backing.problems().is_empty()).then_some(()) }).await;
+    let fault = send_heartbeat(&backing, 2).await.unwrap_err();
     assert_eq!((fault.code, fault.effect), (Code::Unavailable, Effect::None), "{fault:?}");
     assert!(backing.name().contains("127.0.0.1"), "{}", backing.name());
 }
 
-/// Names whose time is over stay listed until they are swept. A look at keys passes over any number of them, in
-/// calls that each do little.
+/// Expired keys stay in the index until they are swept. A key listing skips any number of them, in
+/// calls that each do bounded work.
 #[tokio::test]
-async fn a_key_is_found_behind_many_that_are_over() {
+async fn listing_finds_a_live_key_behind_many_expired_keys() {
     let server = Redis::start(RedisPlan::default()).await;
     let (backing, _stop) = backing(&server).await;
-    let run = live(&backing, 1).await.unwrap().run;
-    begin(&backing, 0, &run).await;
+    let run = send_heartbeat(&backing, 1).await.unwrap().run;
+    install_view(&backing, 0, &run).await;
     let count = 10_000_u128;
     let ttl_ms = Some(8_000);
     let writes: Vec<StoreRequest> =

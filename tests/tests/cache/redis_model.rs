@@ -1,4 +1,5 @@
-//! The backing store's scripts in a real Redis against the machine: random questions, the same answers.
+//! Differential test: the cache's Redis scripts and its state machine must give the same replies to
+//! random requests.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
@@ -14,24 +15,24 @@ use dsync_core::cache::view::{Member, View};
 use dsync_tests::cache::{Differential, Random};
 use dsync_tests::process::{Redis, RedisPlan};
 
-/// Histories; `DSYNC_CACHE_SEEDS` asks for more.
+/// Default number of histories. `DSYNC_CACHE_SEEDS` overrides it.
 const SEEDS: u64 = 150;
-/// Questions of one history.
+/// Number of requests in each history.
 const ASKED: usize = 400;
 
-/// What was answered in histories, and how often.
+/// How often each kind of reply occurred.
 type OutcomeCounts = BTreeMap<String, u64>;
 
-fn history(seed: u64, both: &mut Differential, result: &mut OutcomeCounts) -> Result<(), String> {
+fn run_history(seed: u64, both: &mut Differential, result: &mut OutcomeCounts) -> Result<(), String> {
     both.begin();
-    // Every other history has what formats 3 and 4 add.
+    // Every other history also uses the commands that formats 3 and 4 add.
     let is_later = seed % 2 == 1;
     if is_later {
         both.upgrade();
     }
     let mut random = Random::new(seed);
     let mut reply: Vec<String> = Vec::new();
-    // Nobody serves at first: that is tried too.
+    // Sometimes skip the takeover, to also cover a store in which no epoch is serving yet.
     for epoch in [0, 1] {
         if !random.chance(80) {
             continue;
@@ -55,9 +56,9 @@ fn history(seed: u64, both: &mut Differential, result: &mut OutcomeCounts) -> Re
             format!("seed {seed}, question {asked}:\n{last}\n{why}")
         })?;
         random.hear(&req, &answer);
-        note(&req, &answer, result);
+        count_outcome(&req, &answer, result);
         if asked % 40 == 19 {
-            ask_together(both, &mut random, is_later)
+            compare_batched_requests(both, &mut random, is_later)
                 .map_err(|why| format!("seed {seed}: {why}"))?;
         }
         if asked % 20 == 19 {
@@ -66,11 +67,11 @@ fn history(seed: u64, both: &mut Differential, result: &mut OutcomeCounts) -> Re
             both.ask(&StoreRequest::Look(Query::Get(random.key())))?;
         }
     }
-    if is_later { nothing_stays_counted(both) } else { Ok(()) }
+    if is_later { check_usage_returns_to_zero(both) } else { Ok(()) }
 }
 
-/// Writes in one call, which has few keys many times; then reads.
-fn ask_together(
+/// Sends a batch of writes that repeats a few keys many times, and then a batch of reads.
+fn compare_batched_requests(
     both: &mut Differential,
     random: &mut Random,
     is_later: bool,
@@ -93,8 +94,8 @@ fn ask_together(
     Ok(())
 }
 
-/// Once all keys and marks are gone, Redis counts no byte.
-fn nothing_stays_counted(both: &mut Differential) -> Result<(), String> {
+/// Deletes all keys and marks, and checks that the usage that Redis accounts for is then zero.
+fn check_usage_returns_to_zero(both: &mut Differential) -> Result<(), String> {
     let mut random = Random::new(0);
     let serving = both.now().serving;
     for id in [u64::MAX - 1, u64::MAX] {
@@ -114,7 +115,7 @@ fn nothing_stays_counted(both: &mut Differential) -> Result<(), String> {
     if is_empty { Ok(()) } else { Err(format!("nothing is left, and Redis says {reply:?}")) }
 }
 
-fn note(req: &StoreRequest, reply: &StoreReply, result: &mut OutcomeCounts) {
+fn count_outcome(req: &StoreRequest, reply: &StoreReply, result: &mut OutcomeCounts) {
     let kind = match (req, reply) {
         (
             StoreRequest::Do(Command::Write { write: WritePayload::Put { .. }, .. }),
@@ -151,7 +152,7 @@ fn note(req: &StoreRequest, reply: &StoreReply, result: &mut OutcomeCounts) {
     *result.entry(kind).or_default() += 1;
 }
 
-/// All that must have happened: a suite in which nothing happens proves nothing.
+/// Kinds of reply that the histories must produce. Otherwise the comparison would prove little.
 const KINDS: [&str; 33] = [
     "evicted",
     "claimed",
@@ -193,12 +194,12 @@ fn seeds() -> u64 {
 }
 
 #[tokio::test]
-async fn random_questions_are_answered_alike() {
+async fn scripts_and_state_machine_agree_on_random_requests() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut both = Differential::new(&server);
     let mut result = OutcomeCounts::new();
     for seed in 0..seeds() {
-        if let Err(why) = history(seed, &mut both, &mut result) {
+        if let Err(why) = run_history(seed, &mut both, &mut result) {
             panic!("{why}");
         }
     }
@@ -209,7 +210,8 @@ async fn random_questions_are_answered_alike() {
     }
 }
 
-/// A fault, put into the script on purpose: a line of it, and what stands there instead.
+/// Deliberate bugs to inject into the script: a description, the original text, and its
+/// replacement.
 const FAULTS: [(&str, &str, &str); 23] = [
     ("a smaller token passes", "and edit.fence < mark.fence", "and false"),
     ("a change ends no load", "elseif edit.kind ~= 'T' then", "elseif false then"),
@@ -248,15 +250,15 @@ const FAULTS: [(&str, &str, &str); 23] = [
     ("old tags stay", "if new.tags ~= tags then", "if false then"),
 ];
 
-/// The comparison sees what it is there for.
+/// Verifies that the differential test detects each injected bug.
 #[tokio::test]
-async fn faults_in_the_script_are_seen() {
+async fn injected_script_bugs_are_detected() {
     let server = Redis::start(RedisPlan::default()).await;
     for (fault, line, instead) in FAULTS {
         assert_eq!(COMMANDS.matches(line).count(), 1, "{fault}: the script has no such line");
         let mut both = Differential::with(&server, &COMMANDS.replace(line, instead));
         let caught =
-            (0..seeds()).find(|seed| history(*seed, &mut both, &mut OutcomeCounts::new()).is_err());
+            (0..seeds()).find(|seed| run_history(*seed, &mut both, &mut OutcomeCounts::new()).is_err());
         println!("{fault}: seen by seed {caught:?}");
         assert!(caught.is_some(), "{fault}: not seen by {} seeds", seeds());
     }
@@ -266,7 +268,7 @@ fn name<T: TryFrom<String, Error = dsync_core::Fault>>(text: &str) -> T {
     text.to_owned().try_into().unwrap()
 }
 
-fn serving(both: &mut Differential) {
+fn start_serving(both: &mut Differential) {
     let view = View { epoch: 1, ..View::default() };
     both.ask(&StoreRequest::Do(Command::Replace { epoch: 0, view })).unwrap();
     both.ask(&StoreRequest::Do(Command::TakeOver { epoch: 1, skip: 0 })).unwrap();
@@ -284,7 +286,7 @@ fn write(key: &str, id: u128, action: Action) -> StoreRequest {
     StoreRequest::Do(Command::Write { key: name(key), by: Writer::Home(1), id, write })
 }
 
-fn sign(node: &str, count: u64, leaves: bool) -> StoreRequest {
+fn heartbeat_request(node: &str, count: u64, leaves: bool) -> StoreRequest {
     let member = Member {
         node: name(node),
         incarnation: 5,
@@ -296,10 +298,10 @@ fn sign(node: &str, count: u64, leaves: bool) -> StoreRequest {
 }
 
 #[tokio::test]
-async fn what_is_over_is_gone_from_all_lists() {
+async fn expired_keys_are_removed_from_all_indexes() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut both = Differential::new(&server);
-    serving(&mut both);
+    start_serving(&mut both);
     for n in 0..40_u8 {
         let ttl = if n % 4 == 0 { None } else { Some(100 + u64::from(n)) };
         both.ask(&set(&format!("k{n:02}"), u128::from(n) + 1, vec![n], ttl)).unwrap();
@@ -315,14 +317,14 @@ async fn what_is_over_is_gone_from_all_lists() {
         assert_eq!((keys.len(), more), (10, false));
     }
     both.ask(&StoreRequest::Look(Query::Size)).unwrap();
-    // A key that is over is a new one: its last write is not known any more.
+    // An expired key counts as new, so the request ID of its last write is forgotten.
     let StoreReply::Done(CommandResult::Written { outcome, .. }) =
         both.ask(&write("k01", 2, Action::Increment { by: 3 })).unwrap()
     else {
         panic!()
     };
     assert_eq!(outcome, Some(Outcome::Number(3)));
-    both.redis(&sign("n", 1, false)).unwrap();
+    both.redis(&heartbeat_request("n", 1, false)).unwrap();
     let mut count = |command: &str, key: &str| -> u64 {
         let mut asked = redis::cmd(command);
         asked.arg(format!("dsync:{{dsync-cache}}:{key}")).query(both.connection()).unwrap()
@@ -332,17 +334,17 @@ async fn what_is_over_is_gone_from_all_lists() {
 }
 
 #[tokio::test]
-async fn signs_of_life_are_kept_while_they_are_given() {
+async fn heartbeats_are_dropped_when_a_node_leaves_or_falls_silent() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut both = Differential::new(&server);
     let mut nodes = |req: &StoreRequest| -> Vec<(String, u64)> {
         let StoreReply::Seen(result) = both.redis(req).unwrap() else { panic!() };
         result.beats.iter().map(|beat| (beat.member.node.to_string(), beat.count)).collect()
     };
-    assert_eq!(nodes(&sign("a", 1, false)), [("a".to_owned(), 1)]);
-    assert_eq!(nodes(&sign("b", 7, false)), [("a".to_owned(), 1), ("b".to_owned(), 7)]);
-    assert_eq!(nodes(&sign("a", 2, true)), [("b".to_owned(), 7)]);
-    // One that was silent for a minute, and is in no view.
+    assert_eq!(nodes(&heartbeat_request("a", 1, false)), [("a".to_owned(), 1)]);
+    assert_eq!(nodes(&heartbeat_request("b", 7, false)), [("a".to_owned(), 1), ("b".to_owned(), 7)]);
+    assert_eq!(nodes(&heartbeat_request("a", 2, true)), [("b".to_owned(), 7)]);
+    // Backdate the heartbeat of `b`, which is in no view, by more than a minute.
     let old = redis::cmd("HGET").arg("dsync:{dsync-cache}:b").arg("b").clone();
     let beat: Vec<u8> = old.query(both.connection()).unwrap();
     let (ms, rest) = beat.split_at(13);
@@ -351,15 +353,15 @@ async fn signs_of_life_are_kept_while_they_are_given() {
     let mut put = redis::cmd("HSET");
     put.arg("dsync:{dsync-cache}:b").arg("b").arg(older);
     put.exec(both.connection()).unwrap();
-    let StoreReply::Seen(result) = both.redis(&sign("c", 1, false)).unwrap() else { panic!() };
+    let StoreReply::Seen(result) = both.redis(&heartbeat_request("c", 1, false)).unwrap() else { panic!() };
     assert_eq!(result.beats.len(), 1, "{result:?}");
 }
 
 #[tokio::test]
-async fn a_full_redis_refuses_values_and_nothing_else() {
+async fn a_full_redis_rejects_values_but_accepts_deletes_and_view_changes() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut both = Differential::new(&server);
-    serving(&mut both);
+    start_serving(&mut both);
     both.ask(&set("there", 1, vec![1; 100_000], None)).unwrap();
     let mut full = redis::cmd("CONFIG");
     full.arg("SET").arg("maxmemory").arg("500kb").exec(both.connection()).unwrap();
@@ -368,7 +370,7 @@ async fn a_full_redis_refuses_values_and_nothing_else() {
     assert!(used > limit && limit == 512_000, "{used} {limit}");
     let reply = both.redis(&write("more", 3, Action::Increment { by: 1 })).unwrap();
     assert!(matches!(reply, StoreReply::Done(CommandResult::Full { .. })), "{reply:?}");
-    both.redis(&sign("n", 1, false)).unwrap();
+    both.redis(&heartbeat_request("n", 1, false)).unwrap();
     let view = View { epoch: 2, ..View::default() };
     for command in [
         Command::Replace { epoch: 1, view },

@@ -1,4 +1,5 @@
-//! However many keys are over, one call of a script does only so much; and it does so in each format.
+//! Tests that each script call does a bounded amount of work, however many keys have expired, and
+//! that the scripts handle each store format.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -19,7 +20,7 @@ fn name<T: TryFrom<String, Error = dsync_core::Fault>>(text: &str) -> T {
     text.to_owned().try_into().unwrap()
 }
 
-fn serving(server: &Redis, commands: &str) -> Differential {
+fn start_serving(server: &Redis, commands: &str) -> Differential {
     let mut both = Differential::with(server, commands);
     let view = View { epoch: 1, ..View::default() };
     both.ask(&StoreRequest::Do(Command::Replace { epoch: 0, view })).unwrap();
@@ -27,7 +28,7 @@ fn serving(server: &Redis, commands: &str) -> Differential {
     both
 }
 
-/// Sets a key for an hour, with tags that no other has.
+/// Returns a request that sets a key with a TTL of an hour and `tags` unique tags.
 fn set(id: u128, tags: usize) -> StoreRequest {
     let tags = tags_of((0..tags).map(|tag| name(&format!("{id}-{tag}"))).collect());
     let value = Value { bytes: Bytes::from(vec![1]), tags };
@@ -36,7 +37,7 @@ fn set(id: u128, tags: usize) -> StoreRequest {
     StoreRequest::Do(Command::Write { key: name(&id.to_string()), by: Writer::Home(1), id, write })
 }
 
-fn sign() -> StoreRequest {
+fn heartbeat_request() -> StoreRequest {
     let node = name("n");
     let address = "a:1".to_owned();
     let member = Member { node, incarnation: 5, address, lease_ms: 2_000, writes_back: false };
@@ -44,11 +45,11 @@ fn sign() -> StoreRequest {
 }
 
 #[tokio::test]
-async fn a_heartbeat_sweeps_by_work_and_not_by_keys() {
+async fn heartbeat_sweeps_are_bounded_by_work_rather_than_key_count() {
     for tags in [TAGS_MAX, 0] {
         let server = Redis::start(RedisPlan::default()).await;
-        let mut both = serving(&server, &metered(&COMMANDS));
-        // The hour passes for all of them at once.
+        let mut both = start_serving(&server, &metered(&COMMANDS));
+        // Make all keys expire at once.
         let mut over = redis::pipe();
         for id in 1..=2_400 {
             both.redis(&set(id, tags)).unwrap();
@@ -65,7 +66,7 @@ async fn a_heartbeat_sweeps_by_work_and_not_by_keys() {
         }))
         .unwrap();
         for _ in 0..20 {
-            both.redis(&sign()).unwrap();
+            both.redis(&heartbeat_request()).unwrap();
         }
         check(both.connection(), "heartbeats");
         let lists = redis::cmd("KEYS").arg("*}:[nxyt]*").query::<Vec<String>>(both.connection());
@@ -74,13 +75,13 @@ async fn a_heartbeat_sweeps_by_work_and_not_by_keys() {
 }
 
 #[tokio::test]
-async fn values_and_versions_outlast_the_fence_and_a_later_format_is_left_alone() {
+async fn values_survive_a_format_upgrade_and_newer_formats_are_rejected() {
     let server = Redis::start(RedisPlan::default()).await;
-    let mut both = serving(&server, &COMMANDS);
+    let mut both = start_serving(&server, &COMMANDS);
     let get = StoreRequest::Look(Query::Get(name("1")));
     both.ask(&set(1, 1)).unwrap();
     fence_all(both.connection(), Format::LATEST);
-    let all = [get, set(2, 1), sign()];
+    let all = [get, set(2, 1), heartbeat_request()];
     for req in &all {
         both.ask(req).unwrap();
     }
@@ -94,7 +95,7 @@ async fn values_and_versions_outlast_the_fence_and_a_later_format_is_left_alone(
 #[tokio::test]
 async fn an_increment_whose_id_cannot_be_stored_is_undone() {
     let server = Redis::start(RedisPlan::default()).await;
-    let mut both = serving(&server, &COMMANDS);
+    let mut both = start_serving(&server, &COMMANDS);
     let add = |id| {
         let write = WritePayload::Apply(Op { request: id, action: Action::Increment { by: 1 } });
         StoreRequest::Do(Command::Write { key: name("n"), by: Writer::Home(1), id, write })

@@ -1,4 +1,4 @@
-//! What a change is told while the home of its key stops or hangs.
+//! Tests the result of a write while the home node of its key restarts or hangs.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +10,7 @@ use dsync_tests::process::cluster::client_of;
 use futures::future::join_all;
 use rustix::process::Signal;
 
-async fn orderly_restarts_lose_no_answer(on_redis: bool) {
+async fn check_writes_during_graceful_restarts(on_redis: bool) {
     let mut nodes = Nodes::start(on_redis, false, "").await;
     let cache = CacheClient::new(&nodes.cluster.client("writer")).timeout(Duration::from_secs(20));
     let is_over = AtomicBool::new(false);
@@ -21,7 +21,7 @@ async fn orderly_restarts_lose_no_answer(on_redis: bool) {
             assert_eq!(cache.increment(&key, 1).await.unwrap().number, sum);
         }
     };
-    // Like `dsctl`, with a connection for each change.
+    // Open a new connection for each change, as `dsctl` does.
     let endpoints: Vec<String> = nodes.cluster.nodes.iter().map(|it| it.listen.clone()).collect();
     let anew = async |key: u32| {
         while !is_over.load(Ordering::Relaxed) {
@@ -52,17 +52,17 @@ async fn orderly_restarts_lose_no_answer(on_redis: bool) {
 }
 
 #[tokio::test]
-async fn orderly_restarts_lose_no_answer_on_raft() {
-    orderly_restarts_lose_no_answer(false).await;
+async fn graceful_restarts_fail_no_write_on_raft() {
+    check_writes_during_graceful_restarts(false).await;
 }
 
 #[tokio::test]
-async fn orderly_restarts_lose_no_answer_on_redis() {
-    orderly_restarts_lose_no_answer(true).await;
+async fn graceful_restarts_fail_no_write_on_redis() {
+    check_writes_during_graceful_restarts(true).await;
 }
 
 #[tokio::test]
-async fn a_home_that_hangs_is_named() {
+async fn a_write_error_names_the_frozen_home_node() {
     let mut nodes = Nodes::start(true, false, "").await;
     let home = nodes.home_of("k").await;
     let cache = nodes.client((home + 1) % 3).timeout(Duration::from_secs(10));
