@@ -1,4 +1,4 @@
-//! More is pushed than the log takes.
+//! Tests pushes that arrive faster than the Raft log can commit them.
 
 use std::time::Duration;
 
@@ -13,12 +13,13 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::time::Instant;
 
-/// As many as a node reads at once. They need four seconds of the log.
+/// The number of pushes that a node reads at once. The log needs four seconds to commit them.
 const JOBS: u64 = 60;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_drops_pushes_whose_callers_have_left_but_no_ack() {
-    // The slow links must not cost the leader its office, also on a busy machine.
+async fn a_leader_drops_abandoned_pushes_but_applies_abandoned_acks() {
+    // Long election timeouts keep the leader in place despite the slow links, even on a busy
+    // machine.
     let lines =
         "STORE=raft\nRAFT_HEARTBEAT_MS=500\nRAFT_ELECTION_MIN_MS=3000\nRAFT_ELECTION_MAX_MS=4000\n";
     let lines = lines.to_owned();

@@ -1,4 +1,4 @@
-//! No job is delivered after its time to live, however many are over at once.
+//! Tests that no job is delivered after its time to live, however many jobs expire at once.
 #![expect(clippy::panic, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -15,9 +15,9 @@ use dsync_tests::queue::Scripts;
 
 const BEGIN_MS: u64 = 1_700_000_000_000;
 
-/// The first jobs that a consumer gets, after nothing has run for longer than all but one live.
-/// Those at the head end last, so that a sweep comes to them last.
-fn delivered(
+/// Returns the IDs of the first jobs that a consumer gets after all jobs but one have expired
+/// unnoticed. The jobs at the head expire last, so a sweep reaches them last.
+fn first_delivered_ids(
     count: u64,
     bytes: usize,
     mut run: impl FnMut(Command, u64) -> Outcome,
@@ -39,20 +39,21 @@ fn delivered(
 }
 
 #[tokio::test]
-async fn not_by_redis() {
+async fn redis_delivers_no_expired_job() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut scripts = Scripts::load_these(&server, &COMMANDS, READS);
     for (count, bytes) in [(5_000, 1), (100, 100_000)] {
         let queue = Name::parse("queue", &format!("of-{count}")).unwrap();
         let run =
             |command, now| scripts.run(&queue, &[command], Some(now)).unwrap().outcomes.remove(0);
-        assert_eq!(delivered(count, bytes, run), ["lasting"]);
+        assert_eq!(first_delivered_ids(count, bytes, run), ["lasting"]);
     }
 }
 
-/// Nodes of format 2 apply the same log, so the rule waits for the end of the upgrade.
+/// Nodes of format 2 apply the same log, so the rule takes effect only once the upgrade is
+/// finished.
 #[test]
-fn not_by_the_machine_since_format_3() {
+fn the_state_machine_delivers_no_expired_job_since_format_3() {
     for (format, first) in [(Format(3), "lasting"), (Format(2), "short-0")] {
         let mut machine = QueueMachine::new();
         machine.set_format(format);
@@ -61,6 +62,6 @@ fn not_by_the_machine_since_format_3() {
             let at = LogPosition { index: machine.index() + 1, term: 1, t_ms };
             machine.apply(at, &Batch { requests }).outcomes.remove(0)
         };
-        assert_eq!(delivered(5_000, 1, run).first().unwrap(), first);
+        assert_eq!(first_delivered_ids(5_000, 1, run).first().unwrap(), first);
     }
 }

@@ -1,4 +1,5 @@
-//! Large jobs make a long log of few entries: it is cut by its bytes, and no job with it.
+//! Tests that a log with few but large entries is compacted by its size in bytes, without losing
+//! jobs.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -39,7 +40,7 @@ async fn status(client: &Client) -> Option<RaftStatus> {
 }
 
 #[tokio::test]
-async fn a_log_is_cut_by_its_bytes() {
+async fn the_log_is_compacted_by_size_without_losing_jobs() {
     let folder = TempDir::new().unwrap();
     let mut ports = Ports::claim();
     let port = ports.take();
@@ -54,8 +55,8 @@ async fn a_log_is_cut_by_its_bytes() {
     let deadline = Instant::now() + ELECTION_PATIENCE;
     while status(&client).await.is_none_or(|status| status.purged < u64::from(JOBS) / 2) {
         assert!(Instant::now() < deadline, "nothing was removed: {:?}", status(&client).await);
-        // A log may be as large as its snapshot, so these jobs alone need not be enough. This makes the log longer,
-        // and the state no larger.
+        // The log may grow as large as its snapshot, so the first jobs alone may not trigger
+        // compaction. Pushing and acknowledging a job grows the log but not the state.
         passing.push(Job::new(vec![0; SIZE])).await.unwrap();
         taker.next(ELECTION_PATIENCE).await.unwrap().unwrap().ack().await.unwrap();
         sleep(Duration::from_millis(100)).await;

@@ -1,4 +1,4 @@
-//! Job queues on both stores, and faults.
+//! Tests of job queues on Raft and on Redis, with and without faults.
 
 mod backlog;
 mod expired;

@@ -1,4 +1,4 @@
-//! Random histories on each store, judged by what the manual promises.
+//! Checks random histories on each store against the guarantees in the manual.
 
 use std::collections::BTreeMap;
 
@@ -8,17 +8,17 @@ use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::promises::memory::check_recovery;
 use dsync_tests::queue::promises::{Broken, InMachine, InRedis, Promise, history};
 
-/// `DSYNC_QUEUE_SEEDS` asks for another number.
+/// Returns the seeds to run. `DSYNC_QUEUE_SEEDS` overrides their `usual` number.
 fn seeds(usual: u64) -> std::ops::Range<u64> {
     0..std::env::var("DSYNC_QUEUE_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(usual)
 }
 
-fn in_machine(seed: u64, format: Format) -> Result<u64, Broken> {
+fn run_on_state_machine(seed: u64, format: Format) -> Result<u64, Broken> {
     let _small_pages = draw(seed);
     history(seed, &mut InMachine::new(format))
 }
 
-fn all_are_kept(verdicts: impl Iterator<Item = Result<u64, Broken>>) {
+fn assert_no_promise_is_broken(verdicts: impl Iterator<Item = Result<u64, Broken>>) {
     let (kept, broken): (Vec<_>, Vec<_>) = verdicts.partition(Result::is_ok);
     let texts: Vec<_> = broken.into_iter().filter_map(|one| Some(one.err()?.text)).collect();
     let last_lines: Vec<_> = texts.iter().filter_map(|text| text.lines().last()).collect();
@@ -30,19 +30,19 @@ fn all_are_kept(verdicts: impl Iterator<Item = Result<u64, Broken>>) {
 }
 
 #[test]
-fn the_machine_keeps_them() {
-    all_are_kept(seeds(200).map(|seed| in_machine(seed, Format::LATEST)));
+fn the_state_machine_keeps_the_documented_guarantees() {
+    assert_no_promise_is_broken(seeds(200).map(|seed| run_on_state_machine(seed, Format::LATEST)));
 }
 
 #[tokio::test]
-async fn redis_keeps_them() {
+async fn redis_keeps_the_documented_guarantees() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut store = InRedis::new(&server, Format::LATEST);
-    all_are_kept(seeds(40).map(|seed| history(seed, &mut store)));
+    assert_no_promise_is_broken(seeds(40).map(|seed| history(seed, &mut store)));
 }
 
 #[test]
-fn a_full_machine_recovers_without_an_operator() {
+fn a_full_state_machine_recovers_without_an_operator() {
     for seed in seeds(40).step_by(10) {
         check_recovery(&mut InMachine::new(Format::LATEST), seed);
     }
@@ -57,16 +57,17 @@ async fn a_full_redis_recovers_without_an_operator() {
 }
 
 #[test]
-fn the_judge_finds_that_format_5_starves_jobs() {
-    let mut broken = (0..200).filter_map(|seed| in_machine(seed, Format(5)).err());
+fn the_checker_detects_that_format_5_starves_jobs() {
+    let mut broken = (0..200).filter_map(|seed| run_on_state_machine(seed, Format(5)).err());
     assert!(broken.any(|it| it.promise == Promise::NotStarved));
 }
 
-/// Format 3 has the rules of 0.1.1, and its callers do what those of that version did.
+/// Format 3 has the rules of release 0.1.1, and the simulated callers behave like that release's
+/// clients.
 #[test]
-fn the_judge_finds_the_faults_of_the_last_release() {
+fn the_checker_detects_the_known_bugs_of_format_3() {
     let mut found = BTreeMap::<Promise, u32>::new();
-    for broken in (0..1_000).filter_map(|seed| in_machine(seed, Format(3)).err()) {
+    for broken in (0..1_000).filter_map(|seed| run_on_state_machine(seed, Format(3)).err()) {
         *found.entry(broken.promise).or_default() += 1;
     }
     println!("{found:#?}");

@@ -1,4 +1,4 @@
-//! Queues on the nodes' own log, with real processes: what is acknowledged is there, whatever dies.
+//! Tests queues on Raft with real processes. Acknowledged jobs must survive any node failure.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
@@ -23,21 +23,21 @@ async fn start() -> Cluster {
     Cluster::start_plan(Plan { role: Some(Role::Queue), ..Plan::default() }).await
 }
 
-async fn judge(cluster: &Cluster, load: Load, faults: bool) {
+async fn verify_load(cluster: &Cluster, load: Load, faults: bool) {
     println!("{:?}", load.judge(&cluster.client("judge"), &queue(), faults).await);
 }
 
-/// Q8 above all: without faults nothing comes twice.
+/// Mainly checks Q8: without faults, no job is delivered twice.
 #[tokio::test]
-async fn without_faults_every_job_comes_once() {
+async fn without_faults_every_job_is_delivered_once() {
     let cluster = start().await;
     let mix = Mix { producers: 4, consumers: 6, jobs: 4_000, rough: false, pause: Duration::ZERO };
     let load = Load::start(|name| cluster.client(name), &queue(), 1, mix);
-    judge(&cluster, load, false).await;
+    verify_load(&cluster, load, false).await;
 }
 
 #[tokio::test]
-async fn leaders_die_and_freeze_under_load() {
+async fn no_job_is_lost_when_leaders_die_or_freeze_under_load() {
     let mut cluster = start().await;
     let mix = Mix {
         producers: 4,
@@ -63,11 +63,11 @@ async fn leaders_die_and_freeze_under_load() {
         round += 1;
     }
     println!("{round} faults");
-    judge(&cluster, load, true).await;
+    verify_load(&cluster, load, true).await;
 }
 
 #[tokio::test]
-async fn all_nodes_at_once() {
+async fn no_job_is_lost_when_all_nodes_are_killed_at_once() {
     let mut cluster = start().await;
     let mix = Mix {
         producers: 2,
@@ -83,12 +83,13 @@ async fn all_nodes_at_once() {
         cluster.spawn_all().await;
         cluster.wait_for_leader().await;
     }
-    judge(&cluster, load, true).await;
+    verify_load(&cluster, load, true).await;
 }
 
-/// A pop that acknowledges is repeated when its answer was lost with a leader, and gives the same jobs.
+/// If the reply to an auto-acknowledging pop is lost with the leader, the retry must return the
+/// same jobs.
 #[tokio::test]
-async fn jobs_taken_at_once_are_seen_by_somebody_though_leaders_die() {
+async fn auto_acked_jobs_are_delivered_exactly_once_when_leaders_die() {
     const JOBS: usize = 1_200;
     let mut cluster = start().await;
     let client = QueueTestClient::new(cluster.client("hand"), "orders");
@@ -113,7 +114,8 @@ async fn jobs_taken_at_once_are_seen_by_somebody_though_leaders_die() {
     });
     let takers: Vec<_> = takers.collect();
     while takers.iter().any(|taker| !taker.is_finished()) {
-        // Each one is answered between two deaths: a pop in doubt is repeated for some seconds only.
+        // Let each consumer make progress between two kills, because a pop with an unknown outcome
+        // is retried for only a few seconds.
         let before = counts.each_ref().map(|count| count.load(Relaxed));
         for ((taker, count), before) in takers.iter().zip(&counts).zip(before) {
             while !taker.is_finished() && count.load(Relaxed) < before + 25 {

@@ -1,5 +1,5 @@
-//! The state of queues in the nodes' own log: the same on all nodes, whole in a snapshot, whole in a
-//! backup.
+//! Tests that the queue state on Raft is identical on all nodes, and complete in snapshots and
+//! backups.
 #![expect(
     clippy::indexing_slicing,
     reason = "a test fails by panicking, and tells what it measured"
@@ -21,7 +21,7 @@ use tokio::time::sleep;
 
 const LONG: Duration = Duration::from_secs(3_600);
 const NONE: Duration = Duration::ZERO;
-/// Entries between two snapshots.
+/// Number of log entries between two snapshots.
 const EVERY: u64 = 40;
 
 async fn start_processes() -> Cluster {
@@ -29,7 +29,7 @@ async fn start_processes() -> Cluster {
     Cluster::start_plan(Plan { role: Some(Role::Queue), lines, ..Plan::default() }).await
 }
 
-async fn same_everywhere(cluster: &Cluster) -> u64 {
+async fn wait_for_same_state(cluster: &Cluster) -> u64 {
     cluster
         .wait_until("one state on all nodes", async || {
             let views: Option<Vec<RaftStatus>> = cluster.raft().await.into_iter().collect();
@@ -38,11 +38,11 @@ async fn same_everywhere(cluster: &Cluster) -> u64 {
         .await
 }
 
-/// Load of every kind, and a node that dies in the middle: afterwards all nodes have one state.
+/// After a mixed load during which a follower is killed, all nodes have the same state.
 #[tokio::test]
-async fn all_nodes_have_one_state_after_load() {
+async fn all_nodes_have_the_same_state_after_load() {
     let mut cluster = start_processes().await;
-    let before = same_everywhere(&cluster).await;
+    let before = wait_for_same_state(&cluster).await;
     let queue = dsync_core::protocol::name::Name::parse("queue", "orders").unwrap();
     let pause = Duration::from_millis(5);
     let mix = Mix { producers: 4, consumers: 6, jobs: 3_000, rough: true, pause };
@@ -53,24 +53,24 @@ async fn all_nodes_have_one_state_after_load() {
     sleep(Duration::from_millis(800)).await;
     cluster.spawn_all().await;
     let found = load.judge(&cluster.client("judge"), &queue, true).await;
-    let hash = same_everywhere(&cluster).await;
+    let hash = wait_for_same_state(&cluster).await;
     println!("{} jobs, state {hash:016x}", found.pushed);
     assert_ne!(hash, before);
     cluster.kill_all();
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
-    same_everywhere(&cluster).await;
+    wait_for_same_state(&cluster).await;
     QueueTestClient::new(cluster.client("audit"), "orders").audit().await;
 }
 
-/// A snapshot every 40 entries is a setting that `dsd` does not offer.
+/// Starts in-process nodes, because `dsd` has no setting for a snapshot every 40 entries.
 async fn start() -> Local {
     Local::start(Role::Queue, EngineOptions { snapshot_every: EVERY, ..EngineOptions::default() })
         .await
 }
 
-/// Far more entries than a snapshot leaves in the log, one after the other.
-async fn make_history(local: &Local) {
+/// Appends, one at a time, far more entries than the log keeps after a snapshot.
+async fn append_many_entries(local: &Local) {
     let client = QueueTestClient::new(local.client(), "history");
     for number in 0..EVERY {
         client.create([job(&format!("h-{}-{number}", rand::random::<u32>()), "h")]).await;
@@ -79,8 +79,8 @@ async fn make_history(local: &Local) {
     }
 }
 
-/// Jobs in every state; gives the receipt of a leased one and of one that was acknowledged.
-async fn fill(client: &QueueTestClient) -> (Receipt, Receipt) {
+/// Creates jobs in every state. Returns the receipts of a leased job and of an acknowledged job.
+async fn create_jobs_in_every_state(client: &QueueTestClient) -> (Receipt, Receipt) {
     let large: Vec<u8> = (0..=u8::MAX).cycle().take(PAYLOAD_MAX).collect();
     client.create([job("done", ""), job("leased", "l"), job("bad", "b")]).await;
     let done = client.take(LONG, NONE).await.receipt;
@@ -98,8 +98,8 @@ async fn fill(client: &QueueTestClient) -> (Receipt, Receipt) {
     (leased, done)
 }
 
-/// What can be seen of a queue, but for times, which go on.
-async fn picture(client: &QueueTestClient) -> (Vec<JobView>, Totals) {
+/// Returns the jobs and totals of a queue, with the fields that change over time set to zero.
+async fn observable_state(client: &QueueTestClient) -> (Vec<JobView>, Totals) {
     let mut all = Vec::new();
     for state in [State::Ready, State::Delayed, State::Leased, State::Dead] {
         let jobs = client.peek(state, 0, 100).await.0;
@@ -108,8 +108,8 @@ async fn picture(client: &QueueTestClient) -> (Vec<JobView>, Totals) {
     (all, client.stats().await.totals)
 }
 
-/// A node that leads after a snapshot knows all of it, and goes on.
-async fn serves(client: &QueueTestClient, leased: &Receipt, done: &Receipt) {
+/// Checks that a leader that was restored from a snapshot has the full state and keeps serving.
+async fn assert_serves_restored_state(client: &QueueTestClient, leased: &Receipt, done: &Receipt) {
     client.audit().await;
     let taken = client.pop(1, LONG, NONE).await;
     assert_eq!(ids(&taken), ["r2"], "the highest priority");
@@ -124,17 +124,17 @@ async fn serves(client: &QueueTestClient, leased: &Receipt, done: &Receipt) {
     assert_eq!(again, [Pushed::Duplicate { state: State::Done }], "the window is kept");
 }
 
-/// One node misses so much that only a snapshot helps, another one is wiped.
+/// One node falls so far behind that it needs a snapshot, and another one is wiped.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_has_every_job() {
+async fn a_node_restored_from_a_snapshot_has_every_job() {
     let mut local = start().await;
     let client = QueueTestClient::new(local.client(), "q");
     let behind = (local.leader().await + 1) % 3;
     let last = local.status(behind).await.unwrap().last_log_index;
     local.stop(behind).await;
-    let (leased, done) = fill(&client).await;
-    make_history(&local).await;
-    let before = picture(&client).await;
+    let (leased, done) = create_jobs_in_every_state(&client).await;
+    append_many_entries(&local).await;
+    let before = observable_state(&client).await;
     assert_eq!(before.0.len(), 8);
     let leader = local.leader().await;
     wait_until("the log to be purged", async || {
@@ -145,15 +145,15 @@ async fn a_snapshot_has_every_job() {
     let views = local.converge().await;
     assert!(views[behind].snapshot > last && views[behind].purged > last, "{:?}", views[behind]);
     local.lead(behind).await;
-    assert_eq!(picture(&client).await, before);
-    serves(&client, &leased, &done).await;
+    assert_eq!(observable_state(&client).await, before);
+    assert_serves_restored_state(&client, &leased, &done).await;
 
     let wiped = (behind + 1) % 3;
     let old = local.status(wiped).await.unwrap().id;
     local.stop(wiped).await;
     local.wipe(wiped);
-    make_history(&local).await;
-    let before = picture(&client).await;
+    append_many_entries(&local).await;
+    let before = observable_state(&client).await;
     local.run(wiped).await;
     wait_until("the wiped node to vote again", async || {
         let view = local.status(local.leader().await).await?;
@@ -163,10 +163,10 @@ async fn a_snapshot_has_every_job() {
     .await;
     local.converge().await;
     local.lead(wiped).await;
-    assert_eq!(picture(&client).await, before);
-    serves(&client, &leased, &done).await;
+    assert_eq!(observable_state(&client).await, before);
+    assert_serves_restored_state(&client, &leased, &done).await;
 
-    // And what all of them have on disk.
+    // Restart all nodes, to check the state that they have on disk.
     for at in 0..3 {
         local.stop(at).await;
     }
@@ -175,26 +175,26 @@ async fn a_snapshot_has_every_job() {
     }
     local.leader().await;
     local.converge().await;
-    serves(&client, &leased, &done).await;
+    assert_serves_restored_state(&client, &leased, &done).await;
 }
 
-/// `dsctl raft snapshot`: what a backup has comes back, what came later is gone.
+/// `dsctl raft snapshot restore` brings back the saved state, and discards later changes.
 #[tokio::test]
-async fn a_backup_brings_the_queues_back() {
+async fn restoring_a_backup_returns_queues_to_the_saved_state() {
     let cluster = start_processes().await;
     let client = QueueTestClient::new(cluster.client("hand"), "q");
-    let (leased, _) = fill(&client).await;
+    let (leased, _) = create_jobs_in_every_state(&client).await;
     let file = cluster.folder().join("backup");
     let file = file.to_str().unwrap();
     cluster.dsctl(&["raft", "snapshot", "save", file]).await.expect(0);
-    let kept = picture(&client).await;
+    let kept = observable_state(&client).await;
     client.create([job("new", "")]).await;
     assert_eq!(client.ack(vec![leased.clone()]).await, [Settled::Done]);
     let later = client.pop(3, LONG, NONE).await;
     assert_eq!(client.moved(Command::PurgeDead { ids: Vec::new(), max: 9 }).await, 1);
     client.at("other").create([job("x", "")]).await;
     cluster.dsctl(&["raft", "snapshot", "restore", file, "--yes"]).await.expect(0);
-    assert_eq!(picture(&client).await, kept);
+    assert_eq!(observable_state(&client).await, kept);
     assert_eq!(client.at("other").try_stats().await, None, "it came later");
     let settled = client.ack(receipts(&later)).await;
     assert!(!settled.is_empty() && settled.iter().all(|one| *one == Settled::Stale), "{settled:?}");
@@ -203,5 +203,5 @@ async fn a_backup_brings_the_queues_back() {
     assert!(taken.receipt.token > largest, "no token comes twice");
     assert_eq!(client.ack(vec![leased]).await, [Settled::Done], "it was leased in the backup");
     client.audit().await;
-    same_everywhere(&cluster).await;
+    wait_for_same_state(&cluster).await;
 }

@@ -1,4 +1,5 @@
-//! Queues in a real Redis, with real nodes: what is acknowledged is there, whatever is killed.
+//! Tests queues with real nodes and a real Redis. Acknowledged jobs must survive the death of any
+//! process.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
@@ -23,11 +24,11 @@ fn queue() -> Name {
     Name::parse("queue", "orders").unwrap()
 }
 
-fn safe() -> RedisPlan {
+fn durable_redis_plan() -> RedisPlan {
     RedisPlan { append_only: true, ..RedisPlan::default() }
 }
 
-/// Nodes on that Redis, once all are in the ring.
+/// Starts `size` nodes on `redis`, and waits until all of them are in the ring.
 async fn start(redis: &Redis, size: usize) -> Cluster {
     let mut cluster = prepare(redis, size, "");
     cluster.spawn_all().await;
@@ -40,7 +41,7 @@ fn prepare(redis: &Redis, size: usize, more: &str) -> Cluster {
     Cluster::prepare(Plan { role: Some(Role::Queue), size, lines, ..Plan::default() })
 }
 
-async fn judge(cluster: &Cluster, load: Load, faults: bool) {
+async fn verify_load(cluster: &Cluster, load: Load, faults: bool) {
     println!("{:?}", load.judge(&cluster.client("judge"), &queue(), faults).await);
 }
 
@@ -68,17 +69,17 @@ async fn push(cluster: &Cluster, number: u32, within: Duration) -> Result<Outcom
 }
 
 #[tokio::test]
-async fn without_faults_every_job_comes_once() {
-    let redis = Redis::start(safe()).await;
+async fn without_faults_every_job_is_delivered_once() {
+    let redis = Redis::start(durable_redis_plan()).await;
     let cluster = start(&redis, 3).await;
     let load = Load::start(|name| cluster.client(name), &queue(), 1, mix(4_000, false, 0));
-    judge(&cluster, load, false).await;
+    verify_load(&cluster, load, false).await;
 }
 
 /// Q1, Q10, Q11: nodes and Redis itself are killed and frozen in turn.
 #[tokio::test]
-async fn nodes_and_redis_die_in_turn() {
-    let mut redis = Redis::start(safe()).await;
+async fn nodes_and_redis_die_in_turn_without_losing_jobs() {
+    let mut redis = Redis::start(durable_redis_plan()).await;
     let mut cluster = start(&redis, 3).await;
     let load = Load::start(|name| cluster.client(name), &queue(), 2, mix(20_000, true, 4));
     let mut round = 0;
@@ -101,13 +102,14 @@ async fn nodes_and_redis_die_in_turn() {
         round += 1;
     }
     println!("{round} faults");
-    judge(&cluster, load, true).await;
+    verify_load(&cluster, load, true).await;
 }
 
-/// Frozen for long: a typed error within the caller's time, and work again soon after.
+/// While Redis is frozen, a push fails with a typed error within the caller's timeout. Pushes
+/// succeed again soon after Redis resumes.
 #[tokio::test]
-async fn a_frozen_redis_is_told_and_forgiven() {
-    let redis = Redis::start(safe()).await;
+async fn pushes_fail_while_redis_is_frozen_and_succeed_after_it_resumes() {
+    let redis = Redis::start(durable_redis_plan()).await;
     let cluster = start(&redis, 3).await;
     assert!(is_created(&push(&cluster, 1, Duration::from_secs(5)).await));
     redis.stop();
@@ -122,16 +124,16 @@ async fn a_frozen_redis_is_told_and_forgiven() {
     assert_within(begun.elapsed(), Duration::from_secs(3));
 }
 
-/// It was pushed, and was not there before.
+/// Returns whether the push created a new job.
 fn is_created(pushed: &Result<Outcome, Fault>) -> bool {
     pushed.as_ref() == Ok(&Outcome::Pushed(vec![Pushed::Created]))
 }
 
-/// What ends by itself in a queue that nobody uses ends in time: after a pause that is longer than
-/// a dispatcher lives, and after a start.
+/// Delayed jobs become ready on time in a queue that nobody uses, both after a delay that outlasts
+/// the queue's dispatcher and after a node restart.
 #[tokio::test]
-async fn unused_queues_are_looked_after() {
-    let redis = Redis::start(safe()).await;
+async fn delayed_jobs_become_ready_in_idle_queues() {
+    let redis = Redis::start(durable_redis_plan()).await;
     let mut cluster = start(&redis, 1).await;
     let user = QueueTestClient::new(cluster.client("hand"), "slow");
     let delayed = |number, delay_ms| NewJob { delay_ms, ..job(number) };
@@ -141,7 +143,7 @@ async fn unused_queues_are_looked_after() {
     cluster.spawn_all().await;
     user.at("also").create([delayed(3, 12_000)]).await;
     sleep(Duration::from_secs(13)).await;
-    // A list looks at no queue: it tells what was found before.
+    // Listing does not sweep any queue, so it shows only what earlier sweeps found.
     let list = Query::Queues { prefix: String::new(), after: None, limit: 10 };
     let QueryResult::Queues { items, .. } = user.see(list).await else { panic!("no list") };
     let ready: Vec<(&str, u64)> = items.iter().map(|q| (q.queue.as_str(), q.ready)).collect();
@@ -149,8 +151,8 @@ async fn unused_queues_are_looked_after() {
 }
 
 #[tokio::test]
-async fn forgotten_scripts_are_loaded_again() {
-    let redis = Redis::start(safe()).await;
+async fn flushed_scripts_are_loaded_again() {
+    let redis = Redis::start(durable_redis_plan()).await;
     let cluster = start(&redis, 1).await;
     for number in 0..3 {
         assert!(is_created(&push(&cluster, number, Duration::from_secs(5)).await));
@@ -160,15 +162,15 @@ async fn forgotten_scripts_are_loaded_again() {
 }
 
 #[tokio::test]
-async fn a_redis_that_takes_no_writes_is_named() {
-    let redis = Redis::start(safe()).await;
+async fn push_errors_say_why_redis_rejects_writes() {
+    let redis = Redis::start(durable_redis_plan()).await;
     let cluster = start(&redis, 1).await;
     let within = Duration::from_secs(2);
     let set = |key: &str, value: &str| {
         let mut connection = redis.connection();
         redis::cmd("CONFIG").arg("SET").arg(key).arg(value).query::<()>(&mut connection).unwrap();
     };
-    // A push may end while it is tried on, and tell less.
+    // A push may time out during a retry and report a less specific error, so repeat it.
     let refused = async |number, what: &str| {
         let told = async || {
             let fault = push(&cluster, number, within).await.unwrap_err();
@@ -190,8 +192,8 @@ async fn a_redis_that_takes_no_writes_is_named() {
 }
 
 #[tokio::test]
-async fn a_wrong_password_is_named_and_not_shown() {
-    let plan = RedisPlan { password: Some("right".into()), ..safe() };
+async fn a_wrong_password_is_reported_but_not_logged() {
+    let plan = RedisPlan { password: Some("right".into()), ..durable_redis_plan() };
     let redis = Redis::start(plan).await;
     for (line, what) in [("", "NOAUTH"), ("REDIS_PASSWORD=hunter2\n", "denies this node access")] {
         let mut cluster = prepare(&redis, 1, line);
@@ -213,11 +215,11 @@ async fn a_wrong_password_is_named_and_not_shown() {
     assert!(is_created(&push(&cluster, 1, Duration::from_secs(5)).await));
 }
 
-/// No jobs where they may be thrown away; nor under a name that is taken.
+/// A node refuses to start if Redis may evict jobs, or if its node ID is in use.
 #[tokio::test]
-async fn an_unsafe_redis_and_a_taken_name_are_refused() {
+async fn a_node_exits_78_on_an_unsafe_redis_or_a_duplicate_node_id() {
     let plan =
-        RedisPlan { args: vec!["--maxmemory-policy".into(), "allkeys-lru".into()], ..safe() };
+        RedisPlan { args: vec!["--maxmemory-policy".into(), "allkeys-lru".into()], ..durable_redis_plan() };
     let redis = Redis::start(plan).await;
     let mut cluster = prepare(&redis, 1, "");
     cluster.spawn_all().await;
@@ -237,8 +239,8 @@ async fn an_unsafe_redis_and_a_taken_name_are_refused() {
 
 /// Q10: nodes come and go under load.
 #[tokio::test]
-async fn three_nodes_become_six_and_three_again() {
-    let redis = Redis::start(safe()).await;
+async fn three_nodes_become_six_and_three_again_without_losing_jobs() {
+    let redis = Redis::start(durable_redis_plan()).await;
     let mut cluster = start(&redis, 6).await;
     for at in 3..6 {
         cluster.node(at).kill();
@@ -254,18 +256,19 @@ async fn three_nodes_become_six_and_three_again() {
         assert_eq!(cluster.node(at).exit_code(Duration::from_secs(10)).await, 0);
     }
     wait_for_ring(&cluster, 3).await;
-    judge(&cluster, load, false).await;
+    verify_load(&cluster, load, false).await;
 }
 
-/// Whether it is in charge of the queue or hands the pop on, and whoever is in charge after it.
+/// A stopping node must end waiting pops whether it owns the queue or forwards them, and whichever
+/// node takes over.
 #[tokio::test]
-async fn a_node_that_stops_lets_waiting_consumers_go() {
-    let redis = Redis::start(safe()).await;
+async fn a_stopping_node_ends_waiting_pops_with_an_error() {
+    let redis = Redis::start(durable_redis_plan()).await;
     let mut cluster = start(&redis, 3).await;
     for at in 0..2 {
         // The gauge is updated periodically, so it may still count the previous pop.
         wait_for_pops(&cluster.nodes[at..], 0).await;
-        let waiting = tokio::spawn(wait_at(cluster.node(at).listen.clone()));
+        let waiting = tokio::spawn(blocking_pop_at(cluster.node(at).listen.clone()));
         wait_for_pops(&cluster.nodes[at..], 1).await;
         // The gauge also counts a pop whose first attempt is still in flight.
         sleep(Duration::from_millis(500)).await;
@@ -277,8 +280,8 @@ async fn a_node_that_stops_lets_waiting_consumers_go() {
     }
 }
 
-/// Waits for a job at that node alone, on a connection of its own.
-async fn wait_at(address: String) -> Result<QueueReply, Fault> {
+/// Sends a blocking pop to the node at `address` only, on a dedicated connection.
+async fn blocking_pop_at(address: String) -> Result<QueueReply, Fault> {
     let hail = hail(Plane::Client);
     let limit = Duration::from_secs(30);
     let node = NodeConnection::open(&net(), &address, &hail, limit).await.unwrap();

@@ -1,5 +1,5 @@
-//! However large jobs are, one script moves or reads only so many bytes of them: Redis does nothing else
-//! meanwhile.
+//! Tests that one script call moves or reads a bounded number of bytes, however large the jobs are,
+//! because Redis does nothing else while a script runs.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -14,7 +14,7 @@ use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
 use dsync_tests::queue::Scripts;
 
 const JOBS: usize = 40;
-/// Bytes of each: a script moves about half a megabyte, which is 6 of them.
+/// The payload size of each job. A script call moves about half a megabyte, which is 6 jobs.
 const BYTES: usize = 100_000;
 const FITS: usize = 6;
 const LEASE: Duration = Duration::from_secs(60);
@@ -23,8 +23,8 @@ fn reject(receipts: Vec<Receipt>) -> Command {
     Command::Reject { receipts, error: "no".to_owned() }
 }
 
-/// Pushes them, and takes them all, a few at a time.
-fn taken(queue: &Name, scripts: &mut Scripts) -> Vec<Receipt> {
+/// Pushes and pops `JOBS` large jobs, one per call, and returns their receipts.
+fn push_and_pop_large_jobs(queue: &Name, scripts: &mut Scripts) -> Vec<Receipt> {
     let mut all = Vec::new();
     for number in 0..JOBS {
         let jobs = vec![job(&number.to_string(), vec![b'x'; BYTES])];
@@ -43,9 +43,9 @@ async fn a_script_moves_and_reads_about_half_a_megabyte() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut scripts = Scripts::load_these(&server, &COMMANDS, READS);
     let queue = Name::parse("queue", "large").unwrap();
-    let mut left = taken(&queue, &mut scripts);
+    let mut left = push_and_pop_large_jobs(&queue, &mut scripts);
     while !left.is_empty() {
-        // Another client's command in the same call has its turn in the next one.
+        // A second command in the same call is deferred once the first has used up the byte budget.
         let commands = [reject(left.clone()), Command::Release { receipts: left.clone() }];
         let done = scripts.run(&queue, &commands, None).unwrap();
         let Outcome::Settled(settled) = &done.outcomes[0] else { panic!("{done:?}") };
@@ -61,11 +61,11 @@ async fn a_script_moves_and_reads_about_half_a_megabyte() {
     assert_eq!((items.len(), *more), (FITS, true));
 }
 
-/// Jobs whose time to live is over leave their entries in the list, behind one that stays.
+/// Expired jobs leave stale entries in the ready list, behind a job that has not expired.
 #[tokio::test]
-async fn a_script_comes_across_few_entries_that_stand_for_no_job() {
+async fn a_script_call_scans_a_bounded_number_of_stale_entries() {
     const GONE: usize = 12_000;
-    /// Entries that one call may come across.
+    /// Maximum number of stale entries that one call may scan.
     const MET: usize = 2_000;
     let server = Redis::start(RedisPlan::default()).await;
     let mut scripts = Scripts::load(&server);
@@ -104,7 +104,7 @@ async fn a_script_comes_across_few_entries_that_stand_for_no_job() {
 }
 
 #[tokio::test]
-async fn whoever_rejects_many_large_jobs_is_answered_for_all() {
+async fn rejecting_many_large_jobs_returns_a_result_for_each() {
     let redis = Redis::start(RedisPlan::default()).await;
     let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
     let plan = Plan { role: Some(Role::Queue), size: 1, lines, ..Plan::default() };

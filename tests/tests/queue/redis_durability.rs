@@ -1,5 +1,5 @@
-//! What nodes say of durability, beside what the server does: `strace` sees its writes and syncs.
-//! The server is the one on PATH; `tests/scripts/servers` has others.
+//! Compares the durability that nodes report with the writes and syncs of Redis, as seen by
+//! `strace`. The tests use the server on PATH; `tests/scripts/servers` provides others.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
@@ -15,9 +15,10 @@ use futures::future::join_all;
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-use super::redis_topologies::{NONE, at, hand, start};
+use super::redis_topologies::{NONE, redis_settings, queue_client, start};
 
-/// A node, and a server whose disk is slow enough to show an answer that comes during a sync.
+/// A node and a traced Redis server, whose syncs are delayed enough to expose a reply that is sent
+/// during a sync.
 struct Traced {
     cluster: Cluster,
     redis: Redis,
@@ -32,10 +33,10 @@ struct Call {
     text: String,
 }
 
-/// What became of pushes with `fsync`.
+/// The results of pushes with `fsync` durability.
 #[derive(Debug, Default)]
 struct Confirmations {
-    /// The ids that were said to be on the disk, and when.
+    /// The IDs of the jobs that were confirmed as synced, with the time of each confirmation.
     confirmed: Vec<(String, f64)>,
     refusals: Vec<String>,
 }
@@ -45,7 +46,7 @@ fn now() -> f64 {
 }
 
 impl Call {
-    /// Reads `1.5 fdatasync(7</tmp/a.incr.aof>) = 0 <0.25>`.
+    /// Parses a line of strace output, such as `1.5 fdatasync(7</tmp/a.incr.aof>) = 0 <0.25>`.
     fn read(line: &str) -> Option<Self> {
         let (began, text) = line.split_once(' ')?;
         let began: f64 = began.parse().ok()?;
@@ -65,7 +66,7 @@ impl Traced {
         let args = ["--appendonly", "yes"].iter().chain(settings).map(|&word| word.to_owned());
         let plan = RedisPlan { args: args.collect(), strace, ..RedisPlan::default() };
         let redis = Redis::start(plan).await;
-        Self { cluster: start(1, at(&redis)).await, redis, traces }
+        Self { cluster: start(1, redis_settings(&redis)).await, redis, traces }
     }
 
     fn command(&self, words: &[&str]) -> redis::RedisResult<()> {
@@ -76,10 +77,11 @@ impl Traced {
         self.command(&["WAITAOF", "0", "0", "0"]).is_ok()
     }
 
-    /// Pushes `each` jobs in turn to each of the queues. The queues begin `apart`.
+    /// Pushes `each` jobs, one after another, to each of `queues` queues, and verifies the
+    /// confirmations. The producers start at intervals of `apart`.
     async fn push(&self, name: &str, queues: u32, each: u32, apart: Duration) -> Confirmations {
         let producer = async |queue: u32| {
-            let user = hand(&self.cluster, &format!("q-{queue}"));
+            let user = queue_client(&self.cluster, &format!("q-{queue}"));
             let mut told = Confirmations::default();
             sleep(apart * queue).await;
             for number in 0..each {
@@ -106,12 +108,13 @@ impl Traced {
         all
     }
 
-    /// Pushes at all moments between two syncs.
-    async fn push_some(&self, name: &str) -> Confirmations {
+    /// Pushes jobs at times that are spread over the interval between two syncs.
+    async fn push_staggered(&self, name: &str) -> Confirmations {
         self.push(name, 8, 2, Duration::from_millis(130)).await
     }
 
-    /// Each confirmed job was written to a file, whose sync then began and ended before the answer.
+    /// Checks that each confirmed job was written to a file, and that a later sync of that file
+    /// ended before the reply.
     fn verify(&self, told: &Confirmations) {
         let mut calls = Vec::new();
         for thread in std::fs::read_dir(self.traces.path()).unwrap() {
@@ -134,8 +137,9 @@ impl Traced {
         assert!(untrue.is_empty(), "{} of {confirmed} without a sync: {untrue:?}", untrue.len());
     }
 
-    /// A server with `WAITAOF` confirms; one without it is refused, with the settings that help.
-    fn confirms_if_it_can(&self, told: &Confirmations) {
+    /// Asserts that pushes were confirmed if the server has `WAITAOF`, and otherwise were rejected
+    /// with a hint to set `appendfsync always`.
+    fn assert_confirmed_if_supported(&self, told: &Confirmations) {
         if self.has_waitaof() {
             assert!(!told.confirmed.is_empty() && told.refusals.is_empty(), "{told:?}");
         } else {
@@ -145,44 +149,44 @@ impl Traced {
     }
 }
 
-fn calls(redis: &Redis, command: &str) -> usize {
+fn count_command_calls(redis: &Redis, command: &str) -> usize {
     let stats = redis.info(&format!("cmdstat_{command}")).unwrap();
     stats.strip_prefix("calls=").unwrap().split(',').next().unwrap().parse().unwrap()
 }
 
 #[tokio::test]
-async fn a_sync_each_second_is_waited_for_by_all_queues_at_once() {
+async fn queues_share_the_wait_for_an_everysec_fsync() {
     let traced = Traced::start(&["--appendfsync", "everysec"]).await;
-    traced.confirms_if_it_can(&traced.push_some("few").await);
+    traced.assert_confirmed_if_supported(&traced.push_staggered("few").await);
     if traced.has_waitaof() {
-        let before = calls(&traced.redis, "waitaof");
+        let before = count_command_calls(&traced.redis, "waitaof");
         let told = traced.push("many", 32, 3, Duration::ZERO).await;
-        let waits = calls(&traced.redis, "waitaof") - before;
+        let waits = count_command_calls(&traced.redis, "waitaof") - before;
         assert!(waits < told.confirmed.len() / 2, "{waits} waits for {told:?}");
     }
 }
 
 #[tokio::test]
-async fn settings_that_cannot_be_read_are_not_guessed() {
+async fn fsync_is_not_assumed_when_the_config_command_is_hidden() {
     let hidden = |policy| ["--appendfsync", policy, "--rename-command", "CONFIG", ""];
     let case = async |policy| {
         let traced = Traced::start(&hidden(policy)).await;
-        let told = traced.push_some("a").await;
+        let told = traced.push_staggered("a").await;
         if policy == "no" {
             assert!(told.confirmed.is_empty(), "{told:?}");
         } else {
-            traced.confirms_if_it_can(&told);
+            traced.assert_confirmed_if_supported(&told);
         }
     };
     join_all(["always", "everysec", "no"].map(case)).await;
 }
 
 #[tokio::test]
-async fn a_setting_that_is_changed_counts_at_once() {
+async fn a_changed_appendfsync_setting_takes_effect_immediately() {
     let traced = Traced::start(&["--appendfsync", "always"]).await;
-    assert!(!traced.push_some("always").await.confirmed.is_empty());
+    assert!(!traced.push_staggered("always").await.confirmed.is_empty());
     traced.command(&["CONFIG", "SET", "appendfsync", "everysec"]).unwrap();
-    traced.push_some("everysec").await;
+    traced.push_staggered("everysec").await;
     traced.command(&["CONFIG", "SET", "appendfsync", "no"]).unwrap();
     traced.push("no", 4, 1, Duration::ZERO).await;
     traced.command(&["CONFIG", "SET", "appendfsync", "always"]).unwrap();
@@ -190,19 +194,19 @@ async fn a_setting_that_is_changed_counts_at_once() {
     traced.cluster.wait_until("a push that is confirmed again", again).await;
 }
 
-/// A rewrite closes one file and begins the next.
+/// An AOF rewrite closes one file and starts the next.
 #[tokio::test]
-async fn rewrites_do_not_hasten_a_confirmation() {
+async fn aof_rewrites_do_not_cause_early_fsync_confirmations() {
     let case = async |policy| {
         let traced = Traced::start(&["--appendfsync", policy]).await;
         let rewrites = async {
             for _ in 0..3 {
                 sleep(Duration::from_millis(600)).await;
-                // It is refused while the last one runs.
+                // Redis rejects this command while the previous rewrite is still running.
                 traced.command(&["BGREWRITEAOF"]).ok();
             }
         };
-        tokio::join!(traced.push_some("during"), rewrites);
+        tokio::join!(traced.push_staggered("during"), rewrites);
         let after = traced.push("after", 4, 1, Duration::ZERO).await;
         assert_eq!(after.confirmed.is_empty(), policy == "everysec" && !traced.has_waitaof());
     };
@@ -214,7 +218,7 @@ async fn nothing_is_confirmed_while_a_snapshot_suspends_the_syncs() {
     let case = async |policy| {
         let traced =
             Traced::start(&["--appendfsync", policy, "--no-appendfsync-on-rewrite", "yes"]).await;
-        traced.confirms_if_it_can(&traced.push("before", 4, 1, Duration::ZERO).await);
+        traced.assert_confirmed_if_supported(&traced.push("before", 4, 1, Duration::ZERO).await);
         traced.command(&["CONFIG", "SET", "rdb-key-save-delay", "1000000"]).unwrap();
         traced.command(&["BGSAVE"]).unwrap();
         let told = traced.push("during", 4, 1, Duration::ZERO).await;
@@ -225,9 +229,10 @@ async fn nothing_is_confirmed_while_a_snapshot_suspends_the_syncs() {
     join_all(["always", "everysec"].map(case)).await;
 }
 
-/// Until its first rewrite has ended, a restart would not read the file.
+/// Redis does not load a newly enabled append-only file on restart until its first rewrite has
+/// finished.
 #[tokio::test]
-async fn a_file_that_was_just_turned_on_confirms_nothing() {
+async fn fsync_is_not_confirmed_until_a_new_aof_is_complete() {
     let slow = ["--appendonly", "no", "--appendfsync", "always", "--rdb-key-save-delay", "9000000"];
     let traced = Traced::start(&slow).await;
     traced.command(&["CONFIG", "SET", "appendonly", "yes"]).unwrap();
@@ -237,7 +242,7 @@ async fn a_file_that_was_just_turned_on_confirms_nothing() {
     };
     let told = traced.cluster.wait_until("the node to see the file", taken).await;
     let push = Command::Push { jobs: vec![job("plain", "")] };
-    let plain = hand(&traced.cluster, "q").try_do(push, NONE, None).await;
+    let plain = queue_client(&traced.cluster, "q").try_do(push, NONE, None).await;
     // This also ends the process that writes the file.
     traced.command(&["CONFIG", "SET", "appendonly", "no"]).unwrap();
     assert!(told.confirmed.is_empty(), "{told:?}");
@@ -245,13 +250,13 @@ async fn a_file_that_was_just_turned_on_confirms_nothing() {
 }
 
 #[tokio::test]
-async fn a_replica_has_what_is_confirmed_and_all_queues_share_the_wait() {
+async fn confirmed_jobs_are_on_the_replica_and_queues_share_the_wait() {
     let redis = Redis::start(RedisPlan::default()).await;
     let replica = Redis::start(replica_of(redis.port())).await;
-    let cluster = start(1, at(&redis)).await;
+    let cluster = start(1, redis_settings(&redis)).await;
     let push = async |queue: String| {
         let push = Command::Push { jobs: vec![job("a", "")] };
-        let done = hand(&cluster, &queue).try_do(push, NONE, Some(Durability::Replica)).await;
+        let done = queue_client(&cluster, &queue).try_do(push, NONE, Some(Durability::Replica)).await;
         done.map(|(_, reached)| reached)
     };
     let is_ready = async || {
@@ -266,7 +271,7 @@ async fn a_replica_has_what_is_confirmed_and_all_queues_share_the_wait() {
     };
     replica.stop();
     assert_eq!(push("frozen".to_owned()).await, Ok(Durability::Memory));
-    let before = calls(&redis, "wait");
+    let before = count_command_calls(&redis, "wait");
     let queues: Vec<String> = (0..32).map(|number| format!("the-{number}-queue")).collect();
     let thaw = async {
         let are_stored = async || queues.iter().all(|queue| has(&redis, queue)).then_some(());
@@ -277,14 +282,14 @@ async fn a_replica_has_what_is_confirmed_and_all_queues_share_the_wait() {
     let is_confirmed = |(queue, reached)| (reached == Ok(Durability::Replica)).then_some(queue);
     let confirmed: Vec<&String> = queues.iter().zip(reached).filter_map(is_confirmed).collect();
     assert!(confirmed.iter().all(|queue| has(&replica, queue)), "{confirmed:?}");
-    let waits = calls(&redis, "wait") - before;
+    let waits = count_command_calls(&redis, "wait") - before;
     assert!(waits < confirmed.len(), "{waits} waits for {confirmed:?}");
 }
 
 #[tokio::test]
-async fn the_log_and_the_doctor_have_the_own_version_of_the_server() {
+async fn log_and_doctor_report_the_actual_redis_or_valkey_version() {
     let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
-    let cluster = start(1, at(&redis)).await;
+    let cluster = start(1, redis_settings(&redis)).await;
     let valkey = redis.info("valkey_version");
     let version = valkey.as_ref().map(|version| format!("{version} (Valkey)"));
     let log = cluster.nodes.first().unwrap().logged();

@@ -1,4 +1,5 @@
-//! Maintenance and failures of a Redis with Sentinel and of a Redis Cluster, while nodes work.
+//! Tests maintenance and failures of Redis with Sentinel and of Redis Cluster, while nodes are
+//! under load.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "what a run measured belongs to its output")]
 
@@ -18,29 +19,29 @@ use dsync_tests::process::{Cluster, Plan};
 use tokio::time::sleep;
 
 use super::redis_losses::wait_for_saved_servers;
-use super::redis_topologies::{LONG, NONE, hand, start};
+use super::redis_topologies::{LONG, NONE, queue_client, start};
 
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// How many failovers in a row; `DSYNC_FAILOVERS` asks for more.
+/// Returns the number of consecutive failovers to run. `DSYNC_FAILOVERS` overrides it.
 fn failovers() -> usize {
     std::env::var("DSYNC_FAILOVERS").map_or(2, |count| count.parse().unwrap())
 }
 
-/// A key in the slot of a queue.
-fn key_of(hand: &QueueTestClient) -> String {
+/// Returns a key in the same hash slot as the client's queue.
+fn slot_key(hand: &QueueTestClient) -> String {
     format!("dsync:{{p{:03}}}:mark", partition_of(hand.queue()))
 }
 
-/// A queue for which `wanted` is true.
-fn queue(cluster: &Cluster, wanted: impl Fn(&str) -> bool) -> QueueTestClient {
-    let mut all = (0..).map(|number| hand(cluster, &format!("q-{number}")));
-    all.find(|hand| wanted(&key_of(hand))).unwrap()
+/// Returns a client for a queue whose slot key satisfies `wanted`.
+fn find_queue(cluster: &Cluster, wanted: impl Fn(&str) -> bool) -> QueueTestClient {
+    let mut all = (0..).map(|number| queue_client(cluster, &format!("q-{number}")));
+    all.find(|hand| wanted(&slot_key(hand))).unwrap()
 }
 
 /// Pushes and takes jobs until `done`. Every push that was acknowledged must be delivered, and only once,
 /// because no lease ends.
-async fn work(hand: &QueueTestClient, done: &AtomicBool) {
+async fn push_and_pop_until_done(hand: &QueueTestClient, done: &AtomicBool) {
     let mut pushed = BTreeSet::new();
     let mut taken = Vec::new();
     for round in (0_u32..).take_while(|_| !done.load(Ordering::Relaxed)) {
@@ -49,7 +50,7 @@ async fn work(hand: &QueueTestClient, done: &AtomicBool) {
         if hand.try_do(Command::Push { jobs: jobs.into() }, NONE, None).await.is_ok() {
             pushed.extend(names);
         }
-        // Under one request until it is answered, so that no job is left with nobody.
+        // Retry with the same request ID until there is a reply, so that no leased job goes unseen.
         let pop = QueueTestClient::pop_command(rand::random(), 1, LONG, false);
         loop {
             if let Ok((Outcome::Popped(popped), _)) = hand.try_do(pop.clone(), NONE, None).await {
@@ -73,8 +74,8 @@ async fn work(hand: &QueueTestClient, done: &AtomicBool) {
     assert_eq!(taken.len(), different.len(), "jobs were delivered twice");
 }
 
-/// Sets new keys until `done`. Every one that was acknowledged must be there.
-async fn fill(nodes: &Nodes, done: &AtomicBool) {
+/// Sets new cache keys until `done`, and then checks that every acknowledged key exists.
+async fn set_keys_until_done(nodes: &Nodes, done: &AtomicBool) {
     let hand = nodes.any();
     let mut set = Vec::new();
     for key in (0_u32..).take_while(|_| !done.load(Ordering::Relaxed)) {
@@ -91,8 +92,8 @@ async fn fill(nodes: &Nodes, done: &AtomicBool) {
     }
 }
 
-/// The nodes know one sentinel of three, and each sentinel leads in turn. Valkey gets one more failover, of the
-/// kind that only it has.
+/// The queue nodes know only one of the three sentinels, and the sentinels take turns to lead a
+/// failover. Valkey also gets a `COORDINATED` failover, which only it supports.
 #[tokio::test]
 async fn planned_failovers_by_sentinel_lose_nothing() {
     let server = dsync_tests::process::redis::program("redis-server");
@@ -113,19 +114,20 @@ async fn planned_failovers_by_sentinel_lose_nothing() {
         }
         done.store(true, Ordering::Relaxed);
     };
-    let hand = hand(&cluster, "q");
-    tokio::join!(operate, work(&hand, &done), fill(&cache, &done));
+    let hand = queue_client(&cluster, "q");
+    tokio::join!(operate, push_and_pop_until_done(&hand, &done), set_keys_until_done(&cache, &done));
     for node in &cluster.nodes {
         let log = node.logged();
-        // Valkey ends the connections of its clients in its own kind of failover.
+        // Valkey closes its client connections in a coordinated failover.
         let broken = log.matches("broke").count();
         assert!(broken <= usize::from(version.starts_with(b"Valkey")), "it went back:\n{log}");
     }
 }
 
-/// Its failover is waited for all the same. One that lets nobody subscribe is a problem.
+/// Nodes still wait for the failover of a sentinel that denies `SENTINEL MASTER`. A sentinel that
+/// denies subscriptions is reported as a problem.
 #[tokio::test]
-async fn sentinels_that_do_not_permit_all() {
+async fn failover_by_sentinels_with_restricted_acls_loses_nothing() {
     let watched = Watched::start().await;
     watched.restrict(0, "-sentinel|master");
     watched.restrict(1, "resetchannels");
@@ -135,46 +137,48 @@ async fn sentinels_that_do_not_permit_all() {
         status.contains("cannot follow the Sentinel at").then_some(())
     };
     cluster.wait_until("the node to tell", told).await;
-    let hand = hand(&cluster, "q");
+    let hand = queue_client(&cluster, "q");
     let done = AtomicBool::new(false);
     let operate = async {
         watched.fail_over(0, &[]).await;
         done.store(true, Ordering::Relaxed);
     };
-    tokio::join!(operate, work(&hand, &done));
+    tokio::join!(operate, push_and_pop_until_done(&hand, &done));
 }
 
 #[tokio::test]
 async fn planned_failovers_in_a_cluster_lose_nothing() {
     let shards = Shards::start_with(1, &["--cluster-node-timeout", "2000"]).await;
     let cluster = start(2, shards.lines()).await;
-    let hand = hand(&cluster, "q");
+    let hand = queue_client(&cluster, "q");
     let done = AtomicBool::new(false);
     let operate = async {
         for round in 0..failovers() {
-            // Within four node timeouts, a replica of Redis counts its last votes again, and is deposed.
+            // Within four node timeouts, a Redis replica counts the votes of its previous election
+            // again, and is then deposed.
             sleep(Duration::from_millis(if round % 2 == 0 && round > 0 { 8_500 } else { 500 }))
                 .await;
-            shards.fail_over(&key_of(&hand)).await;
+            shards.fail_over(&slot_key(&hand)).await;
         }
         done.store(true, Ordering::Relaxed);
     };
-    tokio::join!(operate, work(&hand, &done));
+    tokio::join!(operate, push_and_pop_until_done(&hand, &done));
 }
 
-/// Also by a node that is started afterwards, and by the doctor.
+/// A node that is restarted after the seed has died must find the cluster too, and so must the
+/// doctor.
 #[tokio::test]
 async fn a_cluster_is_found_when_its_only_seed_is_dead() {
     let mut shards = Shards::start_with(1, &["--cluster-node-timeout", "1500"]).await;
     let seed = shards.master_of("dsync:store").unwrap();
     let mut cluster =
         start(1, format!("REDIS_CLUSTER=127.0.0.1:{}\n", shards.servers[seed].port())).await;
-    let user = queue(&cluster, |key| shards.master_of(key) == Some(seed));
+    let user = find_queue(&cluster, |key| shards.master_of(key) == Some(seed));
     wait_for_saved_servers(&cluster).await;
     user.create([job("before", "")]).await;
     let mut wait = redis::cmd("SET");
     let mut connection = shards.servers[seed].connection();
-    wait.arg(key_of(&user)).arg(1).exec(&mut connection).unwrap();
+    wait.arg(slot_key(&user)).arg(1).exec(&mut connection).unwrap();
     redis::cmd("WAIT").arg(1).arg(0).exec(&mut connection).unwrap();
     shards.servers[seed].kill9();
     for id in ["after", "restarted"] {
@@ -189,16 +193,17 @@ async fn a_cluster_is_found_when_its_only_seed_is_dead() {
     assert_eq!(seen.code, 0, "{seen:?}");
 }
 
-/// The masters with the keys that all nodes need are frozen in turn; the cluster gives them a minute.
+/// Freezes in turn the masters of the keys that all nodes need. The cluster's node timeout is a
+/// minute, so it does not fail over.
 #[tokio::test]
-async fn a_frozen_master_holds_up_its_own_queues_only() {
+async fn a_frozen_master_blocks_only_its_own_queues() {
     let shards = Shards::start_with(0, &["--cluster-node-timeout", "60000"]).await;
     let cluster = start(2, shards.lines()).await;
     let keys = ["dsync:store", "dsync:layout", "dsync:members"];
     let masters: BTreeSet<usize> = keys.iter().filter_map(|key| shards.master_of(key)).collect();
     for frozen in masters {
-        let its = queue(&cluster, |key| shards.master_of(key) == Some(frozen));
-        let other = queue(&cluster, |key| shards.master_of(key) != Some(frozen));
+        let its = find_queue(&cluster, |key| shards.master_of(key) == Some(frozen));
+        let other = find_queue(&cluster, |key| shards.master_of(key) != Some(frozen));
         let name = format!("the master 127.0.0.1:{}", shards.servers[frozen].port());
         shards.servers[frozen].stop();
         let told = || cluster.nodes.iter().all(|node| node.logged().contains(&name));
@@ -227,12 +232,12 @@ async fn a_frozen_master_holds_up_its_own_queues_only() {
 }
 
 #[tokio::test]
-async fn a_slot_that_is_left_migrating_refuses_without_doubt() {
+async fn pushes_to_a_slot_stuck_in_migration_fail_without_effect() {
     let shards = Shards::start().await;
     let cluster = start(1, shards.lines()).await;
-    let user = hand(&cluster, "q");
+    let user = queue_client(&cluster, "q");
     user.create([job("a", "")]).await;
-    shards.begin_to_move(&key_of(&user));
+    shards.begin_to_move(&slot_key(&user));
     let pushed = cluster.dsctl(&["queue", "push", "q", "x", "--timeout", "4s", "-o", "json"]).await;
     let said = format!("{pushed:?}");
     assert!(pushed.code != 0 && said.contains("TRYAGAIN"), "{said}");
@@ -242,6 +247,6 @@ async fn a_slot_that_is_left_migrating_refuses_without_doubt() {
     let report = cluster.dsctl(&["doctor", "cluster", "redis", "-o", "json"]).await;
     assert!(report.expect(1).stdout.contains("is being moved away from"), "{report}");
     assert!(report.stdout.contains("--cluster fix"), "{report}");
-    shards.move_slot(&key_of(&user)).await;
+    shards.move_slot(&slot_key(&user)).await;
     assert_eq!(ids(&user.pop(9, LONG, NONE).await), ["a"]);
 }

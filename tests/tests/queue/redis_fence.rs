@@ -1,5 +1,7 @@
-//! Format 3 in Redis: the keys are laid out anew under running nodes, and scripts leave a later format alone.
-//! `tests/suites/upgrade/upgraded` runs the scripts of the releases on them.
+//! Tests the upgrade of Redis to format 3, which moves keys while nodes run, and that scripts do
+//! not touch a later format.
+//!
+//! `tests/suites/upgrade/upgraded` runs the scripts of released versions on the moved keys.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -20,24 +22,26 @@ use dsync_tests::queue::scripts::{evalsha, fence_all};
 
 const LEASE: Duration = Duration::from_secs(60);
 
-/// Gives a command to each server: of a Redis Cluster, only the one that has the key answers.
-fn ask(servers: &[Redis], words: &[&str]) -> Option<String> {
+/// Tries a command on each server, and returns the first successful reply. In a Redis Cluster, only
+/// the server that has the key succeeds.
+fn query_any_server(servers: &[Redis], words: &[&str]) -> Option<String> {
     let mut command = redis::Cmd::new();
     command.arg(words);
     servers.iter().find_map(|server| command.query(&mut server.connection()).ok())
 }
 
-/// Whether all keys that the scripts of the releases begin with are of another type.
+/// Returns whether every key that released scripts access first has been replaced by a string,
+/// which makes those scripts fail.
 fn is_fenced(servers: &[Redis]) -> bool {
     let partitions = (0..256).map(|partition| format!("dsync:{{p{partition:03}}}:queues"));
     let others = ["dsync:members", "dsync:{dsync-cache}:s", "dsync:{dsync-cache}:b"];
     let mut all = others.map(str::to_owned).into_iter().chain(partitions);
-    all.all(|key| ask(servers, &["TYPE", &key]).unwrap() == "string")
+    all.all(|key| query_any_server(servers, &["TYPE", &key]).unwrap() == "string")
 }
 
 #[expect(clippy::cognitive_complexity, reason = "a story of many steps")]
-async fn an_upgrade_ends(servers: &[Redis], lines: String) -> Cluster {
-    ask(servers, &["SET", LAYOUT, &layout(Format(2))]).unwrap();
+async fn finish_upgrade_and_check_jobs(servers: &[Redis], lines: String) -> Cluster {
+    query_any_server(servers, &["SET", LAYOUT, &layout(Format(2))]).unwrap();
     let mut cluster =
         Cluster::prepare(Plan { role: Some(Role::Queue), size: 2, lines, ..Plan::default() });
     cluster.spawn_all().await;
@@ -59,7 +63,7 @@ async fn an_upgrade_ends(servers: &[Redis], lines: String) -> Cluster {
         .wait_until("the end", async || succeeds(&["cluster", "upgrade", "--finish"]).await)
         .await;
     assert!(is_fenced(servers));
-    let counters = ask(servers, &["HGET", "dsync:{p063}:mail:c", "s"]);
+    let counters = query_any_server(servers, &["HGET", "dsync:{p063}:mail:c", "s"]);
     assert_eq!(counters.unwrap(), "moved in format 3", "of a queue that nobody has touched");
     for (client, held) in hands.iter().zip(held) {
         client.ack(held).await;
@@ -75,24 +79,24 @@ async fn an_upgrade_ends(servers: &[Redis], lines: String) -> Cluster {
 }
 
 #[tokio::test]
-async fn the_end_of_an_upgrade_fences_all_keys_and_keeps_all_jobs() {
+async fn the_end_of_an_upgrade_locks_out_old_scripts_and_keeps_all_jobs() {
     let redis = Redis::start(RedisPlan::default()).await;
     let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port());
     let servers = [redis];
-    let cluster = an_upgrade_ends(&servers, lines).await;
-    ask(&servers, &["FLUSHALL"]).unwrap();
-    cluster.wait_until("a new fence", async || ask(&servers, &["GET", FENCED])).await;
+    let cluster = finish_upgrade_and_check_jobs(&servers, lines).await;
+    query_any_server(&servers, &["FLUSHALL"]).unwrap();
+    cluster.wait_until("a new fence", async || query_any_server(&servers, &["GET", FENCED])).await;
     assert!(is_fenced(&servers));
 }
 
 #[tokio::test]
-async fn also_in_a_redis_cluster() {
+async fn an_upgrade_in_a_redis_cluster_locks_out_old_scripts_and_keeps_all_jobs() {
     let shards = Shards::start().await;
-    an_upgrade_ends(&shards.servers, shards.lines()).await;
+    finish_upgrade_and_check_jobs(&shards.servers, shards.lines()).await;
 }
 
 #[tokio::test]
-async fn scripts_leave_a_later_format_alone() {
+async fn scripts_refuse_to_touch_a_store_with_a_newer_format() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut scripts = Scripts::load(&server);
     let queue = Name::parse("queue", "mail").unwrap();

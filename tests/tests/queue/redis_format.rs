@@ -1,4 +1,5 @@
-//! The format of a Redis: a new one rises by itself, one that a release wrote when somebody says so.
+//! Tests format upgrades of a Redis store. A new store is upgraded automatically, and one that a
+//! release wrote only on request.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync_core::compat::format::Format;
@@ -24,16 +25,16 @@ fn get(redis: &Redis, key: &str) -> Option<String> {
     redis::cmd("GET").arg(key).query(&mut redis.connection()).unwrap()
 }
 
-async fn becomes(cluster: &Cluster, redis: &Redis, format: Format) {
+async fn wait_for_format(cluster: &Cluster, redis: &Redis, format: Format) {
     let there = async || (get(redis, LAYOUT) == Some(layout(format))).then_some(());
     cluster.wait_until(&format!("format {format}"), there).await;
 }
 
 #[tokio::test]
-async fn an_empty_store_rises_by_itself_once_all_have_met() {
+async fn an_empty_store_is_upgraded_automatically_once_all_nodes_have_met() {
     let redis = Redis::start(RedisPlan::default()).await;
     let cluster = start(&redis, 3).await;
-    becomes(&cluster, &redis, Format::LATEST).await;
+    wait_for_format(&cluster, &redis, Format::LATEST).await;
     let gone = async || get(&redis, YOUNG).is_none().then_some(());
     cluster.wait_until("the mark to be gone", gone).await;
     let shown = cluster.dsctl(&["cluster", "upgrade", "--finish", "-o", "json"]).await.ok();
@@ -41,7 +42,7 @@ async fn an_empty_store_rises_by_itself_once_all_have_met() {
 }
 
 #[tokio::test]
-async fn a_store_of_the_first_version_stays_as_it_is_until_the_upgrade_is_finished() {
+async fn an_existing_store_keeps_its_format_until_the_upgrade_is_finished() {
     let redis = Redis::start(RedisPlan::default()).await;
     let write = |key: &str, value: &str| {
         redis::cmd("SET").arg(key).arg(value).exec(&mut redis.connection()).unwrap();
@@ -54,9 +55,9 @@ async fn a_store_of_the_first_version_stays_as_it_is_until_the_upgrade_is_finish
     let status = cluster.dsctl(&["cluster", "status", "-o", "json"]).await.ok();
     assert_eq!(status["unfinished_upgrades"][0]["role"], "queue", "{status:#}");
 
-    // Emptied in the middle of it, it still lets the first version in.
+    // A store that is flushed during the upgrade must still admit nodes of the first version.
     redis::cmd("FLUSHALL").exec(&mut redis.connection()).unwrap();
-    becomes(&cluster, &redis, Format::FIRST).await;
+    wait_for_format(&cluster, &redis, Format::FIRST).await;
     assert_eq!(get(&redis, YOUNG), None);
 
     let finish = async || {
@@ -66,5 +67,5 @@ async fn a_store_of_the_first_version_stays_as_it_is_until_the_upgrade_is_finish
     cluster.wait_until("both nodes to have announced their format", finish).await;
     assert_eq!(get(&redis, LAYOUT), Some(layout(Format::LATEST)));
     redis::cmd("FLUSHALL").exec(&mut redis.connection()).unwrap();
-    becomes(&cluster, &redis, Format::LATEST).await;
+    wait_for_format(&cluster, &redis, Format::LATEST).await;
 }

@@ -1,20 +1,22 @@
-//! Redis as its users run it: sentinels with a password, services that hide commands.
+//! Tests common Redis deployments: sentinels with a password, and hosted services that hide
+//! commands.
 
 use dsync_tests::process::redis_sets::{Sentinel, lines_of};
 use dsync_tests::process::{Redis, RedisPlan};
 
-use super::redis_topologies::{at, prepare, start};
+use super::redis_topologies::{redis_settings, prepare, start};
 
-fn args(words: &[&str]) -> RedisPlan {
+fn plan_with_args(words: &[&str]) -> RedisPlan {
     let args = words.iter().map(|word| (*word).to_owned()).collect();
     RedisPlan { append_only: true, args, ..RedisPlan::default() }
 }
 
-/// `requirepass` of a sentinel knows no users, and that of the servers is one.
+/// A sentinel's `requirepass` takes no user name, whereas the password of the servers belongs to an
+/// ACL user.
 #[tokio::test]
-async fn sentinels_that_want_the_password_of_a_user() {
+async fn an_acl_user_connects_through_sentinels_with_or_without_requirepass() {
     let user = ["--user", "dsync", "on", ">s3cret", "~*", "&*", "+@all"];
-    let redis = Redis::start(args(&user)).await;
+    let redis = Redis::start(plan_with_args(&user)).await;
     for guard in ["", "requirepass s3cret"] {
         let sentinel = Sentinel::start_with(redis.port(), guard);
         let lines = format!("{}REDIS_USERNAME=dsync\nREDIS_PASSWORD=s3cret\n", sentinel.lines());
@@ -22,10 +24,10 @@ async fn sentinels_that_want_the_password_of_a_user() {
     }
 }
 
-/// The first sentinel of the list was forgotten when the servers were replaced.
+/// The first sentinel in the list still points at a server that has been replaced.
 #[tokio::test]
-async fn a_sentinel_that_has_missed_everything_is_outvoted() {
-    let (mut old, new) = (Redis::start(args(&[])).await, Redis::start(args(&[])).await);
+async fn a_sentinel_that_names_a_dead_master_is_ignored() {
+    let (mut old, new) = (Redis::start(plan_with_args(&[])).await, Redis::start(plan_with_args(&[])).await);
     let sentinels = [&old, &new].map(|redis| Sentinel::start_with(redis.port(), ""));
     old.kill9();
     let lines = lines_of(&sentinels.each_ref());
@@ -33,9 +35,9 @@ async fn a_sentinel_that_has_missed_everything_is_outvoted() {
 }
 
 #[tokio::test]
-async fn a_service_that_lets_nobody_read_its_settings() {
-    let redis = Redis::start(args(&["--rename-command", "CONFIG", ""])).await;
-    let cluster = start(1, at(&redis)).await;
+async fn pushes_work_when_the_config_command_is_hidden() {
+    let redis = Redis::start(plan_with_args(&["--rename-command", "CONFIG", ""])).await;
+    let cluster = start(1, redis_settings(&redis)).await;
     cluster.dsctl(&["queue", "push", "q", "hello"]).await.expect(0);
     let push = ["queue", "push", "q", "safe", "--durability", "fsync"];
     let pushed = cluster.dsctl(&push).await;
@@ -47,9 +49,9 @@ async fn a_service_that_lets_nobody_read_its_settings() {
 }
 
 #[tokio::test]
-async fn a_service_that_hides_what_nodes_need_is_told_so() {
-    let redis = Redis::start(args(&["--rename-command", "INFO", ""])).await;
-    let mut cluster = prepare(1, at(&redis));
+async fn a_hidden_required_command_is_reported_in_the_log() {
+    let redis = Redis::start(plan_with_args(&["--rename-command", "INFO", ""])).await;
+    let mut cluster = prepare(1, redis_settings(&redis));
     cluster.node(0).spawn();
     let (node, said) = (&cluster.nodes[0], "lacks a command that this node needs");
     cluster.wait_until(said, async || node.logged().contains(said).then_some(())).await;

@@ -1,4 +1,5 @@
-//! Servers that lose their data: which nodes tell it, of which server, and until when.
+//! Tests Redis servers that lose their data: which nodes report the loss, for which server, and for
+//! how long.
 
 use std::fs;
 
@@ -9,7 +10,7 @@ use dsync_tests::process::{Cluster, Node, Redis, RedisPlan};
 use dsync_tests::source::root;
 use tempfile::TempDir;
 
-use super::redis_topologies::{LONG, NONE, at, hand, start};
+use super::redis_topologies::{LONG, NONE, redis_settings, queue_client, start};
 
 const LOST: &str = "has lost all its data";
 
@@ -27,18 +28,18 @@ pub(super) async fn wait_for_saved_servers(cluster: &Cluster) {
     cluster.wait_until("the nodes to save the Redis addresses", all_have_saved).await;
 }
 
-/// What the nodes tell who asks.
+/// Returns the output of `dsctl cluster status` as JSON text.
 async fn status(cluster: &Cluster) -> String {
     cluster.dsctl(&["cluster", "status", "-o", "json"]).await.json().to_string()
 }
 
-/// Nodes that were down know their store again, so that their clients go on; and who restores a backup is not
-/// told that it is missing.
+/// Nodes that were down while Redis lost its data restore its store ID, so that existing clients
+/// keep working. Restoring a backup clears the report of the loss.
 #[tokio::test]
-async fn nodes_that_were_down_know_an_emptied_redis_again() {
+async fn nodes_that_were_down_detect_data_loss_and_restore_the_store_id() {
     let mut redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
-    let mut cluster = start(2, at(&redis)).await;
-    let user = hand(&cluster, "q");
+    let mut cluster = start(2, redis_settings(&redis)).await;
+    let user = queue_client(&cluster, "q");
     user.create([job("kept", "")]).await;
     let number = |redis: &Redis| query::<String>(redis, "GET dsync:store").unwrap();
     let before = number(&redis);
@@ -51,7 +52,7 @@ async fn nodes_that_were_down_know_an_emptied_redis_again() {
         })
         .await;
     assert_eq!(number(&redis), before);
-    // A client of before.
+    // This client was created before the data loss.
     user.create([job("new", "")]).await;
     assert!(status(&cluster).await.contains(LOST));
     redis.restart_in(backup).await;
@@ -63,41 +64,44 @@ async fn nodes_that_were_down_know_an_emptied_redis_again() {
         .await;
 }
 
-/// The nodes were started on an empty Redis, with empty folders, before the backup was put in.
+/// The nodes start with empty data directories on an empty Redis, and the backup is restored
+/// afterwards.
 #[tokio::test]
-async fn a_backup_of_another_store_is_no_loss() {
+async fn restoring_a_backup_of_another_store_is_not_reported_as_data_loss() {
     let mut redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
-    let before = start(1, at(&redis)).await;
-    hand(&before, "q").create([job("kept", "")]).await;
+    let before = start(1, redis_settings(&redis)).await;
+    queue_client(&before, "q").create([job("kept", "")]).await;
     drop(before);
     let backup = redis.restart_in(TempDir::new().unwrap()).await;
-    let cluster = start(2, at(&redis)).await;
+    let cluster = start(2, redis_settings(&redis)).await;
     redis.restart_in(backup).await;
     let connected = |node: &Node| node.logged().matches("connected to Redis").count() > 1;
     let all = async || cluster.nodes.iter().all(connected).then_some(());
     cluster.wait_until("the nodes to connect again", all).await;
     wait_for_ring(&cluster, 2).await;
-    assert!(hand(&cluster, "q").show("kept").await.is_some());
+    assert!(queue_client(&cluster, "q").show("kept").await.is_some());
     assert!(!status(&cluster).await.contains(LOST));
 }
 
-/// A node that knew nothing has numbered the empty server; one that knows better comes later.
+/// A fresh node gives the empty server a new store ID, before a node that remembers the old store
+/// starts.
 #[tokio::test]
-async fn an_emptied_redis_is_missed_under_a_new_number_too() {
+async fn data_loss_is_detected_even_after_redis_gets_a_new_store_id() {
     let mut redis = Redis::start(RedisPlan::default()).await;
-    let mut cluster = start(1, at(&redis)).await;
+    let mut cluster = start(1, redis_settings(&redis)).await;
     cluster.kill_all();
     redis.restart().await;
-    let fresh = start(1, at(&redis)).await;
+    let fresh = start(1, redis_settings(&redis)).await;
     drop(fresh);
     cluster.spawn_all().await;
     let missed = async || status(&cluster).await.contains(LOST).then_some(());
     cluster.wait_until("the node to miss the data", missed).await;
 }
 
-/// With the rights that the page has for their user, and an address where no server is any more.
+/// The nodes have only the ACL rights that the manual documents, and one of their seed addresses is
+/// dead.
 #[tokio::test]
-async fn each_server_of_a_redis_cluster_is_missed_by_all_nodes() {
+async fn all_nodes_detect_data_loss_on_each_server_of_a_redis_cluster() {
     let mut shards = Shards::start().await;
     let page =
         fs::read_to_string(root().join("docs/operate/redis.md")).unwrap().replace("\n  ", " ");
@@ -151,14 +155,15 @@ async fn each_server_of_a_redis_cluster_is_missed_by_all_nodes() {
     cluster.wait_until("nobody to miss anything", none).await;
 }
 
-/// The node knows a later format than the backup, and cannot write that down.
+/// The node knows of a later format than the backup has, but cannot record it because Redis is
+/// full.
 #[tokio::test]
-async fn jobs_leave_a_full_redis_that_has_a_backup_of_an_earlier_format() {
+async fn jobs_can_be_popped_from_a_full_redis_restored_to_an_earlier_format() {
     let redis = Redis::start(RedisPlan::default()).await;
-    let cluster = start(1, at(&redis)).await;
+    let cluster = start(1, redis_settings(&redis)).await;
     let is_raised = async || query::<String>(&redis, "GET dsync:fenced").ok();
     cluster.wait_until("the latest format", is_raised).await;
-    let user = hand(&cluster, "q");
+    let user = queue_client(&cluster, "q");
     user.create([job("a", "")]).await;
     let mut restore = redis::pipe();
     restore.atomic().cmd("SET").arg("dsync:layout").arg("2/256");

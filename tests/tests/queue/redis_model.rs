@@ -1,4 +1,5 @@
-//! The queue's scripts in a real Redis against the machine: random commands, the same answers.
+//! Differential test: the queue's Redis scripts and its state machine must give the same replies to
+//! random commands.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
@@ -13,42 +14,45 @@ use dsync_tests::queue::differential::STATES;
 use dsync_tests::queue::scripts::fence_all;
 use dsync_tests::queue::{Differential, Random, Scripts};
 
-/// Histories; `DSYNC_QUEUE_SEEDS` asks for more.
+/// Default number of histories. `DSYNC_QUEUE_SEEDS` overrides it.
 const SEEDS: u64 = 240;
-/// Calls of one history.
+/// Number of calls in each history.
 const CALLS: usize = 150;
-/// When histories begin.
+/// The time at which histories start, in milliseconds since the Unix epoch.
 const BEGIN_MS: u64 = 1_700_000_000_000;
 
-/// What happened in histories, and how often.
+/// How often each kind of outcome occurred.
 type OutcomeCounts = BTreeMap<String, u64>;
 
-/// Which history.
+/// The parameters of one history.
 #[derive(Debug, Clone, Copy)]
 struct Setup {
     seed: u64,
-    /// One command to a call, and one job to a pop.
+    /// Whether to limit each call to one command, and each pop to one job.
     smallest: bool,
-    /// With the commands of format 3.
+    /// Whether to include the commands with job options, which format 3 added.
     options: bool,
-    /// Whose rules hold. The scripts have those of format 3 until the keys are fenced for a later one.
+    /// The format whose rules apply. The scripts follow format 3 until the keys are fenced for a
+    /// later format.
     format: Format,
 }
 
-fn usual(seed: u64) -> Setup {
+fn default_setup(seed: u64) -> Setup {
     Setup { seed, smallest: false, options: false, format: Format(3) }
 }
 
-/// The first third of the seeds has the keys and rules of format 3, the others those of the latest.
-fn in_its_format(setup: Setup, of: u64, scripts: &mut Scripts) -> Setup {
+/// Selects format 3 for the first third of the `of` seeds, and the latest format, with its key
+/// layout, for the rest.
+fn select_format(setup: Setup, of: u64, scripts: &mut Scripts) -> Setup {
     if setup.seed >= of / 3 {
         fence_all(scripts.connection(), Format::LATEST);
     }
     Setup { format: if setup.seed < of / 3 { Format(3) } else { Format::LATEST }, ..setup }
 }
 
-/// Runs the history of a seed; what the two do not agree on, with the last commands before it.
-fn history(setup: Setup, scripts: &mut Scripts, seen: &mut OutcomeCounts) -> Result<(), String> {
+/// Runs one history. If Redis and the state machine disagree, returns the difference and the
+/// commands that led up to it.
+fn run_history(setup: Setup, scripts: &mut Scripts, seen: &mut OutcomeCounts) -> Result<(), String> {
     let Setup { seed, .. } = setup;
     let mut random = Random::new(seed);
     let mut both = Differential::new(&format!("queue-{seed}"), BEGIN_MS + seed, scripts);
@@ -62,7 +66,8 @@ fn history(setup: Setup, scripts: &mut Scripts, seen: &mut OutcomeCounts) -> Res
             (false, true) => random.commands_with_options(both.now),
             (false, false) => random.commands(),
         };
-        // Redis leaves the answers of pops to expire, and its tokens follow from the time.
+        // End the call at a delete: Redis leaves stored pop replies to expire, and derives its
+        // tokens from the time.
         let deletes = commands.iter().position(|command| *command == Command::Delete);
         commands.truncate(deletes.map_or(usize::MAX, |at| at + 1));
         if setup.smallest {
@@ -72,7 +77,8 @@ fn history(setup: Setup, scripts: &mut Scripts, seen: &mut OutcomeCounts) -> Res
             if !random.chance(40) {
                 return command;
             }
-            // Few names, so that the same command comes again under the same one. A pop is known by it, too.
+            // Use few request IDs, so that commands repeat under the same ID. A pop's own ID is
+            // derived from it too.
             let name = random.below(3);
             if let Command::Pop { request, ack, .. } = &mut command {
                 *request = (1_000 + name * 2 + u64::from(*ack)).into();
@@ -81,7 +87,7 @@ fn history(setup: Setup, scripts: &mut Scripts, seen: &mut OutcomeCounts) -> Res
         };
         let commands: Vec<Command> = commands.into_iter().map(named).collect();
         told.push(format!("{}: {commands:?}", both.now));
-        let step = step(call, &commands, &mut both, &mut random, seen);
+        let step = compare_call(call, &commands, &mut both, &mut random, seen);
         if let Err(why) = step {
             let from = told.len().saturating_sub(12);
             let last = told.get(from..).unwrap_or_default().join("\n");
@@ -92,7 +98,7 @@ fn history(setup: Setup, scripts: &mut Scripts, seen: &mut OutcomeCounts) -> Res
     Ok(())
 }
 
-fn step(
+fn compare_call(
     call: usize,
     commands: &[Command],
     both: &mut Differential<'_>,
@@ -101,7 +107,7 @@ fn step(
 ) -> Result<(), String> {
     let outcomes = both.run(commands)?;
     for (command, outcome) in commands.iter().zip(&outcomes) {
-        note(command, outcome, seen);
+        count_outcome(command, outcome, seen);
         if let Outcome::Popped(popped) = outcome {
             random.receipts.extend(popped.jobs.iter().map(|job| job.receipt.clone()));
         }
@@ -125,8 +131,8 @@ fn step(
     both.ask(&queries)
 }
 
-/// Counts what an answer was.
-fn note(command: &Command, outcome: &Outcome, seen: &mut OutcomeCounts) {
+/// Adds the kinds of result in `outcome` to the counts in `seen`.
+fn count_outcome(command: &Command, outcome: &Outcome, seen: &mut OutcomeCounts) {
     let plain = format!("{:?}", command.plain());
     let plain = plain.split([' ', '{', '(']).next().unwrap_or_default();
     let once = if matches!(command, Command::Once { .. }) { "once " } else { "" };
@@ -168,7 +174,7 @@ fn note(command: &Command, outcome: &Outcome, seen: &mut OutcomeCounts) {
     }
 }
 
-/// All that must have happened: a suite in which nothing happens proves nothing.
+/// Kinds of outcome that the histories must produce. Otherwise the comparison would prove little.
 const KINDS: [&str; 37] = [
     "once Push created",
     "once Pop job",
@@ -214,13 +220,13 @@ fn seeds() -> u64 {
 }
 
 #[tokio::test]
-async fn random_commands_are_answered_alike() {
+async fn random_commands_get_the_same_replies_from_redis_and_the_state_machine() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut scripts = Scripts::load(&server);
     let mut seen = OutcomeCounts::new();
     for seed in 0..seeds() {
-        let setup = in_its_format(usual(seed), seeds(), &mut scripts);
-        if let Err(why) = history(setup, &mut scripts, &mut seen) {
+        let setup = select_format(default_setup(seed), seeds(), &mut scripts);
+        if let Err(why) = run_history(setup, &mut scripts, &mut seen) {
             panic!("{why}");
         }
     }
@@ -231,7 +237,7 @@ async fn random_commands_are_answered_alike() {
     }
 }
 
-/// The same for the later commands.
+/// Kinds of outcome that the histories with job options must produce.
 const KINDS_WITH_OPTIONS: [&str; 30] = [
     "Enqueue awaited true",
     "once Enqueue awaited true",
@@ -273,8 +279,8 @@ async fn compare_with_options(step: usize) -> OutcomeCounts {
     fence_all(scripts.connection(), Format(3));
     let mut seen = OutcomeCounts::new();
     for seed in (0..seeds()).step_by(step) {
-        let setup = in_its_format(Setup { options: true, ..usual(seed) }, seeds(), &mut scripts);
-        if let Err(why) = history(setup, &mut scripts, &mut seen) {
+        let setup = select_format(Setup { options: true, ..default_setup(seed) }, seeds(), &mut scripts);
+        if let Err(why) = run_history(setup, &mut scripts, &mut seen) {
             panic!("{why}");
         }
     }
@@ -282,19 +288,19 @@ async fn compare_with_options(step: usize) -> OutcomeCounts {
 }
 
 #[tokio::test]
-async fn a_sample_of_random_commands_with_options_is_answered_alike() {
+async fn a_sample_of_random_commands_with_options_matches_the_state_machine() {
     assert!(compare_with_options(7).await.len() > KINDS_WITH_OPTIONS.len());
 }
 
 #[tokio::test]
-async fn random_commands_with_options_are_answered_alike() {
+async fn random_commands_with_options_match_the_state_machine() {
     let seen = compare_with_options(1).await;
     for kind in KINDS_WITH_OPTIONS {
         assert!(seen.contains_key(kind), "no {kind} in {seen:#?}");
     }
 }
 
-/// One command that can be carried out in steps as small as there are.
+/// Restricts `command` so that it can run in the smallest possible steps.
 fn smallest(mut command: Command) -> Command {
     if let Command::Pop { max, .. } = &mut command {
         *max = 1;
@@ -309,9 +315,10 @@ fn smallest(mut command: Command) -> Command {
     command
 }
 
-/// A queue of which one call sees next to nothing gives the same answers, after more calls.
+/// With minimal limits on the entries that a call may scan, the scripts need more calls but give
+/// the same replies.
 #[tokio::test]
-async fn however_few_entries_a_call_looks_at_the_answers_are_the_same() {
+async fn however_few_entries_a_call_scans_the_replies_match_the_state_machine() {
     let server = Redis::start(RedisPlan::default()).await;
     let stale = "STALE_MAX = 2000\n";
     let looks = "LOOKS = 2000\n";
@@ -319,19 +326,19 @@ async fn however_few_entries_a_call_looks_at_the_answers_are_the_same() {
     let commands = COMMANDS.replace(stale, "STALE_MAX = 1\n");
     let mut scripts = Scripts::load_these(&server, &commands, &READS.replace(looks, "LOOKS = 2\n"));
     let mut seen = OutcomeCounts::new();
-    // The commands are those of the test above: only the steps differ.
+    // The commands are generated as in the tests above. Only the size of the steps differs.
     for seed in 0..seeds().div_ceil(4) {
-        let setup = Setup { smallest: true, options: seed % 2 == 1, ..usual(seed) };
-        let setup = in_its_format(setup, seeds().div_ceil(4), &mut scripts);
-        if let Err(why) = history(setup, &mut scripts, &mut seen) {
+        let setup = Setup { smallest: true, options: seed % 2 == 1, ..default_setup(seed) };
+        let setup = select_format(setup, seeds().div_ceil(4), &mut scripts);
+        if let Err(why) = run_history(setup, &mut scripts, &mut seen) {
             panic!("{why}");
         }
     }
     assert!(seen.get("Pop job").is_some_and(|often| *often > 100), "{seen:#?}");
 }
 
-/// A fault, put into the script on purpose: a line of it, and what stands there instead. The numbers
-/// are those of the reliability plan.
+/// Deliberate bugs to inject into the script: a description, the original text, and its
+/// replacement. The numbers refer to the reliability plan.
 const FAULTS: [(&str, &str, &str); 14] = [
     (
         "13: an ack ignores the token",
@@ -369,16 +376,16 @@ const FAULTS: [(&str, &str, &str); 14] = [
     ("the last attempt is not the last", "attempts >= most then", "attempts > most then"),
 ];
 
-/// The comparison sees what it is there for.
+/// Verifies that the differential test detects each injected bug.
 #[tokio::test]
-async fn faults_in_the_script_are_seen() {
+async fn injected_script_bugs_are_detected() {
     let server = Redis::start(RedisPlan::default()).await;
     for (fault, line, instead) in FAULTS {
         assert_eq!(COMMANDS.matches(line).count(), 1, "{fault}: the script has no such line");
         let mut scripts = Scripts::load_these(&server, &COMMANDS.replace(line, instead), READS);
         redis::cmd("FLUSHDB").exec(scripts.connection()).unwrap();
         let caught = (0..seeds())
-            .find(|seed| history(usual(*seed), &mut scripts, &mut OutcomeCounts::new()).is_err());
+            .find(|seed| run_history(default_setup(*seed), &mut scripts, &mut OutcomeCounts::new()).is_err());
         println!("{fault}: seen by seed {caught:?}");
         assert!(caught.is_some(), "{fault}: not seen by {} seeds", seeds());
     }

@@ -1,4 +1,4 @@
-//! Nodes on one Redis: how many, which roles, and a server that forgot all.
+//! Tests several nodes on one Redis: scaling, mixed roles, and a server that has lost its data.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,13 +10,13 @@ use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
 use futures::future::join_all;
 use tokio::time::sleep;
 
-use super::redis_topologies::{LONG, NONE, SOON, at, hand, hand_at, prepare, start};
+use super::redis_topologies::{LONG, NONE, SOON, redis_settings, queue_client, queue_client_at, prepare, start};
 
-/// Each replica of a scaled service has a name of its own, and knows the others.
+/// Each replica of a scaled service generates its own node ID, and discovers the others.
 #[tokio::test]
 async fn scaled_replicas_find_each_other() {
     let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
-    let mut cluster = prepare(3, at(&redis));
+    let mut cluster = prepare(3, redis_settings(&redis));
     for at in 0..3 {
         let node = cluster.node(at);
         node.edit(&format!("NODE_ID={}\n", node.name), "NODE_ID=auto\n");
@@ -33,32 +33,32 @@ async fn scaled_replicas_find_each_other() {
     assert!(shares.iter().all(|share| (60..=100).contains(share)), "{members:?}");
     let queues: Vec<String> = (0..16).map(|number| format!("q-{number}")).collect();
     for queue in &queues {
-        hand_at(&cluster, 0, queue).create([job("a", "")]).await;
+        queue_client_at(&cluster, 0, queue).create([job("a", "")]).await;
     }
-    // Scaled down: the others take over, and nothing is lost.
+    // Scale down. The other nodes take over, and no job is lost.
     cluster.node(0).signal(rustix::process::Signal::TERM);
     assert_eq!(cluster.node(0).exit_code(Duration::from_secs(15)).await, 0);
     wait_for_ring(&cluster, 2).await;
     for queue in &queues {
-        assert_eq!(hand_at(&cluster, 1, queue).take(LONG, SOON).await.receipt.id.as_str(), "a");
-        hand_at(&cluster, 2, queue).create([job("b", "")]).await;
+        assert_eq!(queue_client_at(&cluster, 1, queue).take(LONG, SOON).await.receipt.id.as_str(), "a");
+        queue_client_at(&cluster, 2, queue).create([job("b", "")]).await;
     }
-    // And up again, under its old name.
+    // Scale up again. The node comes back under its old name.
     cluster.spawn_all().await;
     wait_for_ring(&cluster, 3).await;
     let again = ring(&cluster.client("ring")).await.unwrap().members;
     let live = again.iter().filter(|one| one.live).map(|one| one.node.as_str()).collect();
     assert_eq!(names, live);
     for queue in &queues {
-        assert_eq!(hand_at(&cluster, 0, queue).take(LONG, SOON).await.receipt.id.as_str(), "b");
+        assert_eq!(queue_client_at(&cluster, 0, queue).take(LONG, SOON).await.receipt.id.as_str(), "b");
     }
 }
 
-/// Any node of any role answers, where it knows one that can.
+/// A node of any role forwards a request to a node that can serve it, if it knows one.
 #[tokio::test]
-async fn lock_and_queue_nodes_answer_for_each_other() {
+async fn lock_and_queue_nodes_forward_requests_to_each_other() {
     let redis = Redis::start(RedisPlan::default()).await;
-    let mut queues = prepare(2, at(&redis));
+    let mut queues = prepare(2, redis_settings(&redis));
     let mut locks = Cluster::prepare(Plan::default());
     let of_locks = locks.endpoints();
     let of_queues = queues.endpoints();
@@ -75,18 +75,18 @@ async fn lock_and_queue_nodes_answer_for_each_other() {
     locks
         .wait_until("the lock nodes to know queue nodes", async || {
             for at in 0..3 {
-                let user = hand_at(&locks, at, "probe");
+                let user = queue_client_at(&locks, at, "probe");
                 user.try_do(Command::Resume, NONE, None).await.ok()?;
             }
             Some(())
         })
         .await;
     for at in 0..3 {
-        let user = hand_at(&locks, at, "q");
+        let user = queue_client_at(&locks, at, "q");
         let waiter = user.clone();
         let waiting = tokio::spawn(async move { waiter.take(LONG, SOON).await });
         sleep(Duration::from_millis(300)).await;
-        hand_at(&locks, (at + 1) % 3, "q").create([job(&at.to_string(), "x")]).await;
+        queue_client_at(&locks, (at + 1) % 3, "q").create([job(&at.to_string(), "x")]).await;
         let taken = waiting.await.unwrap();
         assert_eq!(user.ack(vec![taken.receipt]).await, [Settled::Done]);
     }
@@ -97,14 +97,14 @@ async fn lock_and_queue_nodes_answer_for_each_other() {
     assert_eq!(listed.pointer("/holders/0/owner").and_then(|v| v.as_str()), Some("me"));
 }
 
-/// They share them.
+/// Waiting consumers share their node's connections to Redis.
 #[tokio::test]
 async fn a_thousand_waiting_consumers_cost_few_connections() {
     let redis = Redis::start(RedisPlan::default()).await;
-    let cluster = start(3, at(&redis)).await;
+    let cluster = start(3, redis_settings(&redis)).await;
     let mut waiting = Vec::new();
     for group in 0..20 {
-        let hand = hand_at(&cluster, group % 3, &format!("q-{}", group % 4));
+        let hand = queue_client_at(&cluster, group % 3, &format!("q-{}", group % 4));
         for _ in 0..50 {
             let hand = hand.clone();
             waiting.push(tokio::spawn(async move {
@@ -120,7 +120,7 @@ async fn a_thousand_waiting_consumers_cost_few_connections() {
     println!("{count} connections");
     assert!(count <= 3 * 4, "{count} connections of three nodes:\n{list}");
     for queue in 0..4 {
-        let user = hand_at(&cluster, 1, &format!("q-{queue}"));
+        let user = queue_client_at(&cluster, 1, &format!("q-{queue}"));
         user.create((0..250).map(|number| job(&number.to_string(), ""))).await;
     }
     for one in join_all(waiting).await {
@@ -128,15 +128,15 @@ async fn a_thousand_waiting_consumers_cost_few_connections() {
     }
 }
 
-/// A server that was started again without its data: everything is gone, and everything goes on.
+/// After Redis restarts without its data, all jobs are gone but the nodes keep serving.
 #[tokio::test]
-async fn a_redis_that_forgot_everything_is_used_on() {
+async fn nodes_keep_serving_after_redis_loses_all_data() {
     let mut redis = Redis::start(RedisPlan::default()).await;
-    let cluster = start(3, at(&redis)).await;
-    let user = hand(&cluster, "q");
+    let cluster = start(3, redis_settings(&redis)).await;
+    let user = queue_client(&cluster, "q");
     user.create([job("a", ""), job("b", "")]).await;
     let old = user.take(LONG, NONE).await.receipt;
-    let waiter = hand_at(&cluster, 1, "other");
+    let waiter = queue_client_at(&cluster, 1, "other");
     let waiting = tokio::spawn(async move { waiter.take(LONG, Duration::from_secs(20)).await });
     sleep(Duration::from_millis(500)).await;
     redis.restart().await;
@@ -145,10 +145,10 @@ async fn a_redis_that_forgot_everything_is_used_on() {
     let taken = user.pop(9, LONG, NONE).await;
     assert_eq!(ids(&taken), ["a"]);
     assert!(receipts(&taken).iter().all(|one| one.token > old.token), "tokens go on rising");
-    hand_at(&cluster, 2, "other").create([job("c", "")]).await;
+    queue_client_at(&cluster, 2, "other").create([job("c", "")]).await;
     assert_eq!(waiting.await.unwrap().receipt.id.as_str(), "c");
     wait_for_ring(&cluster, 3).await;
-    // New connections of a client that was there before, too.
+    // An existing client also keeps working after it has to reconnect.
     let mut cluster = cluster;
     cluster.kill_all();
     cluster.spawn_all().await;

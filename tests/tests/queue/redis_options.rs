@@ -1,4 +1,4 @@
-//! The options of jobs at sizes that take a script several calls, and at the limits of a queue.
+//! Tests job options at sizes that need several script calls, and at the limits of a queue.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use dsync_core::compat::format::Format;
@@ -34,7 +34,7 @@ fn job(id: &str, options: JobOptions) -> Submission {
     Submission { job, options }
 }
 
-/// The scripts as nodes run them, with a clock of the test.
+/// Runs the scripts as nodes do, with a clock that the test controls.
 struct Bench {
     _server: Redis,
     scripts: Scripts,
@@ -46,7 +46,7 @@ struct Bench {
 impl Bench {
     async fn new() -> Self {
         let server = Redis::start(RedisPlan::default()).await;
-        // A hundred ends in place of a hundred thousand.
+        // Keep records of only a hundred finished jobs, instead of a hundred thousand.
         let commands = COMMANDS.replace(&format!("ENDS_MAX = {ENDS_MAX}\n"), "ENDS_MAX = 100\n");
         let mut scripts = Scripts::load_these(&server, &commands, READS);
         fence_all(scripts.connection(), Format::LATEST);
@@ -67,7 +67,8 @@ impl Bench {
         ids.chunks(1_000).flat_map(push).collect()
     }
 
-    /// Asks again at once as long as the script says so, as a node does.
+    /// Pops up to `max` jobs. Like a node, it retries immediately for as long as the script asks it
+    /// to.
     fn pop(&mut self, max: u32) -> Vec<Delivery> {
         loop {
             self.pops += 1;
@@ -81,7 +82,7 @@ impl Bench {
         }
     }
 
-    /// The ids of all jobs that come, which are acknowledged; and the most that came at once.
+    /// Pops and acknowledges all ready jobs. Returns their IDs, and the size of the largest batch.
     fn drain(&mut self) -> (Vec<String>, usize) {
         let mut ids = Vec::new();
         let mut most = 0;
@@ -137,7 +138,7 @@ impl Bench {
     }
 }
 
-fn numbered(count: usize) -> Vec<String> {
+fn numbered_ids(count: usize) -> Vec<String> {
     (0..count).map(|number| number.to_string()).collect()
 }
 
@@ -146,9 +147,9 @@ fn in_group() -> JobOptions {
 }
 
 #[tokio::test]
-async fn a_limit_that_comes_after_the_backlog_keeps_its_order_and_one_that_goes_frees_it() {
+async fn adding_and_removing_a_group_limit_keeps_the_backlog_in_order() {
     let mut bench = Bench::new().await;
-    let ids = numbered(1_500);
+    let ids = numbered_ids(1_500);
     assert_eq!(bench.push(&ids, &in_group()), vec![Pushed::Created; ids.len()]);
     bench.limit_groups(1);
     let first = bench.pop(1_000);
@@ -162,9 +163,9 @@ async fn a_limit_that_comes_after_the_backlog_keeps_its_order_and_one_that_goes_
 }
 
 #[tokio::test]
-async fn jobs_of_one_instant_keep_their_order_also_when_it_passes_between_them() {
+async fn jobs_due_at_the_same_time_keep_their_order_even_if_pushed_late() {
     let mut bench = Bench::new().await;
-    let ids = numbered(3_000);
+    let ids = numbered_ids(3_000);
     let options = JobOptions { at_ms: Some(BEGIN_MS + 1_000), ..JobOptions::default() };
     bench.push(&ids[..2_900], &options);
     bench.now += 2_000;
@@ -173,9 +174,9 @@ async fn jobs_of_one_instant_keep_their_order_also_when_it_passes_between_them()
 }
 
 #[tokio::test]
-async fn a_scan_has_each_job_once_and_in_its_place_behind_those_it_has_replaced() {
+async fn a_scan_lists_each_job_once_with_replaced_jobs_at_the_end() {
     let mut bench = Bench::new().await;
-    let ids = numbered(3_000);
+    let ids = numbered_ids(3_000);
     bench.push(&ids, &JobOptions::default());
     let replace = JobOptions { if_exists: IfExists::Replace, ..JobOptions::default() };
     assert_eq!(bench.push(&ids[1..2_500], &replace), vec![Pushed::Replaced; 2_499]);
@@ -187,7 +188,7 @@ async fn a_scan_has_each_job_once_and_in_its_place_behind_those_it_has_replaced(
 #[tokio::test]
 async fn an_export_has_each_job_once_however_many_were_replaced() {
     let mut bench = Bench::new().await;
-    let ids = numbered(9_001);
+    let ids = numbered_ids(9_001);
     bench.push(&ids, &JobOptions::default());
     bench.push(
         &ids[1..9_000],
@@ -197,10 +198,10 @@ async fn an_export_has_each_job_once_however_many_were_replaced() {
 }
 
 #[tokio::test]
-async fn a_new_result_is_kept_although_all_other_ends_would_last_longer() {
+async fn a_new_result_is_kept_even_if_all_others_have_longer_retention() {
     let mut bench = Bench::new().await;
     bench.push(
-        &numbered(100),
+        &numbered_ids(100),
         &JobOptions { retention_ms: Some(86_400_000), ..JobOptions::default() },
     );
     bench.drain();
@@ -228,9 +229,9 @@ async fn a_request_id_that_is_used_again_finds_no_earlier_result() {
 }
 
 #[tokio::test]
-async fn a_new_limit_holds_up_no_job_that_has_a_place() {
+async fn a_new_group_limit_does_not_delay_the_first_job_of_the_group() {
     let mut bench = Bench::new().await;
-    bench.push(&numbered(5_000), &in_group());
+    bench.push(&numbered_ids(5_000), &in_group());
     bench.limit_groups(1);
     let calls = bench.scripts.calls;
     assert_eq!(bench.pop(1).len(), 1);
@@ -238,26 +239,26 @@ async fn a_new_limit_holds_up_no_job_that_has_a_place() {
 }
 
 #[tokio::test]
-async fn the_names_of_fences_are_limited() {
+async fn the_number_of_fence_names_per_queue_is_limited() {
     let mut bench = Bench::new().await;
     let fenced = |text: &String| {
         let fence = Some(Fence { name: Some(name(text)), token: 1 });
         job(text, JobOptions { fence, ..JobOptions::default() })
     };
-    bench.run(Command::Submit { jobs: numbered(FENCES_MAX).iter().map(fenced).collect() });
+    bench.run(Command::Submit { jobs: numbered_ids(FENCES_MAX).iter().map(fenced).collect() });
     let outcome = bench.run(Command::Submit { jobs: vec![fenced(&"more".to_owned())] });
     let refused = Pushed::Refused("the queue has fences of 1000 names already".to_owned());
     assert_eq!(outcome, Outcome::Pushed(vec![refused]));
 }
 
 #[tokio::test]
-async fn a_queue_that_has_nothing_left_makes_room_for_another() {
+async fn an_empty_queue_frees_its_slot_in_a_full_partition() {
     let mut bench = Bench::new().await;
     let names = (0..).map(|number| name(&format!("tenant-{number}")));
     let mut names = names.filter(|queue| partition_of(queue) == 0);
     for queue in names.by_ref().take(PARTITION_QUEUES_MAX) {
         bench.queue = queue;
-        bench.push(&numbered(1), &JobOptions::default());
+        bench.push(&numbered_ids(1), &JobOptions::default());
     }
     bench.drain();
     bench.queue = names.next().unwrap();

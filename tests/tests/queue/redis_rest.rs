@@ -1,4 +1,5 @@
-//! A command that takes several calls, or comes again, has the effect that it has in one.
+//! Tests that a command that is split across script calls, or retried, has the same effect as a
+//! single call.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
@@ -16,7 +17,7 @@ use dsync_tests::process::{Redis, RedisPlan};
 use dsync_tests::queue::Scripts;
 use dsync_tests::queue::scripts::{evalsha, reply};
 
-/// A queue with a clock of its own.
+/// A queue in a real Redis, with a clock that the test controls.
 struct Bench {
     scripts: Scripts,
     queue: Name,
@@ -41,7 +42,7 @@ impl Bench {
         self.run(&[Command::Push { jobs: jobs.into_iter().collect() }])
     }
 
-    /// Takes all that is ready.
+    /// Pops all ready jobs, and returns their receipts.
     fn take(&mut self) -> Vec<Receipt> {
         let mut all = Vec::new();
         loop {
@@ -60,7 +61,7 @@ impl Bench {
         }
     }
 
-    /// Rejects all that is ready, and returns the ids.
+    /// Pops and rejects all ready jobs, and returns their IDs.
     fn reject_all(&mut self) -> Vec<JobId> {
         let taken = self.take();
         for receipt in &taken {
@@ -69,7 +70,8 @@ impl Bench {
         taken.into_iter().map(|receipt| receipt.id).collect()
     }
 
-    /// Carries out a command while a worker rejects what each call has brought back.
+    /// Runs `command`, and after each script call rejects the jobs that have become ready, as a
+    /// worker might. Returns the outcomes and the rejected IDs.
     fn run_against_a_worker(&mut self, command: &Command) -> (Vec<Outcome>, Vec<JobId>) {
         let mut load = redis::cmd("SCRIPT");
         let sha: String =
@@ -95,8 +97,8 @@ impl Bench {
 }
 
 #[tokio::test]
-async fn each_dead_letter_is_moved_once_though_it_dies_again() {
-    // The bytes end a piece, or the number of jobs.
+async fn a_redrive_moves_each_dead_letter_once_even_if_it_is_rejected_again() {
+    // A chunk is limited by its bytes in the first case, and by its number of jobs in the second.
     for (count, bytes) in [(30_u64, 100_000), (300, 1)] {
         let mut bench = Bench::start().await;
         for n in 0..count {
@@ -111,7 +113,7 @@ async fn each_dead_letter_is_moved_once_though_it_dies_again() {
             assert_eq!(bench.run_against_a_worker(&redrive), (moved.clone(), all.clone()));
             assert_eq!(bench.run_against_a_worker(&redrive), (moved, Vec::new()), "repeated");
         }
-        // Nodes of earlier versions ask for one more piece, under the next key.
+        // Nodes of earlier versions request one more chunk, under the next idempotency key.
         let oldest = |key| Command::Once {
             key,
             command: Box::new(Command::Redrive { ids: Vec::new(), max: 1 }),
@@ -127,7 +129,7 @@ async fn each_dead_letter_is_moved_once_though_it_dies_again() {
 }
 
 #[tokio::test]
-async fn the_oldest_are_dropped_behind_many_that_have_expired() {
+async fn drop_oldest_finds_live_jobs_behind_many_expired_ones() {
     let mut bench = Bench::start().await;
     bench.push([job("first", "x")]);
     for part in 0..5 {
@@ -144,7 +146,7 @@ async fn the_oldest_are_dropped_behind_many_that_have_expired() {
 }
 
 #[tokio::test]
-async fn an_ack_frees_a_few_megabytes_in_a_call() {
+async fn an_ack_of_large_jobs_is_split_across_script_calls() {
     let mut bench = Bench::start().await;
     for n in 0..60 {
         bench.push([job(&n.to_string(), vec![b'x'; 500_000])]);
@@ -162,7 +164,7 @@ async fn an_ack_frees_a_few_megabytes_in_a_call() {
 }
 
 #[tokio::test]
-async fn a_full_server_knows_the_jobs_that_it_has() {
+async fn a_full_server_still_recognizes_retries_and_duplicates() {
     let mut bench = Bench::start().await;
     let queue = bench.queue.clone();
     let push = |id, request| Command::Push { jobs: vec![job(id, "x")] }.once(&queue, request);
@@ -176,7 +178,7 @@ async fn a_full_server_knows_the_jobs_that_it_has() {
 }
 
 #[tokio::test]
-async fn a_repeated_limit_is_known_whatever_the_client_has_filled_in() {
+async fn a_retried_limit_command_is_ignored_even_if_its_fields_differ() {
     let mut bench = Bench::start().await;
     for (request, rate_per_s, max_jobs, rate) in [(1, 50, 0, 50), (2, 10, 7, 10), (1, 50, 7, 10)] {
         let limits = Limits { max_jobs, rate_per_s, ..Limits::default() };

@@ -1,4 +1,4 @@
-//! The queue's scripts in a real Redis: what random commands do not reach.
+//! Tests the queue's scripts in a real Redis, in cases that random commands do not reach.
 #![expect(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use dsync_core::compat::format::Format;
@@ -13,9 +13,10 @@ use dsync_tests::queue::scripts::fence_all;
 use dsync_tests::queue::{Differential, Scripts};
 
 const BEGIN_MS: u64 = 1_700_000_000_000;
-/// What a ready job with a payload of 200 bytes may take of Redis's memory.
+/// Maximum Redis memory for a ready job with a payload of 200 bytes.
 const JOB_BYTES_MAX: u64 = 350;
-/// What three calls for a job with a payload of 100 bytes may add to the append-only file.
+/// Maximum growth of the append-only file for the push, pop and ack of a job with a payload of 100
+/// bytes.
 const FILE_BYTES_MAX: u64 = 1_600;
 
 fn name(text: &str) -> Name {
@@ -54,8 +55,8 @@ fn receipts(outcomes: &[Outcome]) -> Vec<Receipt> {
     popped(outcomes).jobs.iter().map(|job| job.receipt.clone()).collect()
 }
 
-/// One command in both, and then all that can be seen.
-fn both(twins: &mut Differential<'_>, command: Command) -> Vec<Outcome> {
+/// Runs `command` in Redis and in the state machine, and then compares all observable state.
+fn run_and_compare(twins: &mut Differential<'_>, command: Command) -> Vec<Outcome> {
     let outcomes = twins.run(&[command]).unwrap_or_else(|why| panic!("{why}"));
     twins.compare_all().unwrap_or_else(|why| panic!("{why}"));
     outcomes
@@ -71,11 +72,11 @@ async fn payloads_come_back_byte_for_byte() {
     let payloads =
         [Vec::new(), b"\0".to_vec(), b"\r\n$5\r\n".to_vec(), every, large.clone(), large];
     for (number, payload) in (0..).zip(&payloads) {
-        both(&mut twins, push([NewJob { payload: payload.clone(), ..job(number) }]));
+        run_and_compare(&mut twins, push([NewJob { payload: payload.clone(), ..job(number) }]));
     }
-    // Two of the largest are more than one answer holds: the second stays, at the head.
-    let first = both(&mut twins, pop(1, 10, 5_000));
-    let second = both(&mut twins, pop(2, 10, 5_000));
+    // One reply cannot hold two payloads of the maximum size, so the second stays at the head.
+    let first = run_and_compare(&mut twins, pop(1, 10, 5_000));
+    let second = run_and_compare(&mut twins, pop(2, 10, 5_000));
     let found: Vec<&[u8]> = [&first, &second]
         .into_iter()
         .flat_map(|outcomes| &popped(outcomes).jobs)
@@ -83,15 +84,15 @@ async fn payloads_come_back_byte_for_byte() {
         .collect();
     assert_eq!((popped(&first).jobs.len(), popped(&second).jobs.len()), (5, 1));
     assert!(found.iter().zip(&payloads).all(|(one, other)| *one == other.as_slice()));
-    // Through the dead letters and back.
-    both(&mut twins, Command::Reject { receipts: receipts(&first), error: "é".into() });
-    both(&mut twins, Command::Redrive { ids: Vec::new(), max: 10 });
-    assert_eq!(popped(&both(&mut twins, pop(3, 10, 5_000))).jobs.len(), 5);
+    // The payloads also survive being rejected and redriven.
+    run_and_compare(&mut twins, Command::Reject { receipts: receipts(&first), error: "é".into() });
+    run_and_compare(&mut twins, Command::Redrive { ids: Vec::new(), max: 10 });
+    assert_eq!(popped(&run_and_compare(&mut twins, pop(3, 10, 5_000))).jobs.len(), 5);
 }
 
-/// Batches as large as they may be: more arguments than one call of Redis takes from a script.
+/// Batches of the maximum size have more arguments than a script can pass to one Redis command.
 #[tokio::test]
-async fn the_largest_batches_are_carried_out() {
+async fn batches_of_the_maximum_size_are_applied() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut scripts = Scripts::load(&server);
     let mut twins = Differential::new("batches", BEGIN_MS, &mut scripts);
@@ -102,50 +103,50 @@ async fn the_largest_batches_are_carried_out() {
             ..job(n)
         })
     };
-    both(&mut twins, push(jobs(0)));
-    let first = receipts(&both(&mut twins, pop(1, 1_000, 1_000)));
-    both(&mut twins, Command::Extend { receipts: first.clone(), lease_ms: 2_000 });
-    both(&mut twins, Command::Nack { receipts: first, delay_ms: None, error: "no".into() });
+    run_and_compare(&mut twins, push(jobs(0)));
+    let first = receipts(&run_and_compare(&mut twins, pop(1, 1_000, 1_000)));
+    run_and_compare(&mut twins, Command::Extend { receipts: first.clone(), lease_ms: 2_000 });
+    run_and_compare(&mut twins, Command::Nack { receipts: first, delay_ms: None, error: "no".into() });
     twins.now += 60_000;
-    both(&mut twins, Command::Resume);
-    both(&mut twins, pop(2, 1_000, 1_000));
+    run_and_compare(&mut twins, Command::Resume);
+    run_and_compare(&mut twins, pop(2, 1_000, 1_000));
     twins.now += 1_000;
-    let third = receipts(&both(&mut twins, pop(3, 1_000, 1_000)));
+    let third = receipts(&run_and_compare(&mut twins, pop(3, 1_000, 1_000)));
     assert_eq!(third.len(), 1_000, "all leases ran out and all jobs were there again");
-    both(&mut twins, Command::Reject { receipts: third, error: String::new() });
-    both(&mut twins, Command::Redrive { ids: Vec::new(), max: 1_000 });
-    let fourth = receipts(&both(&mut twins, pop(4, 1_000, 1_000)));
-    both(&mut twins, Command::Release { receipts: fourth });
-    let fifth = receipts(&both(&mut twins, pop(5, 1_000, 1_000)));
-    both(&mut twins, Command::Ack { receipts: fifth.clone() });
-    both(&mut twins, Command::Ack { receipts: fifth });
-    both(&mut twins, push(jobs(0)));
+    run_and_compare(&mut twins, Command::Reject { receipts: third, error: String::new() });
+    run_and_compare(&mut twins, Command::Redrive { ids: Vec::new(), max: 1_000 });
+    let fourth = receipts(&run_and_compare(&mut twins, pop(4, 1_000, 1_000)));
+    run_and_compare(&mut twins, Command::Release { receipts: fourth });
+    let fifth = receipts(&run_and_compare(&mut twins, pop(5, 1_000, 1_000)));
+    run_and_compare(&mut twins, Command::Ack { receipts: fifth.clone() });
+    run_and_compare(&mut twins, Command::Ack { receipts: fifth });
+    run_and_compare(&mut twins, push(jobs(0)));
     twins.now += 120_000;
-    // Lives that end in the lists, and the same ids in the same lists again.
-    both(&mut twins, push(jobs(500)));
+    // Let jobs expire in the ready lists, and then push the same IDs to the same lists again.
+    run_and_compare(&mut twins, push(jobs(500)));
     twins.now += 500;
-    both(&mut twins, Command::PurgeDead { ids: Vec::new(), max: 1_000 });
-    both(&mut twins, push(jobs(0)));
-    both(&mut twins, pop(6, 1_000, 1_000));
-    both(&mut twins, Command::Purge);
+    run_and_compare(&mut twins, Command::PurgeDead { ids: Vec::new(), max: 1_000 });
+    run_and_compare(&mut twins, push(jobs(0)));
+    run_and_compare(&mut twins, pop(6, 1_000, 1_000));
+    run_and_compare(&mut twins, Command::Purge);
 }
 
-/// Jobs of different lives: those that are over are in the lists among those that are not.
+/// With mixed TTLs, the entries of expired jobs stay in the lists among those of live jobs.
 #[tokio::test]
-async fn entries_without_a_job_are_passed_over() {
+async fn stale_list_entries_of_expired_jobs_are_skipped() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut scripts = Scripts::load(&server);
     let mut twins = Differential::new("stale", BEGIN_MS, &mut scripts);
     let short = |n: u64| if n % 3 == 1 { 100 } else { 0 };
-    both(&mut twins, push((0..900).map(|n| NewJob { ttl_ms: short(n), ..job(n) })));
+    run_and_compare(&mut twins, push((0..900).map(|n| NewJob { ttl_ms: short(n), ..job(n) })));
     twins.now += 100;
-    both(&mut twins, Command::PurgeDead { ids: Vec::new(), max: 1_000 });
-    // The same ids again, behind their old entries.
-    both(&mut twins, push((0..900).map(job)));
+    run_and_compare(&mut twins, Command::PurgeDead { ids: Vec::new(), max: 1_000 });
+    // Push the same IDs again, behind their stale entries.
+    run_and_compare(&mut twins, push((0..900).map(job)));
     for request in 0..20 {
-        let some = receipts(&both(&mut twins, pop(request, 40, 60_000)));
+        let some = receipts(&run_and_compare(&mut twins, pop(request, 40, 60_000)));
         if request % 2 == 0 {
-            both(&mut twins, Command::Release { receipts: some });
+            run_and_compare(&mut twins, Command::Release { receipts: some });
         }
     }
     for skip in [0, 1, 250, 499, 5_000] {
@@ -153,28 +154,28 @@ async fn entries_without_a_job_are_passed_over() {
         twins.ask(&[page]).unwrap();
     }
     let limits = Limits { max_jobs: 1, overflow: Overflow::DropOldest, ..Limits::default() };
-    both(&mut twins, Command::Limit { limits });
-    both(&mut twins, push((2_000..2_050).map(job)));
+    run_and_compare(&mut twins, Command::Limit { limits });
+    run_and_compare(&mut twins, push((2_000..2_050).map(job)));
 }
 
-/// The window moves on: what it remembers takes no memory for much longer.
+/// The memory for acknowledged IDs is freed soon after they leave the deduplication window.
 #[tokio::test]
-async fn acknowledged_ids_are_forgotten() {
+async fn acknowledged_ids_are_freed_after_the_dedup_window() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut scripts = Scripts::load(&server);
     let mut twins = Differential::new("window", BEGIN_MS, &mut scripts);
     for (round, dedup_ms) in [5_000, 5_000, 700, 60_000, 0, 1, 5_000].into_iter().enumerate() {
-        both(&mut twins, Command::Limit { limits: Limits { dedup_ms, ..Limits::default() } });
+        run_and_compare(&mut twins, Command::Limit { limits: Limits { dedup_ms, ..Limits::default() } });
         for step in 0..30_u64 {
             let number = u64::try_from(round).unwrap() * 100 + step;
-            both(&mut twins, push([job(number), job(number.saturating_sub(7))]));
-            let all = receipts(&both(&mut twins, pop(u128::from(number), 9, 5_000)));
-            both(&mut twins, Command::Ack { receipts: all });
+            run_and_compare(&mut twins, push([job(number), job(number.saturating_sub(7))]));
+            let all = receipts(&run_and_compare(&mut twins, pop(u128::from(number), 9, 5_000)));
+            run_and_compare(&mut twins, Command::Ack { receipts: all });
             twins.now += 333;
         }
     }
     twins.now += 200_000;
-    both(&mut twins, push([job(1)]));
+    run_and_compare(&mut twins, push([job(1)]));
     let left: Vec<String> =
         redis::cmd("KEYS").arg("*window:t*").query(scripts.connection()).unwrap();
     assert!(left.is_empty(), "{left:?}");
@@ -184,7 +185,8 @@ async fn acknowledged_ids_are_forgotten() {
 async fn a_ready_job_takes_little_memory() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut scripts = Scripts::load(&server);
-    // Of the keys alone: what the server needs besides, as buffers of connections, varies with time.
+    // Measure only the keys. The server's other memory, such as connection buffers, varies over
+    // time.
     let used = |scripts: &mut Scripts| -> u64 {
         let keys: Vec<String> = redis::cmd("KEYS").arg("*").query(scripts.connection()).unwrap();
         let bytes = keys.iter().map(|key| -> u64 {
@@ -208,7 +210,7 @@ async fn a_ready_job_takes_little_memory() {
 }
 
 #[tokio::test]
-async fn a_single_job_adds_little_to_the_file_and_its_stored_answers_expire() {
+async fn a_job_adds_little_to_the_aof_and_its_stored_replies_expire() {
     let server = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
     let mut scripts = Scripts::load(&server);
     fence_all(scripts.connection(), Format::LATEST);
@@ -257,7 +259,7 @@ async fn queues_are_listed_in_order_of_name() {
     for queue in &names {
         scripts.run(queue, &[push([job(1), job(2)])], None).unwrap();
     }
-    // These are no queues: nothing is known of them.
+    // These commands leave no state behind, so their queues must not be listed.
     scripts.run(&name("none"), &[pop(1, 1, 1_000), Command::Purge], None).unwrap();
     let paused = [Command::Pause { reason: "x".into() }, Command::Resume];
     scripts.run(&name("brief"), &paused, None).unwrap();
@@ -280,30 +282,32 @@ async fn queues_are_listed_in_order_of_name() {
     assert_eq!(list(&mut scripts, "mail/1", Some(name("mail/15")), 1_000).0.len(), 4);
 }
 
-fn moment(done: &ScriptResult) -> (u64, u64) {
+fn token_and_time(done: &ScriptResult) -> (u64, u64) {
     let Some(Outcome::Popped(popped)) = done.outcomes.last() else { panic!("{done:?}") };
     (popped.jobs.first().unwrap().receipt.token, done.now_ms)
 }
 
-/// The clock of Redis: tokens are no smaller than it, so that none comes twice after writes were lost.
+/// Tokens are never smaller than the time of Redis's clock, so no token is reused after writes are
+/// lost.
 #[tokio::test]
-async fn without_a_clock_that_of_redis_counts() {
+async fn scripts_use_the_redis_clock_when_no_time_is_given() {
     let server = Redis::start(RedisPlan::default()).await;
     let mut scripts = Scripts::load(&server);
     let queue = name("clock");
     let first = scripts.run(&queue, &[push([job(1)]), pop(1, 1, 1_000)], None).unwrap();
-    let (token, now) = moment(&first);
+    let (token, now) = token_and_time(&first);
     assert!(now > BEGIN_MS && token > now * 1_000, "{first:?}");
     assert_eq!((first.ready, first.woken, first.next_due_ms), (0, true, Some(1_000)));
     redis::cmd("FLUSHALL").exec(scripts.connection()).unwrap();
     let mut scripts = Scripts::load(&server);
     let second = scripts.run(&queue, &[push([job(1)]), pop(1, 1, 1_000)], None).unwrap();
-    assert!(moment(&second).0 > token, "{second:?}");
+    assert!(token_and_time(&second).0 > token, "{second:?}");
 }
 
-/// A server that was killed has all that it answered, with its files synced before each answer.
+/// A server that syncs its files before each reply keeps every acknowledged write when it is
+/// killed.
 #[tokio::test]
-async fn a_killed_server_comes_back_with_all_it_answered() {
+async fn a_killed_server_keeps_all_acknowledged_writes() {
     let plan =
         RedisPlan { append_only: true, password: Some("secret".into()), ..RedisPlan::default() };
     let mut server = Redis::start(plan).await;
@@ -330,7 +334,7 @@ async fn a_killed_server_comes_back_with_all_it_answered() {
 }
 
 #[tokio::test]
-async fn a_partition_has_a_limit_of_queues() {
+async fn the_number_of_queues_per_partition_is_limited() {
     use dsync_core::queue::partition_of;
     use dsync_core::queue::redis::PARTITION_QUEUES_MAX;
     let server = Redis::start(RedisPlan::default()).await;

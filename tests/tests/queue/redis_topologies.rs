@@ -1,5 +1,5 @@
-//! Where Redis is, and what becomes of it: Sentinel, Cluster, levels of durability, two servers that
-//! were taken for one, a server that forgot all.
+//! Tests Redis topologies and their failures: Sentinel, Redis Cluster, durability levels, and nodes
+//! that are configured with different servers.
 #![expect(clippy::panic, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
@@ -25,7 +25,7 @@ pub(super) const LONG: Duration = Duration::from_secs(600);
 pub(super) const SOON: Duration = Duration::from_secs(15);
 pub(super) const NONE: Duration = Duration::ZERO;
 
-pub(super) fn at(redis: &Redis) -> String {
+pub(super) fn redis_settings(redis: &Redis) -> String {
     format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port())
 }
 
@@ -40,16 +40,16 @@ pub(super) async fn start(size: usize, lines: String) -> Cluster {
     cluster
 }
 
-pub(super) fn hand(cluster: &Cluster, queue: &str) -> QueueTestClient {
+pub(super) fn queue_client(cluster: &Cluster, queue: &str) -> QueueTestClient {
     QueueTestClient::new(cluster.client("hand"), queue)
 }
 
-pub(super) fn hand_at(cluster: &Cluster, node: usize, queue: &str) -> QueueTestClient {
+pub(super) fn queue_client_at(cluster: &Cluster, node: usize, queue: &str) -> QueueTestClient {
     let listen = cluster.nodes[node].listen.clone();
     QueueTestClient::new(client_of(vec![listen], "hand"), queue)
 }
 
-async fn push_safely(
+async fn push_with_durability(
     hand: &QueueTestClient,
     id: &str,
     wanted: Durability,
@@ -61,7 +61,7 @@ fn created() -> Outcome {
     Outcome::Pushed(vec![Pushed::Created])
 }
 
-/// What producers were told is safe, and how long they were told nothing.
+/// The jobs that were confirmed as replicated, and the longest gap between two confirmations.
 #[derive(Default)]
 struct Confirmations {
     safe: Mutex<BTreeSet<String>>,
@@ -69,13 +69,13 @@ struct Confirmations {
     stop: AtomicBool,
 }
 
-/// Pushes job after job, each until it is known to be on a replica too.
+/// Pushes jobs one after another, retrying each until it is confirmed to be on a replica.
 async fn produce(hand: QueueTestClient, number: usize, told: Arc<Confirmations>) {
     let mut last = Instant::now();
     let mut count = 0;
     while !told.stop.load(Ordering::Relaxed) {
         let id = format!("{number}-{count}");
-        match push_safely(&hand, &id, Durability::Replica).await {
+        match push_with_durability(&hand, &id, Durability::Replica).await {
             Ok((Outcome::Pushed(_), Durability::Replica)) => {
                 let mut gap = told.gap.lock();
                 *gap = last.elapsed().max(*gap);
@@ -83,7 +83,7 @@ async fn produce(hand: QueueTestClient, number: usize, told: Arc<Confirmations>)
                 told.safe.lock().insert(id);
                 count += 1;
             }
-            // Not known to be on a replica, and said so: not safe yet, so once more.
+            // The reply reports a lower durability than a replica, so push the job again.
             Ok(_) => {}
             Err(fault) => assert!(fault.retryable, "{fault:?}"),
         }
@@ -91,14 +91,14 @@ async fn produce(hand: QueueTestClient, number: usize, told: Arc<Confirmations>)
     }
 }
 
-/// Two failovers under load: nothing is lost of what was said to be on a replica.
+/// Runs two failovers under load. No job that was confirmed as replicated may be lost.
 #[tokio::test]
 async fn sentinel_fails_over_and_nothing_replicated_is_lost() {
     let mut watched = Watched::start().await;
     let cluster = start(3, watched.lines()).await;
     let told = Arc::<Confirmations>::default();
     let producers: Vec<_> = (0..4)
-        .map(|number| tokio::spawn(produce(hand(&cluster, "safe"), number, Arc::clone(&told))))
+        .map(|number| tokio::spawn(produce(queue_client(&cluster, "safe"), number, Arc::clone(&told))))
         .collect();
     for _ in 0..2 {
         sleep(Duration::from_secs(2)).await;
@@ -126,7 +126,7 @@ async fn sentinel_fails_over_and_nothing_replicated_is_lost() {
     let safe = told.safe.lock().clone();
     let gap = *told.gap.lock();
     println!("{} jobs on a replica, {gap:?} without a word at most", safe.len());
-    let hand = hand(&cluster, "safe");
+    let hand = queue_client(&cluster, "safe");
     let mut found = BTreeSet::new();
     loop {
         let taken = hand.pop(1_000, LONG, NONE).await;
@@ -140,21 +140,21 @@ async fn sentinel_fails_over_and_nothing_replicated_is_lost() {
     hand.audit().await;
 }
 
-/// Queues in all slots; one of three masters dies and comes back.
+/// Spreads queues over many slots, and then kills and restarts one of the three masters.
 #[tokio::test]
-async fn a_redis_cluster_loses_a_master_and_gets_it_back() {
+async fn jobs_survive_the_restart_of_a_redis_cluster_master() {
     let mut shards = Shards::start().await;
     let cluster = start(3, shards.lines()).await;
     let names: Vec<String> = (0..12).map(|number| format!("q-{number}")).collect();
     let mut slots = BTreeSet::new();
     for name in &names {
-        let partition = dsync_core::queue::partition_of(hand(&cluster, name).queue());
+        let partition = dsync_core::queue::partition_of(queue_client(&cluster, name).queue());
         slots.insert(partition);
-        hand_at(&cluster, 0, name).create([job("a", name.as_str()), job("b", "")]).await;
+        queue_client_at(&cluster, 0, name).create([job("a", name.as_str()), job("b", "")]).await;
     }
     assert!(slots.len() > 6, "{slots:?}");
     let held = join_all(names.iter().map(|name| {
-        let hand = hand_at(&cluster, 1, name);
+        let hand = queue_client_at(&cluster, 1, name);
         async move { hand.take(LONG, NONE).await }
     }))
     .await;
@@ -165,29 +165,30 @@ async fn a_redis_cluster_loses_a_master_and_gets_it_back() {
     let begun = Instant::now();
     for (name, held) in names.iter().zip(held) {
         assert_eq!(held.payload, name.as_bytes());
-        let hand = hand_at(&cluster, 2, name);
+        let hand = queue_client_at(&cluster, 2, name);
         assert_eq!(hand.ack(vec![held.receipt]).await, [Settled::Done], "{name}");
         let taken = hand.pop(9, LONG, NONE).await;
         assert_eq!(ids(&taken), ["b"], "{name}");
         hand.audit().await;
     }
     assert_within(begun.elapsed(), Duration::from_secs(15));
-    // A push at one node wakes who waits at another one, whichever shard has the queue.
-    let waiter = hand_at(&cluster, 0, "q-0");
+    // A push at one node wakes a consumer that waits at another, whichever shard has the queue.
+    let waiter = queue_client_at(&cluster, 0, "q-0");
     let waiting = tokio::spawn(async move { waiter.take(LONG, SOON).await });
     sleep(Duration::from_millis(500)).await;
-    hand_at(&cluster, 2, "q-0").create([job("c", "")]).await;
+    queue_client_at(&cluster, 2, "q-0").create([job("c", "")]).await;
     assert_eq!(waiting.await.unwrap().receipt.id.as_str(), "c");
-    let fault = push_safely(&hand(&cluster, "q-1"), "x", Durability::Replica).await.unwrap_err();
+    let fault = push_with_durability(&queue_client(&cluster, "q-1"), "x", Durability::Replica).await.unwrap_err();
     assert!(fault.message.contains("Redis Cluster"), "{fault:?}");
 }
 
-/// While a slot moves its keys are here and there; the queue pauses, and loses nothing.
+/// While a slot migrates, its keys are split between two servers. The queue pauses, but loses
+/// nothing.
 #[tokio::test]
-async fn slots_of_a_redis_cluster_move_under_load() {
+async fn no_job_is_lost_when_redis_cluster_slots_move_under_load() {
     let shards = Shards::start().await;
     let cluster = start(2, shards.lines()).await;
-    let user = hand(&cluster, "moves");
+    let user = queue_client(&cluster, "moves");
     let mix = Mix {
         producers: 3,
         consumers: 3,
@@ -206,48 +207,48 @@ async fn slots_of_a_redis_cluster_move_under_load() {
 }
 
 #[tokio::test]
-async fn a_push_says_what_it_has_reached_or_is_refused() {
+async fn a_push_reports_its_durability_or_is_rejected_if_unattainable() {
     let always = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
-    let cluster = start(1, at(&always)).await;
-    let user = hand(&cluster, "q");
-    let done = push_safely(&user, "a", Durability::Fsync).await;
+    let cluster = start(1, redis_settings(&always)).await;
+    let user = queue_client(&cluster, "q");
+    let done = push_with_durability(&user, "a", Durability::Fsync).await;
     assert_eq!(done, Ok((created(), Durability::Fsync)));
     let plain = user.try_do(Command::Push { jobs: vec![job("b", "")] }, NONE, None).await;
     assert_eq!(plain, Ok((created(), Durability::Fsync)), "as safe as the server makes it");
-    let fault = push_safely(&user, "c", Durability::Replica).await.unwrap_err();
+    let fault = push_with_durability(&user, "c", Durability::Replica).await.unwrap_err();
     assert_eq!(fault.code, Code::InvalidArgument);
     assert!(fault.message.contains("durability replica: this Redis has no replica"), "{fault:?}");
-    let fault = push_safely(&user, "c", Durability::Quorum).await.unwrap_err();
+    let fault = push_with_durability(&user, "c", Durability::Quorum).await.unwrap_err();
     assert!(fault.message.contains("only STORE=raft"), "{fault:?}");
     assert_eq!(user.show("c").await, None, "what was refused is not there");
 
     let args = ["--appendonly", "yes", "--appendfsync", "everysec"].map(str::to_owned).to_vec();
     let everysec = Redis::start(RedisPlan { args, ..RedisPlan::default() }).await;
-    let cluster = start(1, at(&everysec)).await;
-    let user = hand(&cluster, "q");
-    let done = push_safely(&user, "a", Durability::Memory).await.unwrap();
+    let cluster = start(1, redis_settings(&everysec)).await;
+    let user = queue_client(&cluster, "q");
+    let done = push_with_durability(&user, "a", Durability::Memory).await.unwrap();
     assert_eq!(done.1, Durability::Memory);
     assert_eq!(user.ids(State::Ready).await, ["a"]);
 }
 
-/// A node that lives for long hears of replicas that come and go, and of another policy.
+/// A running node notices replicas that are added or removed, and a changed fsync policy.
 #[tokio::test]
-async fn what_is_safe_is_looked_at_anew() {
+async fn available_durability_follows_changes_to_replicas_and_fsync_policy() {
     let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
-    let cluster = start(1, at(&redis)).await;
-    let user = hand(&cluster, "q");
-    let refused = push_safely(&user, "a", Durability::Replica).await;
+    let cluster = start(1, redis_settings(&redis)).await;
+    let user = queue_client(&cluster, "q");
+    let refused = push_with_durability(&user, "a", Durability::Replica).await;
     assert!(refused.is_err(), "{refused:?}");
     let replica = Redis::start(replica_of(redis.port())).await;
     cluster
         .wait_until("a push that is on the replica", async || {
-            let done = push_safely(&user, "a", Durability::Replica).await.ok()?;
+            let done = push_with_durability(&user, "a", Durability::Replica).await.ok()?;
             (done.1 == Durability::Replica).then_some(())
         })
         .await;
     drop(replica);
     let begun = Instant::now();
-    let done = push_safely(&user, "b", Durability::Replica).await;
+    let done = push_with_durability(&user, "b", Durability::Replica).await;
     assert!(!matches!(done, Ok((_, Durability::Replica))), "there is none: {done:?}");
     assert_within(begun.elapsed(), Duration::from_secs(10));
     let mut connection = redis.connection();
@@ -255,30 +256,30 @@ async fn what_is_safe_is_looked_at_anew() {
     set.arg("SET").arg("appendfsync").arg("no").query::<()>(&mut connection).unwrap();
     cluster
         .wait_until("the node to promise no more than there is", async || {
-            let refused = push_safely(&user, "c", Durability::Fsync).await.is_err();
+            let refused = push_with_durability(&user, "c", Durability::Fsync).await.is_err();
             refused.then_some(())
         })
         .await;
 }
 
-/// A replica that is there and says nothing: who waits for it waits, and nobody else.
+/// A connected but unresponsive replica delays only the pushes that ask for replica durability.
 #[tokio::test]
-async fn a_frozen_replica_holds_up_nobody_else() {
+async fn a_frozen_replica_delays_only_pushes_that_wait_for_it() {
     let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
     let replica = Redis::start(replica_of(redis.port())).await;
-    let cluster = start(1, at(&redis)).await;
-    let user = hand(&cluster, "plain");
+    let cluster = start(1, redis_settings(&redis)).await;
+    let user = queue_client(&cluster, "plain");
     cluster
         .wait_until("the replica to be in step", async || {
             (replicas(redis.port()) == 1).then_some(())
         })
         .await;
-    let done = push_safely(&user, "a", Durability::Replica).await;
+    let done = push_with_durability(&user, "a", Durability::Replica).await;
     assert_eq!(done, Ok((created(), Durability::Replica)));
     replica.stop();
     let safely = (0..8).map(|number| {
-        let user = hand(&cluster, &format!("safe-{number}"));
-        tokio::spawn(async move { push_safely(&user, "a", Durability::Replica).await })
+        let user = queue_client(&cluster, &format!("safe-{number}"));
+        tokio::spawn(async move { push_with_durability(&user, "a", Durability::Replica).await })
     });
     let safely: Vec<_> = safely.collect();
     for number in 0..40 {
@@ -300,12 +301,13 @@ async fn a_frozen_replica_holds_up_nobody_else() {
     replica.cont();
 }
 
-/// One node of two points at another Redis: each says so, and no job goes to the wrong one.
+/// One of two nodes points at another Redis. Both report the mismatch, and no job goes to the wrong
+/// store.
 #[tokio::test]
-async fn two_stores_are_told_apart() {
+async fn nodes_on_different_redis_servers_report_it_and_reject_jobs() {
     let (here, there) =
         (Redis::start(RedisPlan::default()).await, Redis::start(RedisPlan::default()).await);
-    let mut cluster = prepare(2, at(&here));
+    let mut cluster = prepare(2, redis_settings(&here));
     let port = |redis: &Redis| format!("REDIS_PORT={}\n", redis.port());
     cluster.node(1).edit(&port(&here), &port(&there));
     cluster.spawn_all().await;
@@ -331,28 +333,28 @@ async fn two_stores_are_told_apart() {
     // Neither node has a majority, and workers at the other one would never see the job.
     for node in 0..2 {
         let push = Command::Push { jobs: vec![job("a", "")] };
-        let fault = hand_at(&cluster, node, "q-0").try_do(push, NONE, None).await.unwrap_err();
+        let fault = queue_client_at(&cluster, node, "q-0").try_do(push, NONE, None).await.unwrap_err();
         assert!(fault.message.contains("serves no jobs"), "{fault:?}");
         assert_eq!(fault.effect, dsync_core::Effect::None);
     }
-    // A client that has met one of them refuses the other.
-    let both = hand(&cluster, "q-0");
+    // A client that has connected to one of the nodes rejects the other.
+    let both = queue_client(&cluster, "q-0");
     let met = ring(both.client()).await.unwrap().members.first().unwrap().node.clone();
     let at = cluster.nodes.iter().position(|node| node.name == met).unwrap();
     let ours = info(both.client(), &met).await.unwrap().cluster.unwrap();
-    let other = hand_at(&cluster, 1 - at, "q-0");
+    let other = queue_client_at(&cluster, 1 - at, "q-0");
     let pinned = other.client().clone().expect_cluster(Role::Queue, ours);
     let fault =
         QueueTestClient::new(pinned, "q-0").try_do(Command::Resume, NONE, None).await.unwrap_err();
     assert_eq!(fault.code, Code::WrongCluster, "{fault:?}");
     cluster.node(at).kill();
-    // Until the client has seen that, a request is on a connection that breaks.
+    // Wait until the client has noticed the kill. Otherwise it would use the broken connection.
     sleep(Duration::from_millis(500)).await;
     let fault = both.try_do(Command::Resume, NONE, None).await.unwrap_err();
     assert!(fault.message.contains("belongs to cluster"), "{fault:?}");
     assert_eq!(fault.effect, dsync_core::Effect::None);
     // Once the other node is stopped, the remaining one serves without a restart.
-    hand_at(&cluster, 1 - at, "q-0").create([job("a", "")]).await;
+    queue_client_at(&cluster, 1 - at, "q-0").create([job("a", "")]).await;
 }
 
 async fn info(client: &dsync::Client, node: &str) -> Option<dsync::api::NodeInfo> {

@@ -1,4 +1,5 @@
-//! Whatever a queue holds and is asked, one call of a script does only so much.
+//! Tests that each script call does a bounded amount of work, whatever the command and the contents
+//! of the queue.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::ops::Range;
@@ -19,10 +20,10 @@ use dsync_tests::queue::Scripts;
 use dsync_tests::queue::scripts::{evalsha, fence_all, reply};
 
 const LEASE_MS: u64 = 10_000;
-/// Large jobs in a test: together they are several times what a call may move.
+/// Number of large jobs in a test. Together they are several times the size that one call may move.
 const LARGE: usize = 24;
 
-/// A queue with a clock of its own.
+/// A queue in a real Redis, with metered scripts and a clock that the test controls.
 struct Bench {
     scripts: Scripts,
     queue: Name,
@@ -54,7 +55,7 @@ impl Bench {
         self.scripts.run(&self.queue, commands, Some(self.now)).unwrap().outcomes
     }
 
-    fn named(&mut self, command: Command) -> Command {
+    fn with_request_id(&mut self, command: Command) -> Command {
         self.requests += 1;
         command.once(&self.queue, self.requests)
     }
@@ -62,7 +63,7 @@ impl Bench {
     fn push(&mut self, jobs: &[NewJob]) {
         let largest = jobs.iter().map(NewJob::size).max().unwrap();
         for some in jobs.chunks((BATCH_BYTES_MAX / largest).clamp(1, 1_000)) {
-            let push = self.named(Command::Push { jobs: some.to_vec() });
+            let push = self.with_request_id(Command::Push { jobs: some.to_vec() });
             let outcomes = self.run(&[push]);
             assert!(matches!(&outcomes[..], [Outcome::Pushed(all)] if all.len() == some.len()));
         }
@@ -70,10 +71,10 @@ impl Bench {
 
     fn pop_command(&mut self, max: u32, ack: bool) -> Command {
         let lease = Duration::from_millis(LEASE_MS);
-        self.named(QueueTestClient::pop_command(self.requests, max, lease, ack))
+        self.with_request_id(QueueTestClient::pop_command(self.requests, max, lease, ack))
     }
 
-    /// Takes all that is ready.
+    /// Pops all ready jobs.
     fn take(&mut self) -> Vec<Delivery> {
         let mut all = Vec::new();
         loop {
@@ -86,7 +87,8 @@ impl Bench {
         }
     }
 
-    /// As a node does it: the last ones first, and again for those without an answer.
+    /// Settles receipts as a node does: the last chunk first, and resending the receipts that got
+    /// no result.
     fn settle(&mut self, all: &[Receipt], command: impl Fn(Vec<Receipt>) -> Command) {
         for mut left in all.chunks(SETTLED_TOGETHER).rev() {
             while !left.is_empty() {
@@ -102,25 +104,25 @@ impl Bench {
         while self.run(std::slice::from_ref(command)) != [Outcome::Moved(0)] {}
     }
 
-    /// Lets time pass, and sweeps until nothing is due.
-    fn pass(&mut self, ms: u64) {
+    /// Advances the clock by `ms`, and sweeps until nothing is due.
+    fn advance(&mut self, ms: u64) {
         self.now += ms;
         while self.scripts.run(&self.queue, &[], Some(self.now)).unwrap().next_due_ms == Some(0) {}
     }
 
-    fn drop_above(&mut self, max_jobs: usize) {
+    fn drop_oldest_above(&mut self, max_jobs: usize) {
         let max_jobs = max_jobs.try_into().unwrap();
         let limits = Limits { max_jobs, overflow: Overflow::DropOldest, ..Limits::default() };
         self.run(&[Command::Limit { limits }]);
     }
 
-    fn see(&mut self, query: Query) -> QueryResult {
+    fn run_query(&mut self, query: Query) -> QueryResult {
         self.scripts.ask(&[query], Some(self.now)).unwrap().pop().unwrap()
     }
 
-    /// Ready jobs, and dead letters.
+    /// Returns the numbers of ready jobs and of dead letters.
     fn counts(&mut self) -> (u64, u64) {
-        let QueryResult::Stats(Some(stats)) = self.see(Query::Stats { queue: self.queue.clone() })
+        let QueryResult::Stats(Some(stats)) = self.run_query(Query::Stats { queue: self.queue.clone() })
         else {
             panic!()
         };
@@ -129,7 +131,7 @@ impl Bench {
 
     fn check(&mut self, what: &str) {
         assert_eq!(
-            self.see(Query::Audit { queue: self.queue.clone() }),
+            self.run_query(Query::Audit { queue: self.queue.clone() }),
             QueryResult::Audit(Vec::new()),
             "{what}"
         );
@@ -154,14 +156,14 @@ fn nack(receipts: Vec<Receipt>) -> Command {
 }
 
 #[tokio::test]
-async fn a_push_drops_large_and_many_jobs_in_pieces() {
+async fn a_push_drops_the_oldest_jobs_in_bounded_chunks() {
     for (count, bytes) in [(LARGE, PAYLOAD_MAX), (1_000, 1)] {
         let mut bench = Bench::start().await;
         bench.push(&jobs(0..count, bytes, 0));
         bench.check("a push");
-        bench.drop_above(count);
+        bench.drop_oldest_above(count);
         let new = jobs(0..count, 2, 0);
-        let push = bench.named(Command::Push { jobs: new.clone() });
+        let push = bench.with_request_id(Command::Push { jobs: new.clone() });
         for _repetition in 0..2 {
             let outcomes = bench.run(std::slice::from_ref(&push));
             assert_eq!(outcomes, [Outcome::Pushed(vec![Pushed::Created; count])]);
@@ -170,23 +172,24 @@ async fn a_push_drops_large_and_many_jobs_in_pieces() {
         }
         bench.check("a push that drops");
         assert_eq!(ids(&bench.take()), new.iter().map(|job| job.id.as_str()).collect::<Vec<_>>());
-        // Those that came first are its own victims; and the old dead letters go.
+        // Now a push drops its own earlier jobs, and the old dead letters expire.
         bench.run(&[Command::Purge]);
-        bench.drop_above(1);
-        bench.pass(DEAD_MS);
+        bench.drop_oldest_above(1);
+        bench.advance(DEAD_MS);
         bench.push(&jobs(0..1_000, 3, 0));
         assert_eq!(bench.counts(), (1, 999));
         bench.check("a push that drops its own jobs, and dead letters");
     }
 }
 
-/// The node dies after the first call, and the client asks another one.
+/// Simulates a node that dies partway through a push, after which the client retries at another
+/// node.
 #[tokio::test]
-async fn a_push_that_was_broken_off_is_completed_by_its_repetition() {
+async fn an_interrupted_push_is_completed_by_its_retry() {
     let mut bench = Bench::start().await;
     bench.push(&jobs(0..1_000, 1, 0));
-    bench.drop_above(1_000);
-    let push = [bench.named(Command::Push { jobs: jobs(0..1_000, 2, 0) })];
+    bench.drop_oldest_above(1_000);
+    let push = [bench.with_request_id(Command::Push { jobs: jobs(0..1_000, 2, 0) })];
     let connection = bench.scripts.connection();
     let sha: String =
         redis::cmd("SCRIPT").arg("LOAD").arg(COMMANDS.as_str()).query(connection).unwrap();
@@ -200,7 +203,7 @@ async fn a_push_that_was_broken_off_is_completed_by_its_repetition() {
 }
 
 #[tokio::test]
-async fn large_jobs_behind_small_ones() {
+async fn script_work_is_bounded_with_large_jobs_behind_small_ones() {
     let mut bench = Bench::start().await;
     bench.push(&jobs(0..300, 1, 60_000));
     bench.push(&jobs(0..LARGE, PAYLOAD_MAX, 60_000));
@@ -217,7 +220,7 @@ async fn large_jobs_behind_small_ones() {
         bench.settle(&taken[..500], reject);
     }
     bench.push(&again);
-    bench.see(Query::Peek {
+    bench.run_query(Query::Peek {
         queue: bench.queue.clone(),
         state: State::Dead,
         skip: 300,
@@ -227,11 +230,11 @@ async fn large_jobs_behind_small_ones() {
     bench.move_all(&Command::Redrive { ids: Vec::new(), max: 1_000 });
     bench.check("a redrive");
     bench.take();
-    bench.pass(60_000);
+    bench.advance(60_000);
     assert_eq!(bench.counts(), (1, 5_024));
     bench.check("leases that end after the life");
     bench.move_all(&Command::Redrive { ids: Vec::new(), max: 1_000 });
-    bench.pass(60_000);
+    bench.advance(60_000);
     assert_eq!(bench.counts(), (1, 5_024));
     bench.check("lives that end");
     bench.move_all(&Command::PurgeDead { ids: Vec::new(), max: 1_000 });
@@ -239,7 +242,7 @@ async fn large_jobs_behind_small_ones() {
 }
 
 #[tokio::test]
-async fn many_pops_of_large_jobs_in_one_call() {
+async fn many_pops_of_large_jobs_do_bounded_work_per_script_call() {
     for ack in [false, true] {
         let mut bench = Bench::start().await;
         bench.push(&jobs(0..LARGE * 2, BATCH_BYTES_MAX / 2, 0));
@@ -254,7 +257,7 @@ async fn many_pops_of_large_jobs_in_one_call() {
 }
 
 #[tokio::test]
-async fn many_jobs_with_long_errors() {
+async fn many_jobs_with_long_errors_cause_bounded_work_per_script_call() {
     let mut bench = Bench::start().await;
     let all = jobs(0..1_000, 700, 600_000);
     bench.push(&all);
@@ -262,7 +265,7 @@ async fn many_jobs_with_long_errors() {
     let pop = [bench.pop_command(1_000, false)];
     assert!(bench.run(&pop) == bench.run(&pop));
     bench.check("the largest pop, and its repetition");
-    bench.pass(LEASE_MS);
+    bench.advance(LEASE_MS);
     bench.check("leases that end");
     let pop = bench.pop_command(1_000, false);
     let Command::Pop { request, .. } = pop else { panic!() };
@@ -273,11 +276,11 @@ async fn many_jobs_with_long_errors() {
     assert_eq!(ids(&taken), all.iter().map(|job| job.id.as_str()).collect::<Vec<_>>());
     for _ in 0..5 {
         bench.settle(&receipts(&taken), nack);
-        bench.pass(5);
+        bench.advance(5);
         taken = bench.take();
     }
     bench.check("nacks with long errors");
-    bench.pass(LEASE_MS);
+    bench.advance(LEASE_MS);
     let taken = receipts(&bench.take());
     bench.check("leases that end, with long errors");
     let ack = [Command::Ack { receipts: taken }];
@@ -290,7 +293,7 @@ async fn many_jobs_with_long_errors() {
 }
 
 #[tokio::test]
-async fn counts_of_many_queues_with_large_jobs() {
+async fn listing_queues_and_counting_large_jobs_does_bounded_work() {
     let mut bench = Bench::start().await;
     let names = (0..).map(|n| Name::parse("queue", &format!("queue-{n}")).unwrap());
     for queue in names.filter(|queue| partition_of(queue) == 0).take(256) {
@@ -298,7 +301,7 @@ async fn counts_of_many_queues_with_large_jobs() {
         bench.push(&jobs(0..1, 1, 0));
     }
     let all = || Query::Queues { prefix: String::new(), after: None, limit: 1_000 };
-    assert!(matches!(bench.see(all()), QueryResult::Queues { items, .. } if items.len() == 256));
+    assert!(matches!(bench.run_query(all()), QueryResult::Queues { items, .. } if items.len() == 256));
     bench.check("a list of queues");
     for (priority, job) in (1..).zip(jobs(0..7, PAYLOAD_MAX, 0)) {
         bench.push(&[NewJob { priority, ..job }]);
@@ -307,15 +310,15 @@ async fn counts_of_many_queues_with_large_jobs() {
     bench.check("the counts of a queue with large jobs");
 }
 
-/// They have the payloads in them.
+/// Stored pop replies contain the payloads, so they must not be kept for long.
 #[tokio::test]
-async fn answers_to_pops_are_freed_when_they_are_over() {
+async fn stored_pop_replies_are_freed_when_they_expire() {
     let mut bench = Bench::start().await;
     bench.push(&jobs(0..1, 100_000, 0));
     let pop = bench.pop_command(1, true);
     bench.run(&[pop]);
-    bench.pass(8_192);
+    bench.advance(8_192);
     assert_eq!(bench.keys("*:work:a*"), 1);
-    bench.pass(8_192);
+    bench.advance(8_192);
     assert_eq!(bench.keys("*:work:a*"), 0);
 }

@@ -1,4 +1,5 @@
-//! Schedules and instants on both stores, with real nodes: through faults, and with wrong clocks.
+//! Tests schedules and jobs with a due time on both stores, with real nodes, faults and wrong
+//! clocks.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::time::{Duration, SystemTime};
@@ -40,7 +41,7 @@ impl Nodes {
         let schedules = Schedules::new(&client, "q").unwrap();
         let mut nodes = Self { cluster, user: QueueTestClient::new(client, "q"), schedules, redis };
         for at in 0..3 {
-            nodes.shift(at, 0);
+            nodes.shift_clock(at, 0);
             let file = nodes.cluster.folder().join(format!("clock-{at}"));
             nodes.cluster.node(at).environment = clock::environment(&file);
         }
@@ -53,14 +54,14 @@ impl Nodes {
         self.cluster.wait_until("schedules", async || self.schedules.list().await.ok()).await;
     }
 
-    fn shift(&self, at: usize, seconds: i64) {
+    fn shift_clock(&self, at: usize, seconds: i64) {
         let [new, file] = ["clock.new".to_owned(), format!("clock-{at}")]
             .map(|name| self.cluster.folder().join(name));
         std::fs::write(&new, format!("{seconds:+}\n")).unwrap();
         std::fs::rename(new, file).unwrap();
     }
 
-    /// The node in charge of the queue.
+    /// Waits until all three nodes are in the ring, and returns the index of the queue's owner.
     async fn owner(&self) -> usize {
         let find = async || {
             let ring = QueueRequest::Ring { queue: Some(self.user.queue().clone()) };
@@ -80,16 +81,16 @@ impl Nodes {
         self.cluster.wait_until("a job", pop).await
     }
 
-    /// Acknowledges the next jobs, and adds their times.
+    /// Pops and acknowledges `count` jobs, and appends their scheduled times to `times`.
     async fn work(&self, count: usize, times: &mut Vec<u64>) {
         for _ in 0..count {
             let job = self.next_job().await;
-            times.push(time_of(&job));
+            times.push(scheduled_time(&job));
             self.user.ack(vec![job.receipt]).await;
         }
     }
 
-    async fn counted(&self, event: &str) -> u64 {
+    async fn event_count(&self, event: &str) -> u64 {
         let name = format!("dsync_queue_schedule_times_total{{event=\"{event}\"}} ");
         let mut sum = 0;
         for node in &self.cluster.nodes {
@@ -112,8 +113,8 @@ fn now_s() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs()
 }
 
-/// The time that a job is for, in seconds since 1970.
-fn time_of(job: &Delivery) -> u64 {
+/// Returns the time for which a job was scheduled, in seconds since the Unix epoch.
+fn scheduled_time(job: &Delivery) -> u64 {
     let (_, text) = job.headers.iter().find(|(name, _)| name == SCHEDULED_AT_HEADER).unwrap();
     assert!(job.receipt.id.as_str().ends_with(&format!("@{text}")), "{job:?}");
     humantime::parse_rfc3339(text)
@@ -127,7 +128,7 @@ fn assert_one_for_each_second(times: &[u64]) {
     assert!(times.windows(2).all(|pair| pair[1] == pair[0] + 1), "{times:?}");
 }
 
-async fn each_time_has_one_job_through_a_failover_without_dedup(mut nodes: Nodes) {
+async fn each_tick_creates_one_job_across_a_failover_without_dedup(mut nodes: Nodes) {
     let owner = nodes.owner().await;
     let mut times = Vec::new();
     nodes.user.limit(Limits { dedup_ms: 0, ..Limits::default() }).await;
@@ -140,23 +141,23 @@ async fn each_time_has_one_job_through_a_failover_without_dedup(mut nodes: Nodes
     assert_one_for_each_second(&times);
 }
 
-async fn one_wrong_clock_changes_nothing(nodes: Nodes) {
+async fn one_wrong_node_clock_does_not_affect_a_schedule(nodes: Nodes) {
     let owner = nodes.owner().await;
     let mut times = Vec::new();
-    nodes.shift(owner, 3_600);
+    nodes.shift_clock(owner, 3_600);
     nodes.schedules.add("tick", Recurring::every(SECOND, Job::new("p"))).await.unwrap();
     nodes.work(2, &mut times).await;
-    nodes.shift(owner, -3_600);
+    nodes.shift_clock(owner, -3_600);
     nodes.work(4, &mut times).await;
     assert_one_for_each_second(&times);
     assert!(times[5] <= now_s(), "no job is early");
 }
 
-async fn after_an_outage_of_all_nodes_the_policy_decides(mut nodes: Nodes) {
-    // Half an hour is far from every time.
+async fn runs_missed_in_a_full_outage_follow_the_missed_policy(mut nodes: Nodes) {
+    // Set the clocks to half past the hour, far from any hourly run.
     let start = now_s() / HOUR_S * HOUR_S;
     let shift_all = |nodes: &Nodes, to: u64| {
-        (0..3).for_each(|at| nodes.shift(at, to.cast_signed() - now_s().cast_signed()));
+        (0..3).for_each(|at| nodes.shift_clock(at, to.cast_signed() - now_s().cast_signed()));
     };
     nodes.owner().await;
     shift_all(&nodes, start + HOUR_S / 2);
@@ -175,16 +176,16 @@ async fn after_an_outage_of_all_nodes_the_policy_decides(mut nodes: Nodes) {
     let jobs = nodes.user.pop(10, LEASE, Duration::ZERO).await;
     let hours = |missed: Missed| {
         let own = jobs.iter().filter(|job| job.payload == missed.as_str().as_bytes());
-        own.map(|job| (time_of(job) - start) / HOUR_S).collect::<Vec<_>>()
+        own.map(|job| (scheduled_time(job) - start) / HOUR_S).collect::<Vec<_>>()
     };
     assert_eq!(Missed::ALL.map(hours), [vec![3], vec![], vec![1, 2, 3]]);
     let is_counted = async || {
-        ([nodes.counted("fired").await, nodes.counted("missed").await] == [4, 5]).then_some(())
+        ([nodes.event_count("fired").await, nodes.event_count("missed").await] == [4, 5]).then_some(())
     };
     nodes.cluster.wait_until("the metrics", is_counted).await;
 }
 
-async fn a_full_queue_holds_a_schedule_back_and_says_so(nodes: Nodes) {
+async fn a_full_queue_delays_a_schedule_and_the_problem_is_reported(nodes: Nodes) {
     nodes.user.limit(Limits { max_jobs: 1, ..Limits::default() }).await;
     nodes.user.create([job("other", "")]).await;
     nodes.schedules.add("tick", Recurring::every(SECOND, Job::new("p"))).await.unwrap();
@@ -194,13 +195,14 @@ async fn a_full_queue_holds_a_schedule_back_and_says_so(nodes: Nodes) {
     assert_eq!((stuck.problem.as_deref(), stuck.last_ms), (Some("the queue is full"), None));
     let other = nodes.next_job().await;
     // The scheduler counts the failure only after it has stored the problem.
-    let failures = async || Some(nodes.counted("failed").await).filter(|count| *count > 0);
+    let failures = async || Some(nodes.event_count("failed").await).filter(|count| *count > 0);
     assert_eq!(nodes.cluster.wait_until("the failure to be counted", failures).await, 1);
     nodes.user.ack(vec![other.receipt]).await;
-    assert_eq!(time_of(&nodes.next_job().await) * 1_000, stuck.next_ms[0]);
+    assert_eq!(scheduled_time(&nodes.next_job().await) * 1_000, stuck.next_ms[0]);
 }
 
-/// Takes the job of the first run in between.
+/// Triggers the schedule twice with one request ID, and acknowledges the first run's job in
+/// between.
 async fn run_twice_under_one_id(nodes: &Nodes) {
     let run =
         ["queue", "cron", "run", "q", "tick", "--request-id", "000000000000000000000000000000ab"];
@@ -224,7 +226,7 @@ async fn a_schedule_is_paused_run_resumed_and_deleted(nodes: Nodes) {
     assert_eq!(user.pop(1, LEASE, 2 * SECOND).await, [], "it is paused, and has run once");
     let resumed = now_s();
     schedules.resume("tick").await.unwrap();
-    assert!(time_of(&nodes.next_job().await) >= resumed, "the pause is not caught up");
+    assert!(scheduled_time(&nodes.next_job().await) >= resumed, "the pause is not caught up");
     delete_twice(&nodes).await;
 }
 
@@ -248,7 +250,7 @@ async fn many_schedules_are_listed_and_all_fire(nodes: Nodes) {
     assert_eq!(nodes.cluster.wait_until("a job of each", have_fired).await, names);
 }
 
-async fn an_instant_passes_while_all_nodes_are_down(mut nodes: Nodes) {
+async fn a_job_that_falls_due_in_a_full_outage_is_delivered_afterwards(mut nodes: Nodes) {
     // Without Redis only the nodes have clocks, and these can skip the wait.
     let (ahead, skipped) = if nodes.redis.is_some() { (2, 0) } else { (HOUR_S, 3_600) };
     let producer = Producer::new(nodes.user.client(), "q").unwrap();
@@ -257,7 +259,7 @@ async fn an_instant_passes_while_all_nodes_are_down(mut nodes: Nodes) {
         producer.push(Job::new("").id(id).unwrap().at(at)).await.unwrap();
     }
     nodes.cluster.kill_all();
-    (0..3).for_each(|at| nodes.shift(at, skipped));
+    (0..3).for_each(|at| nodes.shift_clock(at, skipped));
     sleep(SECOND).await;
     nodes.spawn().await;
     assert_eq!(nodes.next_job().await.receipt.id, JobId::parse("due").unwrap());
@@ -272,8 +274,8 @@ async fn no_overlap_skips_runs_until_the_previous_job_has_ended(nodes: Nodes) {
         ["queue", "cron", "add", "q", "tick", "--every", "1s", "--no-overlap", "p", "-o", "json"];
     assert_eq!(nodes.cluster.dsctl(&add).await.ok()["no_overlap"], true);
     let counts_after_a_skip = async || {
-        let before = nodes.counted("skipped").await;
-        let has_skipped = async || (nodes.counted("skipped").await > before).then_some(());
+        let before = nodes.event_count("skipped").await;
+        let has_skipped = async || (nodes.event_count("skipped").await > before).then_some(());
         nodes.cluster.wait_until("a skipped run", has_skipped).await;
         nodes.user.counts().await
     };
@@ -282,7 +284,7 @@ async fn no_overlap_skips_runs_until_the_previous_job_has_ended(nodes: Nodes) {
     assert_eq!(counts_after_a_skip().await, [0, 0, 1, 0], "while the job runs");
     nodes.user.ack(vec![first.receipt.clone()]).await;
     let second = nodes.next_job().await;
-    assert!(time_of(&second) > time_of(&first) + 2, "skipped runs are not made up for");
+    assert!(scheduled_time(&second) > scheduled_time(&first) + 2, "skipped runs are not made up for");
     nodes.cluster.dsctl(&["queue", "reject", "q", &second.receipt.to_string()]).await.expect(0);
     nodes.next_job().await;
     assert_eq!(
@@ -290,10 +292,10 @@ async fn no_overlap_skips_runs_until_the_previous_job_has_ended(nodes: Nodes) {
         [0, 0, 1, 1],
         "a dead letter does not block the schedule"
     );
-    assert_eq!(nodes.counted("missed").await, 0);
+    assert_eq!(nodes.event_count("missed").await, 0);
 }
 
-/// One test of each scenario for each store.
+/// Generates one test for each scenario on each store.
 macro_rules! on_both {
     ($($scenario:ident)*) => {
         on_both!(@on_raft false; $($scenario)*);
@@ -310,14 +312,14 @@ macro_rules! on_both {
 }
 
 on_both! {
-    each_time_has_one_job_through_a_failover_without_dedup
-    one_wrong_clock_changes_nothing
-    after_an_outage_of_all_nodes_the_policy_decides
-    a_full_queue_holds_a_schedule_back_and_says_so
+    each_tick_creates_one_job_across_a_failover_without_dedup
+    one_wrong_node_clock_does_not_affect_a_schedule
+    runs_missed_in_a_full_outage_follow_the_missed_policy
+    a_full_queue_delays_a_schedule_and_the_problem_is_reported
     a_schedule_is_paused_run_resumed_and_deleted
     many_schedules_are_listed_and_all_fire
     no_overlap_skips_runs_until_the_previous_job_has_ended
-    an_instant_passes_while_all_nodes_are_down
+    a_job_that_falls_due_in_a_full_outage_is_delivered_afterwards
 }
 
 #[tokio::test]
@@ -334,16 +336,18 @@ async fn a_thousand_schedules_catch_up_with_a_day_without_an_election() {
         futures::future::try_join_all(added).await.unwrap();
     }
     nodes.cluster.kill_all();
-    (0..3).for_each(|at| nodes.shift(at, 86_400));
+    (0..3).for_each(|at| nodes.shift_clock(at, 86_400));
     nodes.cluster.spawn_all().await;
     let term = nodes.cluster.wait_for_leader().await.term;
-    let has_caught_up = async || (nodes.counted("missed").await >= 1_000 * 999).then_some(());
+    let has_caught_up = async || (nodes.event_count("missed").await >= 1_000 * 999).then_some(());
     nodes.cluster.wait_until("all schedules to catch up", has_caught_up).await;
-    // A loaded machine may cause one. Schedules that keep the leader from its heartbeats cause one after the other.
+    // A loaded machine may cause one election. Schedules that delayed the leader's heartbeats would
+    // cause many.
     assert!(nodes.cluster.wait_for_leader().await.term <= term + 1);
 }
 
-/// Such a store stays at the first format, so the node sends it the earlier form of each command.
+/// While a node has never started, the store stays at the first format, so commands are sent in
+/// their earlier form.
 #[tokio::test]
 async fn a_new_redis_takes_jobs_although_a_node_has_never_started() {
     let redis = Redis::start(RedisPlan::default()).await;

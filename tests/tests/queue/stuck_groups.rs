@@ -1,4 +1,5 @@
-//! Both stores find the group that a failing job blocks, whatever other groups wait for.
+//! Tests that both stores report the group that a failing job blocks, even if other groups have a
+//! backlog too.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use dsync_core::compat::format::Format;
@@ -16,7 +17,7 @@ fn name(text: &str) -> Name {
     Name::parse("name", text).unwrap()
 }
 
-fn a_retry_that_blocks_its_group_is_found_behind_an_older_backlog(store: &mut dyn Store) {
+fn check_group_blocked_by_retry_is_reported(store: &mut dyn Store) {
     let queue = name("q");
     let mut run = |command| store.run(&queue, Some(command), START_MS).0.unwrap();
     run(Command::Configure { settings: Settings { max_per_group: 1, ..Settings::default() } });
@@ -48,16 +49,16 @@ fn a_retry_that_blocks_its_group_is_found_behind_an_older_backlog(store: &mut dy
 }
 
 #[test]
-fn in_the_machine() {
-    a_retry_that_blocks_its_group_is_found_behind_an_older_backlog(&mut InMachine::new(
+fn a_group_blocked_by_a_retry_is_reported_by_the_state_machine() {
+    check_group_blocked_by_retry_is_reported(&mut InMachine::new(
         Format::LATEST,
     ));
 }
 
 #[tokio::test]
-async fn in_redis() {
+async fn a_group_blocked_by_a_retry_is_reported_by_redis() {
     let server = Redis::start(RedisPlan::default()).await;
-    a_retry_that_blocks_its_group_is_found_behind_an_older_backlog(&mut InRedis::new(
+    check_group_blocked_by_retry_is_reported(&mut InRedis::new(
         &server,
         Format::LATEST,
     ));

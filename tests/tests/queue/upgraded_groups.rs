@@ -1,4 +1,5 @@
-//! Groups that were filled by the rules of format 3, and are worked off by those of format 4.
+//! Tests job groups that are filled under the rules of format 3 and drained under those of format
+//! 4.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use dsync_core::compat::format::Format;
@@ -16,10 +17,10 @@ fn name(text: &str) -> Name {
     Name::parse("name", text).unwrap()
 }
 
-/// A queue in a store, and its time.
-struct Hand<'a>(&'a mut dyn Store, Name, u64);
+/// A store, the name of a queue in it, and the current time in milliseconds.
+struct TestQueue<'a>(&'a mut dyn Store, Name, u64);
 
-impl Hand<'_> {
+impl TestQueue<'_> {
     fn run(&mut self, command: Command) -> Outcome {
         self.2 += 1;
         self.0.run(&self.1, Some(command), self.2).0.unwrap()
@@ -88,19 +89,19 @@ fn all_jobs_run_and_the_oldest_are_dropped(store: &mut dyn Store) {
     let begin = 1_700_000_000_000;
     let queues = (0..40).map(|seed| (seed, name(&format!("q{seed}"))));
     for (seed, queue) in queues.clone() {
-        Hand(store, queue, begin).fill(&mut Random::new(seed));
+        TestQueue(store, queue, begin).fill(&mut Random::new(seed));
     }
     for (queue, jobs) in [("long", 400), ("full", 5)] {
-        let mut hand = Hand(store, name(queue), begin);
+        let mut hand = TestQueue(store, name(queue), begin);
         hand.limit(1);
         (0..jobs).for_each(|at| hand.push(job(&at.to_string(), ""), "g"));
     }
-    Hand(store, name("long"), begin + 500).limit(2);
+    TestQueue(store, name("long"), begin + 500).limit(2);
     store.raise();
     for queue in queues.map(|(_, queue)| queue).chain([name("long")]) {
-        Hand(store, queue, begin + 1_000).drain();
+        TestQueue(store, queue, begin + 1_000).drain();
     }
-    let mut full = Hand(store, name("full"), begin + 100);
+    let mut full = TestQueue(store, name("full"), begin + 100);
     full.pop();
     let limits = Limits { max_jobs: 6, overflow: Overflow::DropOldest, ..Limits::default() };
     full.run(Command::Limit { limits });
@@ -111,12 +112,12 @@ fn all_jobs_run_and_the_oldest_are_dropped(store: &mut dyn Store) {
 }
 
 #[test]
-fn in_the_machine() {
+fn grouped_jobs_drain_after_an_upgrade_in_the_state_machine() {
     all_jobs_run_and_the_oldest_are_dropped(&mut InMachine::new(Format(3)));
 }
 
 #[tokio::test]
-async fn in_redis() {
+async fn grouped_jobs_drain_after_an_upgrade_in_redis() {
     let server = Redis::start(RedisPlan::default()).await;
     all_jobs_run_and_the_oldest_are_dropped(&mut InRedis::new(&server, Format(3)));
 }
