@@ -1,4 +1,4 @@
-//! Plays a scenario with all clients side by side. A cell is the part of one client.
+//! Runs a scenario with all clients concurrently. A cell is one client's part of the scenario.
 
 use std::cell::RefCell;
 use std::fs;
@@ -21,11 +21,12 @@ use crate::observer::Observer;
 use crate::scenario::{Fault, Scenario, Way};
 use crate::world::World;
 
-/// What the cells of a scenario share.
+/// The state that all cells of a scenario share.
 struct Stage {
-    /// With the number of changes that [`Cell::together`] has made.
+    /// The world, and the number of changes that [`Cell::at_barrier`] has made to it.
     world: Mutex<(World, usize)>,
-    /// The number of changes that each cell has asked for; the maximum when it has ended.
+    /// The number of changes that each cell has requested, or `usize::MAX` once the cell has
+    /// finished.
     asked: RefCell<Vec<usize>>,
     remote: Remote,
 }
@@ -33,7 +34,7 @@ struct Stage {
 pub(crate) struct Cell<'a> {
     pub(crate) scenario: &'a Scenario,
     pub(crate) observer: Observer,
-    /// The owner of its drivers, and the name of its lock or queue.
+    /// The owner name of the cell's drivers, which is also the name of its lock or queue.
     pub(crate) name: &'static str,
     client: Client,
     place: usize,
@@ -43,18 +44,18 @@ pub(crate) struct Cell<'a> {
     transcript: Transcript,
 }
 
-/// How a driver is started, if not in the usual way.
+/// Options for starting a driver.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Options {
-    /// The time limit of calls, in seconds; `None`: the client's default.
+    /// The timeout of calls, in seconds, or `None` for the client's default.
     pub(crate) timeout: Option<u32>,
-    /// The address that it knows first.
+    /// The index of the address that comes first in the driver's list.
     pub(crate) first: usize,
-    /// It knows no other address.
+    /// Whether the driver gets only the first address.
     pub(crate) alone: bool,
 }
 
-/// Fails with every client that has broken the rule.
+/// Runs `scenario` with all selected clients, and panics with a list of those that broke the rule.
 pub(crate) async fn play(scenario: &Scenario, network: &Namespace) {
     let remote = network.remote(scenario.way == Way::Addresses).await;
     let world = Mutex::new((World::start(scenario).await, 0));
@@ -84,8 +85,8 @@ impl<'a> Cell<'a> {
         Self { scenario, observer, name, client, place, stage, endpoints, folder, transcript }
     }
 
-    /// Waits until all clients have come here, and changes the world once for all of them.
-    pub(crate) async fn together(&self, change: impl AsyncFnOnce(&mut World)) {
+    /// Waits until all cells have reached this point, and then applies `change` to the world once.
+    pub(crate) async fn at_barrier(&self, change: impl AsyncFnOnce(&mut World)) {
         let asked = &self.stage.asked;
         asked.borrow_mut()[self.place] += 1;
         let turn = asked.borrow()[self.place];
@@ -108,7 +109,8 @@ impl<'a> Cell<'a> {
             endpoints.truncate(1);
         }
         let python = std::env::var_os("DSYNC_TEST_PYTHON").map(PathBuf::from);
-        // Dozens of drivers that start at once must not starve the nodes, which then serve nobody.
+        // Lower the drivers' priority, so that dozens of them starting at once do not starve the
+        // nodes.
         let mut command = self.stage.remote.command("nice");
         command.args(["-n", "5"]).arg(program);
         command.arg(first_argument).args(step).current_dir(&self.folder).env_clear();
@@ -121,7 +123,8 @@ impl<'a> Cell<'a> {
             .env("PYTHONPYCACHEPREFIX", concat!(env!("CARGO_TARGET_TMPDIR"), "/pycache"))
             .env("TMPDIR", self.folder.path());
         command.env("NODES", endpoints.join(",")).env("OWNER", self.name);
-        // nginx gives a frozen node every third attempt, so the manual asks for time for more of them.
+        // nginx sends every third attempt to the frozen node, so the manual recommends a timeout
+        // that allows more attempts.
         let is_blind = self.scenario.way == Way::CuttingNginx
             && matches!(self.scenario.fault, Some((_, Fault::Frozen)));
         let timeout = options.timeout.or(is_blind.then_some(30));
@@ -134,18 +137,18 @@ impl<'a> Cell<'a> {
         .await
     }
 
-    /// Starts a driver, which sends its request.
+    /// Starts a driver, and tells it to send its request.
     pub(crate) async fn start(&self, step: &[&str]) -> Driver {
         self.start_with(step, Options::default()).await
     }
 
     pub(crate) async fn start_with(&self, step: &[&str], options: Options) -> Driver {
         let driver = self.prepare(step, options).await;
-        driver.tell("go");
+        driver.send_step("go");
         driver
     }
 
-    /// The lines with one of these words that its drivers have written to stderr.
+    /// Returns the stderr lines of this cell's drivers that contain any of `words`.
     pub(crate) fn logged(&self, words: &[&str]) -> Vec<String> {
         let matches = |line: &&String| words.iter().any(|word| line.contains(word));
         self.transcript
@@ -157,7 +160,7 @@ impl<'a> Cell<'a> {
             .collect()
     }
 
-    /// Lets the handlers end that wait at the gate.
+    /// Creates the `gate` file, which lets blocked handlers finish.
     pub(crate) fn open_gate(&self) {
         fs::write(self.folder.path().join("gate"), "").unwrap();
     }

@@ -1,4 +1,4 @@
-//! The clients: the columns of the table.
+//! The clients under test, which are the columns of the table in README.md.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -17,28 +17,28 @@ pub(crate) enum Client {
     Dsctl,
     Curl,
     Python,
-    /// The same package's `AsyncClient`.
+    /// The Python package's `AsyncClient`.
     Asyncio,
-    /// The file to copy in `examples/go`.
+    /// The single-file client in `examples/go`.
     Go,
-    /// The file to copy in `examples/node`.
+    /// The single-file client in `examples/node`.
     Node,
     /// redis-py.
     Redis,
 }
 
-/// What a scenario needs, and not every client has.
+/// A capability that a scenario needs and that only some clients have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Feature {
-    /// The user can choose the identity of a request.
+    /// The user can choose the ID of a request.
     OwnIdentity,
-    /// Errors are values of a language.
+    /// Errors are values in a programming language, rather than text.
     Errors,
     /// A child process inherits what its parent holds.
     Children,
     /// A grant is an object, which can be shared and dropped.
     Handles,
-    /// The code that holds a lock goes on after its loss.
+    /// The code that holds a lock keeps running after the lock is lost.
     HandlesAfterLoss,
     /// A handler can return before its work has run.
     Futures,
@@ -71,12 +71,13 @@ impl Client {
         }
     }
 
-    /// The others speak dsync's own protocol or that of Redis, and pass a load balancer in TCP mode.
+    /// Returns whether the client uses HTTP. The others use dsync's own protocol or the Redis
+    /// protocol, and go through a load balancer in TCP mode.
     pub(crate) const fn speaks_http(self) -> bool {
         matches!(self, Self::Curl | Self::Python | Self::Asyncio | Self::Go | Self::Node)
     }
 
-    /// The program of its driver, and its first argument.
+    /// Returns the program that runs this client's driver, and its first argument.
     pub(crate) fn driver(self) -> (OsString, PathBuf) {
         let file = |name| root().join("tests/tests/contract/drivers").join(name);
         match self {
@@ -91,21 +92,23 @@ impl Client {
         }
     }
 
-    /// Installs or builds what its driver needs, while the machine's own network can be reached.
+    /// Installs or builds what the driver needs. This must run before the test enters its network
+    /// namespace.
     pub(crate) fn install(self) {
         drop(self.driver());
     }
 
-    /// The scenarios on cache nodes are those of the Redis protocol, which has no others.
-    fn is_meant_by(self, scenario: &Scenario) -> bool {
+    /// Returns whether `scenario` targets this client. Cache scenarios are for the Redis client
+    /// only, which runs no others.
+    fn is_targeted_by(self, scenario: &Scenario) -> bool {
         (self == Self::Redis) == (scenario.role == Role::Cache)
     }
 
     pub(crate) fn plays(self, scenario: &Scenario) -> bool {
-        self.is_meant_by(scenario) && self.exemption(scenario).is_none()
+        self.is_targeted_by(scenario) && self.exemption(scenario).is_none()
     }
 
-    /// The clients that play a scenario in this run.
+    /// Returns the clients that run `scenario`, as filtered by `DSYNC_CONTRACT_CLIENTS`.
     pub(crate) fn selected(scenario: &Scenario) -> Vec<Self> {
         let named = |name: &str| {
             let client = Self::ALL.into_iter().find(|client| client.name() == name);
@@ -116,7 +119,7 @@ impl Client {
         wanted.into_iter().filter(|client| client.plays(scenario)).collect()
     }
 
-    /// Why a whole rule cannot apply to it.
+    /// Returns the reason why `rule` does not apply to this client, if there is one.
     pub(crate) const fn exemption_from(self, rule: u8) -> Option<&'static str> {
         match (self, rule) {
             (Self::Redis, 1) => Some("its commands have no identity"),
@@ -126,7 +129,7 @@ impl Client {
         }
     }
 
-    /// Why a scenario cannot apply to it.
+    /// Returns the reason why `scenario` does not apply to this client, if there is one.
     pub(crate) fn exemption(self, scenario: &Scenario) -> Option<&'static str> {
         use Client::{Asyncio, Curl, Dsctl, Go, Node, Python, Rust};
         match (scenario.needs?, self) {
@@ -154,7 +157,8 @@ static GO_DRIVER: LazyLock<PathBuf> =
 
 static NODE: LazyLock<PathBuf> = LazyLock::new(|| installed_by("servers", "node20").join("node"));
 
-/// It is installed at its first use, which needs the machine's own network.
+/// A Python interpreter with redis-py. It is installed on first use, which needs the host's
+/// network.
 static PYTHON_WITH_REDIS: LazyLock<PathBuf> = LazyLock::new(|| {
     let output =
         Command::new(root().join("tests/scripts/servers")).arg("redis-clients").output().unwrap();

@@ -1,4 +1,4 @@
-//! The process of one driver. `drivers/mod.rs` describes what it reads and prints.
+//! Controls the process of one driver. `drivers/mod.rs` describes its input and output.
 
 use std::collections::VecDeque;
 use std::io::{BufRead as _, BufReader, Read, Write as _};
@@ -12,25 +12,27 @@ use parking_lot::Mutex;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
-/// For what should happen within seconds. It is far below the long lease of the scenarios.
+/// The timeout for events that should happen within seconds. It is far below the long lease that
+/// scenarios use.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// All that the drivers of a cell have read and printed, for the report of a failure.
+/// The input and output of all drivers of a cell, which is printed if the scenario fails.
 pub(crate) type Transcript = Arc<Mutex<Vec<String>>>;
 
-/// Dropping it kills the driver, and all that it has started.
+/// A running driver. Dropping it kills the driver and every process that it has started.
 #[derive(Debug)]
 pub(crate) struct Driver {
     label: String,
     child: Child,
-    /// A variable that only its processes have: they may have lost their parent.
+    /// An environment variable that identifies the driver's processes, even those that have been
+    /// orphaned.
     mark: String,
     events: Arc<Mutex<VecDeque<String>>>,
     transcript: Transcript,
 }
 
 impl Driver {
-    /// Starts it, and waits until it is about to send its request.
+    /// Starts the driver, and waits until it is ready to send its request.
     pub(crate) async fn start(
         mut command: Command,
         label: String,
@@ -43,8 +45,8 @@ impl Driver {
         let events = Arc::<Mutex<VecDeque<String>>>::default();
         let heard = Arc::clone(&events);
         let on_event = move |line| heard.lock().push_back(line);
-        listen(child.stdout.take().unwrap(), format!("{label} >"), transcript, on_event);
-        listen(child.stderr.take().unwrap(), format!("{label} !"), transcript, drop);
+        spawn_line_reader(child.stdout.take().unwrap(), format!("{label} >"), transcript, on_event);
+        spawn_line_reader(child.stderr.take().unwrap(), format!("{label} !"), transcript, drop);
         let mark = format!("DSYNC_DRIVER={value}");
         let transcript = Arc::clone(transcript);
         let this = Self { label, child, mark, events, transcript };
@@ -52,13 +54,13 @@ impl Driver {
         this
     }
 
-    pub(crate) fn tell(&self, step: &str) {
+    pub(crate) fn send_step(&self, step: &str) {
         self.transcript.lock().push(format!("{} < {step}", self.label));
-        // If it has ended, the next event that is expected says why.
+        // Ignore write errors. If the driver has exited, the next `expect` reports that.
         drop(self.child.stdin.as_ref().unwrap().write_all(format!("{step}\n").as_bytes()));
     }
 
-    /// The next event, if it comes in time.
+    /// Returns the next event, or `None` if none arrives within `time`.
     pub(crate) async fn next_within(&self, time: Duration) -> Option<String> {
         let deadline = Instant::now() + time;
         loop {
@@ -70,7 +72,7 @@ impl Driver {
         }
     }
 
-    /// The next event must begin with these words; gives the rest.
+    /// Asserts that the next event starts with `words`, and returns the rest of it.
     pub(crate) async fn expect(&self, words: &str) -> String {
         self.expect_within(words, PATIENCE).await
     }
@@ -83,7 +85,7 @@ impl Driver {
         rest.unwrap_or_else(|| panic!("{label}: `{event}` came, not `{words}`")).trim().to_owned()
     }
 
-    /// The events that have come and were not read.
+    /// Removes and returns the events that have arrived but were not read yet.
     pub(crate) fn unread(&self) -> Vec<String> {
         self.events.lock().drain(..).collect()
     }
@@ -93,8 +95,8 @@ impl Driver {
         assert!(events.is_empty(), "{}: nothing should have come, but {events:?}", self.label);
     }
 
-    /// Waits for its end, and gives the exit code.
-    pub(crate) async fn end(&mut self) -> i32 {
+    /// Waits for the driver to exit, and returns its exit code.
+    pub(crate) async fn exit_code(&mut self) -> i32 {
         let deadline = Instant::now() + PATIENCE;
         loop {
             if let Some(status) = self.child.try_wait().unwrap() {
@@ -105,18 +107,18 @@ impl Driver {
         }
     }
 
-    /// Sends TERM to the first process alone, as a container engine does.
+    /// Sends TERM to the driver's main process only, as a container engine does.
     pub(crate) fn terminate(&self) {
         self.transcript.lock().push(format!("{} gets TERM", self.label));
         send(self.child.id(), Signal::TERM);
     }
 
-    /// Sends a signal to all of its processes, as a terminal does with Ctrl-C.
+    /// Sends a signal to all of the driver's processes, as a terminal does on Ctrl-C.
     pub(crate) fn signal(&self, signal: Signal) {
         self.transcript.lock().push(format!("{} gets signal {}", self.label, signal.as_raw()));
         process_tree::signal(&self.processes(), signal);
         if signal == Signal::KILL || signal == Signal::STOP {
-            // Those that were started meanwhile.
+            // Signal again, to catch processes that were started in the meantime.
             process_tree::signal(&self.processes(), signal);
         }
     }
@@ -128,7 +130,7 @@ impl Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        // One that has ended already is as good.
+        // Ignore errors, because the driver may have exited already.
         drop(self.child.kill());
         drop(self.child.wait());
         for _ in 0..2 {
@@ -137,7 +139,7 @@ impl Drop for Driver {
     }
 }
 
-fn listen(
+fn spawn_line_reader(
     output: impl Read + Send + 'static,
     prefix: String,
     transcript: &Transcript,

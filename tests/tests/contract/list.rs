@@ -10,7 +10,7 @@ use crate::scenario::Scenario;
 use crate::scenario::Victim::{Follower, Leader};
 use crate::scenario::Way::{Addresses, BareHaproxy, CuttingHaproxy, CuttingNginx, Haproxy, Nginx};
 
-/// A scenario with the name of its function.
+/// Builds a scenario that is named after its function.
 macro_rules! rule {
     ($rule:literal, $role:ident, $module:ident::$play:ident) => {
         Scenario::new($rule, $role, stringify!($play), |cell| Box::pin($module::$play(cell)))
@@ -18,10 +18,10 @@ macro_rules! rule {
 }
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
-    [of_requests(), of_failover(), of_locks(), of_jobs(), of_redis()].concat()
+    [request_scenarios(), failover_scenarios(), lock_scenarios(), job_scenarios(), redis_protocol_scenarios()].concat()
 }
 
-fn of_requests() -> Vec<Scenario> {
+fn request_scenarios() -> Vec<Scenario> {
     let mut all = vec![
         rule!(1, Lock, requests::the_answer_of_a_grant_is_lost).proxied().sample(),
         rule!(1, Lock, requests::the_answer_of_a_grant_is_lost).proxied().by(Haproxy),
@@ -56,7 +56,7 @@ fn of_requests() -> Vec<Scenario> {
     all
 }
 
-fn of_failover() -> Vec<Scenario> {
+fn failover_scenarios() -> Vec<Scenario> {
     let mut all = vec![
         rule!(5, Lock, failover::waits_outlast_cuts).by(CuttingHaproxy),
         rule!(5, Lock, failover::waits_outlast_cuts).by(CuttingNginx),
@@ -79,7 +79,7 @@ fn of_failover() -> Vec<Scenario> {
     all
 }
 
-fn of_locks() -> Vec<Scenario> {
+fn lock_scenarios() -> Vec<Scenario> {
     vec![
         rule!(7, Lock, waits::a_waiter_is_killed),
         rule!(7, Lock, waits::a_waiter_is_killed).at(AfterTicket),
@@ -106,7 +106,7 @@ fn of_locks() -> Vec<Scenario> {
     ]
 }
 
-fn of_jobs() -> Vec<Scenario> {
+fn job_scenarios() -> Vec<Scenario> {
     let mut all = vec![
         rule!(10, Queue, jobs::a_handler_is_asynchronous).needs(Feature::Futures).sample(),
         rule!(10, Queue, jobs::a_child_of_the_handler_ends).needs(Feature::Children),
@@ -130,7 +130,7 @@ fn of_jobs() -> Vec<Scenario> {
     all
 }
 
-fn of_redis() -> Vec<Scenario> {
+fn redis_protocol_scenarios() -> Vec<Scenario> {
     let mut all = vec![
         rule!(2, Cache, redis::changes_are_in_doubt).with(Leader, Deaf),
         rule!(4, Cache, redis::all_nodes_refuse).sample(),

@@ -1,4 +1,5 @@
-//! Holds every client to the rules of docs/reference/guarantees.md, with real nodes, faults and load balancers.
+//! Checks every client against the rules in docs/reference/guarantees.md, with real nodes, faults
+//! and load balancers.
 //!
 //! `list.rs` has the scenarios, and `rules` what happens in them. All clients play a scenario side by
 //! side on one cluster; those on cache nodes are for the Redis protocol alone. A new client needs a
@@ -45,7 +46,7 @@ fn main() {
     if let ["drive", step @ ..] = arguments.as_slice() {
         return runtime().block_on(drivers::rust::drive(step));
     }
-    // What nextest and `cargo test` ask of a test program.
+    // Support the arguments that nextest and `cargo test` pass to a test program.
     let has = |flag| arguments.contains(&flag);
     let filter = arguments.iter().find(|word| !word.starts_with('-') && **word != "terse");
     let is_chosen = |name: &str| {

@@ -1,4 +1,5 @@
-//! Looks at the cluster, and plays the other users. No fault of the clients' way is in its own.
+//! Inspects the cluster, and acts as the other users. It connects to the nodes directly, so faults
+//! between clients and nodes do not affect it.
 
 use std::cell::Cell;
 use std::fmt::{Debug, Write as _};
@@ -17,15 +18,15 @@ pub(crate) struct Observer {
 }
 
 impl Observer {
-    /// It asks the nodes in turn, beginning with the `first`.
+    /// Creates an observer that tries `nodes` in turn, starting at index `first`.
     pub(crate) const fn new(nodes: Vec<String>, first: usize) -> Self {
         Self { nodes, current: Cell::new(first) }
     }
 
-    /// Sends a request, such as `POST lock/renew`, until a node serves it.
+    /// Sends a request, such as `POST lock/renew`, and retries until a node serves it.
     pub(crate) async fn ask(&self, verb: &str, name: &str, query: &str, body: &str) -> Answer {
         let (method, path) = verb.split_once(' ').unwrap();
-        let name = if name.is_empty() { String::new() } else { format!("/{}", encoded(name)) };
+        let name = if name.is_empty() { String::new() } else { format!("/{}", percent_encode(name)) };
         let line = format!("{method} /v1/{path}{name}?{query}");
         let key = rand::random::<u128>().to_string();
         let headers = if method == "GET" { vec![] } else { vec![("Idempotency-Key", &*key)] };
@@ -46,12 +47,12 @@ impl Observer {
         }
     }
 
-    /// A request that must succeed.
+    /// Sends a POST request that must succeed, and returns the JSON reply.
     pub(crate) async fn post(&self, path: &str, name: &str, query: &str) -> Value {
         self.ask(&format!("POST {path}"), name, query, "").await.expect(200)
     }
 
-    /// Takes a lock as soon as it is free, and gives the token.
+    /// Acquires `lock` as soon as it is free, and returns the token.
     pub(crate) async fn take(&self, lock: &str) -> String {
         self.take_as("observer", lock).await
     }
@@ -60,7 +61,7 @@ impl Observer {
         let query = format!("ttl=10m&owner={owner}");
         let ask = async || self.ask("POST lock/acquire", lock, &query, "").await.json();
         let grant =
-            until(&format!("{lock} to be free"), ask, |said| said["token"].is_string()).await;
+            poll_until(&format!("{lock} to be free"), ask, |said| said["token"].is_string()).await;
         text(&grant["token"])
     }
 
@@ -77,19 +78,19 @@ impl Observer {
         self.ask("GET lock/show", lock, "", "").await.json()
     }
 
-    /// The token of the holder; empty if there is none.
+    /// Returns the holder's token, or an empty string if the lock is free.
     pub(crate) async fn token(&self, lock: &str) -> String {
         text(&self.lock(lock).await["holders"][0]["token"])
     }
 
-    /// Waits until that owner holds the lock, and gives the token.
+    /// Waits until `owner` holds `lock`, and returns the token.
     pub(crate) async fn held_by(&self, owner: &str, lock: &str) -> String {
         let holder = async || self.lock(lock).await["holders"][0].clone();
         let what = format!("{owner} to hold {lock}");
-        text(&until(&what, holder, |holder| holder["owner"] == owner).await["token"])
+        text(&poll_until(&what, holder, |holder| holder["owner"] == owner).await["token"])
     }
 
-    /// The owners that wait, in their order.
+    /// Returns the owners that wait for `lock`, in queue order.
     pub(crate) async fn waiters(&self, lock: &str) -> Vec<String> {
         let lock = self.lock(lock).await;
         lock["waiters"].as_array().into_iter().flatten().map(|one| text(&one["owner"])).collect()
@@ -97,17 +98,17 @@ impl Observer {
 
     pub(crate) async fn await_waiters(&self, lock: &str, owners: &[&str]) {
         let what = format!("the waiters of {lock} to be {owners:?}");
-        until(&what, async || self.waiters(lock).await, |waiters| waiters == owners).await;
+        poll_until(&what, async || self.waiters(lock).await, |waiters| waiters == owners).await;
     }
 
-    /// Waits until its node serves, in a cache of three nodes.
+    /// Waits until the observer's node is serving in a view of three cache nodes.
     pub(crate) async fn await_whole_cache(&self) {
         let view = async || self.ask("GET cache/view", "", "", "").await.json();
         let is_whole = |view: &Value| view["serving"] == true && view["items"][2].is_object();
-        until("all nodes to form the cache", view, is_whole).await;
+        poll_until("all nodes to form the cache", view, is_whole).await;
     }
 
-    /// The value of a key in the cache.
+    /// Returns the value of a cache key, if it exists.
     pub(crate) async fn value(&self, key: &str) -> Option<String> {
         let answer = self.ask("GET cache/key", key, "", "").await;
         assert!(matches!(answer.status, 200 | 404), "{}", answer.text());
@@ -134,7 +135,7 @@ impl Observer {
         assert!(answer.status < 300, "{}", answer.text());
     }
 
-    /// The numbers of these counts and totals of a queue.
+    /// Returns the current value of each of the named counts and totals of `queue`.
     async fn counts(&self, queue: &str, names: &[(&'static str, u64)]) -> Vec<(&'static str, u64)> {
         let stats = self.ask("GET queue/stats", queue, "", "").await.json();
         let count = |name: &str| {
@@ -151,18 +152,18 @@ impl Observer {
 
     pub(crate) async fn await_counts(&self, queue: &str, wanted: &[(&'static str, u64)]) {
         let what = format!("the counts of {queue} to be {wanted:?}");
-        until(&what, async || self.counts(queue, wanted).await, |counts| counts == wanted).await;
+        poll_until(&what, async || self.counts(queue, wanted).await, |counts| counts == wanted).await;
     }
 
-    /// The first job in that state.
+    /// Returns the first job of `queue` that is in `state`.
     pub(crate) async fn job(&self, queue: &str, state: &str) -> Value {
         let jobs = self.ask("GET queue/peek", queue, &format!("state={state}"), "").await;
         jobs.expect(200)["items"][0].clone()
     }
 }
 
-/// Looks until it sees what is wanted.
-pub(crate) async fn until<T: Debug>(
+/// Calls `look` until its result satisfies `is_wanted`, and returns that result. Panics on timeout.
+pub(crate) async fn poll_until<T: Debug>(
     what: &str,
     look: impl AsyncFn() -> T,
     is_wanted: impl Fn(&T) -> bool,
@@ -182,7 +183,7 @@ pub(crate) fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
-pub(crate) fn encoded(name: impl AsRef<[u8]>) -> String {
+pub(crate) fn percent_encode(name: impl AsRef<[u8]>) -> String {
     name.as_ref().iter().fold(String::new(), |mut all, byte| {
         write!(all, "%{byte:02X}").unwrap();
         all

@@ -1,4 +1,4 @@
-//! What a scenario is: a rule, a fault, its moment, and the clients' way to the nodes.
+//! Defines a scenario: a rule, a fault and its timing, and how clients reach the nodes.
 
 use std::time::Duration;
 
@@ -11,40 +11,42 @@ use crate::client::Feature;
 /// How clients reach the nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Way {
-    /// They know every node.
+    /// Clients have the address of every node.
     Addresses,
-    /// One address, of HAProxy as the manual configures it.
+    /// Clients have one address: that of HAProxy, configured as in the manual.
     Haproxy,
-    /// HAProxy that checks no node, and hides that a client has gone.
+    /// HAProxy without health checks, which also hides from the node that a client has
+    /// disconnected.
     BareHaproxy,
-    /// HAProxy that cuts after 10 s.
+    /// HAProxy that cuts connections after 10 s.
     CuttingHaproxy,
     /// nginx as the manual configures it.
     Nginx,
-    /// nginx that cuts after 10 s.
+    /// nginx that cuts connections after 10 s.
     CuttingNginx,
 }
 
-/// What happens to one node.
+/// The fault that is injected into one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
     Stopped,
     Killed,
     Frozen,
-    /// From the other nodes. Clients still reach it, which misleads them more than silence.
+    /// The node is cut off from the other nodes. Clients still reach it, which is more misleading
+    /// than a node that does not respond.
     CutOff,
-    /// What it sends reaches the other nodes, and nothing of theirs comes back.
+    /// The node's messages reach the other nodes, but it receives nothing from them.
     Deaf,
 }
 
-/// The node to which it happens.
+/// The node into which the fault is injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Victim {
     Leader,
     Follower,
 }
 
-/// How far into a wait the fault comes.
+/// How long the client has been waiting when the fault is injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Moment {
     Early,
@@ -64,7 +66,7 @@ impl Moment {
     }
 }
 
-/// What one client does, and what must come of it.
+/// A function that runs a scenario for one client, and checks the result.
 pub(crate) type Play = for<'a> fn(&'a Cell<'a>) -> LocalBoxFuture<'a, ()>;
 
 #[derive(Debug, Clone)]
@@ -133,7 +135,8 @@ impl Scenario {
         Self { in_sample, ..self }
     }
 
-    /// The name of its test, such as `rule_05::lock::locks_go_on::leader_frozen::haproxy`.
+    /// Returns the name of the scenario's test, such as
+    /// `rule_05::lock::locks_go_on::leader_frozen::haproxy`.
     pub(crate) fn title(&self) -> String {
         let parts = [
             Some(format!("rule_{:02}::{}::{}", self.rule, self.role, self.name)),

@@ -1,4 +1,5 @@
-//! The table of clients by rules in tests/tests/contract/README.md says what the scenarios test.
+//! Checks that the table of clients and rules in tests/tests/contract/README.md matches the
+//! scenarios.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,4 +1,4 @@
-//! The servers of a scenario, and what can happen to them.
+//! The servers of a scenario, and the faults that can be injected into them.
 
 use std::time::Duration;
 
@@ -14,12 +14,13 @@ use tokio::time::sleep;
 use crate::observer::Observer;
 use crate::scenario::{Fault, Scenario, Victim, Way};
 
-/// What the fault proxy calls those who speak dsync's own protocol, and all others.
+/// The fault proxy's names for clients of dsync's own protocol, and for all other clients.
 const CLIENTS: [&str; 2] = ["client", "stranger"];
 
 #[derive(Debug)]
 pub(crate) struct World {
-    /// For HTTP and for dsync's own protocol; none if clients know the nodes.
+    /// One load balancer for HTTP and one for dsync's own protocol. Empty if clients connect to the
+    /// nodes directly.
     balancers: Vec<LoadBalancer>,
     cluster: Cluster,
     redis: Option<Redis>,
@@ -32,7 +33,7 @@ impl World {
     pub(crate) async fn start(scenario: &Scenario) -> Self {
         let mut lines = "DSYNC_INSECURE=true\n".to_owned();
         if scenario.role == Role::Cache {
-            // So that a scenario can fill it.
+            // Keep the cache small, so that a scenario can fill it.
             lines.push_str("CACHE_MEMORY_BYTES=1MiB\n");
         }
         let mut redis = None;
@@ -47,7 +48,7 @@ impl World {
         let proxied = scenario.proxied;
         let mut cluster = Cluster::prepare(Plan { role, lines, host, proxied, ..Plan::default() });
         for node in &mut cluster.nodes {
-            // Tokens count as they do in production.
+            // Let tokens start at the same values as in production.
             node.environment.push(("COUNT_FROM".to_owned(), String::new()));
         }
         let fault = scenario.fault.map(|(_, fault)| fault);
@@ -81,7 +82,7 @@ impl World {
         self.cluster.nodes.iter().map(|node| node.advertise.clone()).collect()
     }
 
-    /// Where clients connect: the victim comes first.
+    /// Returns the addresses for clients: a load balancer, or else all nodes with the victim first.
     pub(crate) fn endpoints(&self, for_http: bool) -> Vec<String> {
         if let Some(balancer) = self.balancers.get(usize::from(!for_http)) {
             return vec![balancer.address.clone()];
@@ -96,8 +97,8 @@ impl World {
         Observer::new(nodes.collect(), self.victim + 1)
     }
 
-    /// The fault of the scenario.
-    pub(crate) fn strike(&mut self) {
+    /// Injects the scenario's fault into the victim node.
+    pub(crate) fn inject_fault(&mut self) {
         let names: Vec<String> = self.cluster.nodes.iter().map(|node| node.name.clone()).collect();
         match self.fault.unwrap() {
             Fault::Stopped => self.cluster.node(self.victim).signal(Signal::TERM),
@@ -125,14 +126,14 @@ impl World {
         self.cluster.nodes.iter().for_each(|node| node.signal(signal));
     }
 
-    /// A new cluster, with the same names and addresses.
+    /// Replaces the cluster with a new, empty one that has the same names and addresses.
     pub(crate) async fn replace_cluster(&mut self) {
         self.cluster.kill_all();
         self.cluster.nodes.iter_mut().for_each(Node::wipe);
         self.start_nodes().await;
     }
 
-    /// Kills what keeps the data: Redis, or else all nodes.
+    /// Kills the processes that store the data: Redis if it is used, and otherwise all nodes.
     pub(crate) fn begin_outage(&mut self) {
         match &mut self.redis {
             Some(redis) => redis.kill9(),
@@ -147,30 +148,31 @@ impl World {
         self.start_nodes().await;
     }
 
-    /// Requests of clients have their effect, but no answer arrives.
+    /// Holds back all replies to clients, while their requests still take effect.
     pub(crate) fn hold_answers(&self) {
-        self.between(|client, node| (node, client), Rule { mute: true, ..Rule::default() });
+        self.set_client_rule(|client, node| (node, client), Rule { mute: true, ..Rule::default() });
     }
 
-    /// Nothing of a client reaches a node.
+    /// Holds back all traffic from clients to the nodes.
     pub(crate) fn cut_off_clients(&self) {
-        self.between(|client, node| (client, node), Rule { hold: true, ..Rule::default() });
+        self.set_client_rule(|client, node| (client, node), Rule { hold: true, ..Rule::default() });
     }
 
-    /// What was held arrives.
+    /// Removes all network faults, so that held traffic is delivered.
     pub(crate) fn heal(&self) {
         self.cluster.faults.heal();
     }
 
-    /// What was held is lost, with the connections of all clients. New ones work.
+    /// Closes all client connections and discards their held traffic. New connections work.
     pub(crate) async fn break_connections(&self) {
-        self.between(|client, node| (client, node), Rule { closed: true, ..Rule::default() });
-        // The proxies run on this thread, and look at their rules more often than that.
+        self.set_client_rule(|client, node| (client, node), Rule { closed: true, ..Rule::default() });
+        // Yield to the proxies, which run on this thread and check their rules more often than
+        // this.
         sleep(Duration::from_millis(50)).await;
         self.heal();
     }
 
-    fn between(&self, way: for<'a> fn(&'a str, &'a str) -> (&'a str, &'a str), rule: Rule) {
+    fn set_client_rule(&self, way: for<'a> fn(&'a str, &'a str) -> (&'a str, &'a str), rule: Rule) {
         for node in &self.cluster.nodes {
             assert_ne!(node.listen, node.advertise, "the scenario must be `proxied`");
             for (from, to) in CLIENTS.map(|client| way(client, &node.name)) {

@@ -1,4 +1,4 @@
-//! A driver uses one client as its manual says, and prints what it saw: one event in each line.
+//! A driver uses one client as its manual describes, and prints what happens, one event per line.
 //!
 //! Its environment has `NODES`, `OWNER` and perhaps `TIMEOUT`, and its arguments are the first step.
 //! It prints `ready`, reads `go`, and sends its request. All times are in seconds.
@@ -13,8 +13,9 @@
 //! | `defer QUEUE LEASE` | `drain` with an asynchronous handler, which the client may refuse: `refused` |
 //! | `hurry QUEUE LEASE` | `work` with a grace period of a second |
 //!
-//! Each can print `failed OUTCOME` instead. INT cancels `hold`; TERM is the stop signal of a worker.
-//! A driver that can go on after a failure or a cancellation does, so that not its end cleans up.
+//! Any step can print `failed OUTCOME` instead. INT cancels `hold`, and TERM stops a worker. A
+//! driver keeps running after a failure or a cancellation if it can, so that its exit does not
+//! clean up on the client's behalf.
 //!
 //! | later step | events |
 //! |---|---|

@@ -12,11 +12,11 @@ use dsync::{Client, Effect, Fault};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-/// The lines of the input.
+/// The steps that the driver reads from stdin, one per line.
 struct Steps(mpsc::Receiver<String>);
 
 impl Steps {
-    /// Says that the driver is ready, and waits for `go`.
+    /// Prints `ready`, and waits for `go`.
     async fn begin() -> Self {
         let (sender, lines) = mpsc::channel(8);
         std::thread::spawn(move || {
@@ -63,14 +63,14 @@ fn seconds(text: &str) -> Duration {
     Duration::from_secs(text.parse().unwrap())
 }
 
-fn failed(fault: Option<&Fault>, error: &dyn Error) {
+fn print_failure(fault: Option<&Fault>, error: &dyn Error) {
     let is_unknown = fault.is_some_and(|fault| fault.effect == Effect::Unknown);
     println!("failed {} {error}", if is_unknown { "unknown" } else { "none" });
 }
 
-fn not_held(error: &LockError) {
+fn print_lock_error(error: &LockError) {
     if let LockError::Fault(fault) = error {
-        failed(Some(fault), error);
+        print_failure(Some(fault), error);
     } else if matches!(error, LockError::WouldBlock { .. } | LockError::Timeout) {
         println!("refused");
     } else {
@@ -85,13 +85,13 @@ async fn hold(client: &Client, options: SessionOptions, lock: &str, how: &Acquir
     let holding = async {
         let guard = session.acquire(lock, how).await?;
         println!("held {}", guard.token().0);
-        keep(&session, guard, &mut steps).await
+        run_steps_while_holding(&session, guard, &mut steps).await
     };
     let ended = tokio::select! {
         ended = holding => ended,
         _ = interrupt.recv() => Ok(None),
     };
-    ended.as_ref().err().inspect(|error| not_held(error));
+    ended.as_ref().err().inspect(|error| print_lock_error(error));
     while steps.next().await.as_deref() == Some("copy") {
         let error = ended.as_ref().unwrap_err();
         let copy: Box<dyn Error + Send + Sync> = Box::new(error.clone());
@@ -101,8 +101,9 @@ async fn hold(client: &Client, options: SessionOptions, lock: &str, how: &Acquir
     }
 }
 
-/// Follows the steps while it holds the lock. Gives the guard of a second acquisition.
-async fn keep(
+/// Runs the steps from stdin while holding the lock. Returns the guard of a second acquisition, if
+/// there was one.
+async fn run_steps_while_holding(
     session: &Session,
     guard: LockGuard,
     steps: &mut Steps,
@@ -133,7 +134,7 @@ async fn keep(
                 guard
                     .release()
                     .await
-                    .map_or_else(|error| not_held(&error), |()| println!("released"));
+                    .map_or_else(|error| print_lock_error(&error), |()| println!("released"));
                 return Ok(second);
             }
             _ => return Ok(second),
@@ -141,15 +142,15 @@ async fn keep(
     }
 }
 
-fn not_pushed(error: &QueueError) {
-    failed(if let QueueError::Fault(fault) = error { Some(fault) } else { None }, error);
+fn print_push_error(error: &QueueError) {
+    print_failure(if let QueueError::Fault(fault) = error { Some(fault) } else { None }, error);
 }
 
 async fn push(client: &Client, queue: &str, job: Job) {
     let producer = Producer::new(client, queue).unwrap();
     let mut steps = Steps::begin().await;
     loop {
-        producer.push(&job).await.map_or_else(|error| not_pushed(&error), |_| println!("pushed"));
+        producer.push(&job).await.map_or_else(|error| print_push_error(&error), |_| println!("pushed"));
         if steps.next().await.is_none() {
             return;
         }
@@ -166,7 +167,7 @@ async fn batch(client: &Client, queue: &str, count: usize) {
         {
             println!("partly");
         }
-        Err(PushAllError { error, .. }) => not_pushed(&error),
+        Err(PushAllError { error, .. }) => print_push_error(&error),
     }
 }
 

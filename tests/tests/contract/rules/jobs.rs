@@ -1,11 +1,11 @@
-//! Workers: what they acknowledge, and how they end.
+//! Scenarios for workers: which jobs they acknowledge, and how they shut down.
 
 use std::time::Duration;
 
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use super::{LONG, PATIENT, busy_worker, does_a_job, idle_worker, pass};
+use super::{LONG, PATIENT, busy_worker, expect_job_done, idle_worker, sleep_secs};
 use crate::cell::{Cell, Options};
 use crate::driver::Driver;
 use crate::observer::text;
@@ -13,30 +13,30 @@ use crate::observer::text;
 /// Time for a worker to notice a signal.
 const NOTICED: Duration = Duration::from_secs(1);
 
-async fn busy(cell: &Cell<'_>, lease: &str) -> Driver {
+async fn start_busy_worker(cell: &Cell<'_>, lease: &str) -> Driver {
     busy_worker(cell, ["work", cell.name, lease], Options::default()).await
 }
 
-/// The queue has one ready job, and no attempt of it was counted.
-async fn is_uncounted(cell: &Cell<'_>) {
+/// Asserts that the queue has one ready job, and that no attempt has been counted for it.
+async fn assert_job_returned_uncounted(cell: &Cell<'_>) {
     cell.observer.await_counts(cell.name, &[("ready", 1), ("leased", 0), ("dead", 0)]).await;
     assert_eq!(cell.observer.job(cell.name, "ready").await["attempts"], 0);
 }
 
-/// Drains the queue, which must end well.
+/// Drains the queue, and asserts that the worker exits with code 0.
 async fn drain(cell: &Cell<'_>) {
-    assert_eq!(cell.start(&["drain", cell.name, LONG]).await.end().await, 0, "the exit code");
+    assert_eq!(cell.start(&["drain", cell.name, LONG]).await.exit_code().await, 0, "the exit code");
 }
 
 pub(crate) async fn the_answer_of_a_pop_is_lost(cell: &Cell<'_>) {
     let worker = idle_worker(cell, ["work", cell.name, LONG], PATIENT).await;
-    // Until it has the answer of its acknowledgement, and asks for the next job.
-    pass(1).await;
-    cell.together(async |world| world.hold_answers()).await;
+    // Give the worker time to get the reply to its acknowledgement and to request the next job.
+    sleep_secs(1).await;
+    cell.at_barrier(async |world| world.hold_answers()).await;
     cell.observer.push(cell.name, "ok").await;
     cell.observer.await_counts(cell.name, &[("leased", 1)]).await;
-    cell.together(async |world| world.break_connections().await).await;
-    does_a_job(&worker).await;
+    cell.at_barrier(async |world| world.break_connections().await).await;
+    expect_job_done(&worker).await;
     cell.observer.await_counts(cell.name, &[("acked", 2), ("dead", 0)]).await;
 }
 
@@ -47,7 +47,7 @@ pub(crate) async fn a_job_has_odd_texts(cell: &Cell<'_>) {
     let job = cell.observer.job(&queue, "ready").await;
     assert!(job["id"] == id && job["payload"] == "@ok +&\n☃", "{job}");
     cell.observer.push(&queue, "fail").await;
-    assert_eq!(cell.start(&["drain", &queue, LONG]).await.end().await, 0, "the exit code");
+    assert_eq!(cell.start(&["drain", &queue, LONG]).await.exit_code().await, 0, "the exit code");
     cell.observer.expect_counts(&queue, &[("acked", 1), ("dead", 1)]).await;
     let error = text(&cell.observer.job(&queue, "dead").await["errors"][0]);
     assert!(error.contains("é☃"), "the error of the dead letter: {error}");
@@ -69,8 +69,8 @@ pub(crate) async fn a_handler_is_asynchronous(cell: &Cell<'_>) {
         return cell.observer.expect_counts(cell.name, &[("delivered", 0)]).await;
     }
     assert_eq!(event, "started");
-    is_acknowledged_after_the_gate(cell, &worker).await;
-    assert_eq!(worker.end().await, 0, "the exit code");
+    assert_acked_only_after_gate_opens(cell, &worker).await;
+    assert_eq!(worker.exit_code().await, 0, "the exit code");
 }
 
 pub(crate) async fn a_child_of_the_handler_ends(cell: &Cell<'_>) {
@@ -78,11 +78,11 @@ pub(crate) async fn a_child_of_the_handler_ends(cell: &Cell<'_>) {
     let worker = cell.start(&["work", cell.name, LONG]).await;
     worker.expect("started").await;
     worker.expect("forked").await;
-    is_acknowledged_after_the_gate(cell, &worker).await;
+    assert_acked_only_after_gate_opens(cell, &worker).await;
 }
 
-async fn is_acknowledged_after_the_gate(cell: &Cell<'_>, worker: &Driver) {
-    pass(1).await;
+async fn assert_acked_only_after_gate_opens(cell: &Cell<'_>, worker: &Driver) {
+    sleep_secs(1).await;
     cell.observer.expect_counts(cell.name, &[("leased", 1), ("acked", 0)]).await;
     cell.open_gate();
     worker.expect("ended").await;
@@ -90,11 +90,11 @@ async fn is_acknowledged_after_the_gate(cell: &Cell<'_>, worker: &Driver) {
 }
 
 pub(crate) async fn a_worker_is_killed(cell: &Cell<'_>) {
-    busy(cell, "6").await.signal(Signal::KILL);
+    start_busy_worker(cell, "6").await.signal(Signal::KILL);
     cell.observer.await_counts(cell.name, &[("dead", 1), ("acked", 0)]).await;
 }
 
-/// When it goes on and its handler ends, another consumer has the job.
+/// By the time the worker resumes and its handler returns, another consumer has the job.
 pub(crate) async fn a_worker_is_paused(cell: &Cell<'_>) {
     let queue = cell.name;
     let observer = &cell.observer;
@@ -111,71 +111,71 @@ pub(crate) async fn a_worker_is_paused(cell: &Cell<'_>) {
     assert_eq!(observer.job(queue, "leased").await["payload"], "gate");
 }
 
-/// The outage is longer than every time limit of a call, and shorter than the lease.
+/// The outage is longer than every call timeout, and shorter than the lease.
 pub(crate) async fn a_job_ends_in_an_outage(cell: &Cell<'_>) {
-    let worker = busy(cell, "90").await;
-    cell.together(async |world| world.begin_outage()).await;
+    let worker = start_busy_worker(cell, "90").await;
+    cell.at_barrier(async |world| world.begin_outage()).await;
     cell.open_gate();
     worker.expect("ended").await;
-    pass(17).await;
-    cell.together(async |world| world.end_outage().await).await;
+    sleep_secs(17).await;
+    cell.at_barrier(async |world| world.end_outage().await).await;
     cell.observer.await_counts(cell.name, &[("acked", 1), ("dead", 0)]).await;
 }
 
 pub(crate) async fn the_answer_of_an_ack_is_lost(cell: &Cell<'_>) {
-    let worker = busy(cell, LONG).await;
-    cell.together(async |world| world.hold_answers()).await;
+    let worker = start_busy_worker(cell, LONG).await;
+    cell.at_barrier(async |world| world.hold_answers()).await;
     cell.open_gate();
     worker.expect("ended").await;
     cell.observer.await_counts(cell.name, &[("acked", 1)]).await;
-    cell.together(async |world| world.break_connections().await).await;
+    cell.at_barrier(async |world| world.break_connections().await).await;
     cell.observer.push(cell.name, "ok").await;
-    does_a_job(&worker).await;
+    expect_job_done(&worker).await;
     cell.observer.await_counts(cell.name, &[("acked", 2), ("failed", 0)]).await;
     let complaints = cell.logged(&["fail", "lost", "stale"]);
     assert!(complaints.is_empty(), "finished work is reported as {complaints:?}");
 }
 
 pub(crate) async fn a_busy_worker_is_signalled(cell: &Cell<'_>) {
-    let mut worker = busy(cell, "6").await;
+    let mut worker = start_busy_worker(cell, "6").await;
     cell.observer.push(cell.name, "ok").await;
     worker.terminate();
-    // The lease is renewed meanwhile.
-    pass(7).await;
+    // The worker must keep renewing the lease during this time.
+    sleep_secs(7).await;
     cell.open_gate();
     worker.expect("ended").await;
-    assert_eq!(worker.end().await, 0, "the exit code");
+    assert_eq!(worker.exit_code().await, 0, "the exit code");
     worker.expect_silence();
     cell.observer.expect_counts(cell.name, &[("acked", 1)]).await;
-    is_uncounted(cell).await;
+    assert_job_returned_uncounted(cell).await;
 }
 
-/// A job comes while its last request may still wait at a node.
+/// A job arrives while the stopping worker's last pop may still be waiting at a node.
 pub(crate) async fn an_idle_worker_is_signalled(cell: &Cell<'_>) {
     let mut worker = idle_worker(cell, ["work", cell.name, LONG], Options::default()).await;
     worker.terminate();
     sleep(NOTICED / 2).await;
     cell.observer.push(cell.name, "ok").await;
-    assert_eq!(worker.end().await, 0, "the exit code");
+    assert_eq!(worker.exit_code().await, 0, "the exit code");
     worker.expect_silence();
-    is_uncounted(cell).await;
+    assert_job_returned_uncounted(cell).await;
 }
 
 pub(crate) async fn a_worker_is_signalled_twice(cell: &Cell<'_>) {
-    let mut worker = busy(cell, LONG).await;
+    let mut worker = start_busy_worker(cell, LONG).await;
     worker.terminate();
     sleep(NOTICED).await;
     cell.observer.expect_counts(cell.name, &[("leased", 1)]).await;
     worker.terminate();
-    worker.end().await;
-    is_uncounted(cell).await;
+    worker.exit_code().await;
+    assert_job_returned_uncounted(cell).await;
 }
 
 pub(crate) async fn the_grace_period_ends(cell: &Cell<'_>) {
     let mut worker = busy_worker(cell, ["hurry", cell.name, LONG], Options::default()).await;
     worker.terminate();
-    worker.end().await;
-    is_uncounted(cell).await;
+    worker.exit_code().await;
+    assert_job_returned_uncounted(cell).await;
 }
 
 pub(crate) async fn a_rate_limit_holds_jobs_back(cell: &Cell<'_>) {
@@ -194,10 +194,10 @@ pub(crate) async fn another_consumer_holds_jobs_back(cell: &Cell<'_>) {
     }
     let taken = cell.observer.post("queue/pop", cell.name, "lease=10m").await;
     let mut worker = cell.start(&["drain", cell.name, LONG]).await;
-    pass(4).await;
+    sleep_secs(4).await;
     let receipt = text(&taken["items"][0]["receipt"]);
     cell.observer.post("queue/ack", cell.name, &format!("receipt={receipt}")).await;
-    assert_eq!(worker.end().await, 0, "the exit code");
+    assert_eq!(worker.exit_code().await, 0, "the exit code");
     cell.observer.expect_counts(cell.name, &[("acked", 2)]).await;
 }
 

@@ -1,4 +1,4 @@
-//! What one client does in each scenario, and what must come of it.
+//! The scenarios: what one client does in each, and the expected result.
 
 pub(crate) mod failover;
 pub(crate) mod grants;
@@ -13,21 +13,23 @@ use crate::driver::Driver;
 /// A lease or a wait, in seconds, that does not end during a scenario.
 const LONG: &str = "600";
 
-/// For scenarios that hold answers back until the slowest client has come as far as the others.
+/// Options with a long timeout, for scenarios that hold back replies until the slowest client has
+/// caught up with the others.
 const PATIENT: Options = Options { timeout: Some(30), first: 0, alone: false };
 
-async fn pass(seconds: u64) {
+async fn sleep_secs(seconds: u64) {
     tokio::time::sleep(std::time::Duration::from_secs(seconds)).await;
 }
 
-/// A driver that holds the cell's lock, and its token.
+/// Starts a driver that acquires the cell's lock, and returns it with its token.
 async fn holder(cell: &Cell<'_>, ttl: &str) -> (Driver, String) {
     let holder = cell.start(&["hold", cell.name, ttl, "0"]).await;
     let token = holder.expect("held").await;
     (holder, token)
 }
 
-/// A driver that waits for a lock, and the token with which the observer holds that.
+/// Acquires `lock` as the observer, and starts a driver that waits for it. Returns the driver and
+/// the observer's token.
 async fn waiter(cell: &Cell<'_>, lock: &str, options: Options) -> (Driver, String) {
     let token = cell.observer.take(lock).await;
     let waiter = cell.start_with(&["hold", lock, LONG, LONG], options).await;
@@ -35,21 +37,23 @@ async fn waiter(cell: &Cell<'_>, lock: &str, options: Options) -> (Driver, Strin
     (waiter, token)
 }
 
-/// The driver gets the lock, which the cluster confirms, and releases it.
-async fn holds_and_releases(cell: &Cell<'_>, driver: &Driver, lock: &str) {
+/// Waits until the driver holds `lock`, checks its token with the cluster, and has it release the
+/// lock.
+async fn acquire_and_release(cell: &Cell<'_>, driver: &Driver, lock: &str) {
     let token = driver.expect("held").await;
-    releases(cell, driver, lock, &token).await;
+    check_and_release(cell, driver, lock, &token).await;
 }
 
-/// The driver still holds the lock with that token, and its release leaves nothing behind.
-async fn releases(cell: &Cell<'_>, driver: &Driver, lock: &str, token: &str) {
+/// Asserts that the driver still holds `lock` with `token`, releases it, and asserts that the lock
+/// is free.
+async fn check_and_release(cell: &Cell<'_>, driver: &Driver, lock: &str, token: &str) {
     assert_eq!(cell.observer.token(lock).await, token, "the token of {lock}");
-    driver.tell("release");
+    driver.send_step("release");
     driver.expect("released").await;
     assert_eq!(cell.observer.token(lock).await, "", "the token of {lock} after its release");
 }
 
-/// A worker whose handler waits at the gate, with the only attempt of its job.
+/// Starts a worker whose handler blocks until the gate opens. Its job has only one attempt.
 async fn busy_worker(cell: &Cell<'_>, step: [&str; 3], options: Options) -> Driver {
     cell.observer.push(step[1], "gate").await;
     let worker = cell.start_with(&step, options).await;
@@ -57,16 +61,16 @@ async fn busy_worker(cell: &Cell<'_>, step: [&str; 3], options: Options) -> Driv
     worker
 }
 
-/// A worker that has done one job, and waits for the next.
+/// Starts a worker, and returns it once it has finished one job and waits for the next.
 async fn idle_worker(cell: &Cell<'_>, step: [&str; 3], options: Options) -> Driver {
     cell.observer.push(step[1], "ok").await;
     let worker = cell.start_with(&step, options).await;
-    does_a_job(&worker).await;
+    expect_job_done(&worker).await;
     cell.observer.await_counts(step[1], &[("acked", 1)]).await;
     worker
 }
 
-async fn does_a_job(worker: &Driver) {
+async fn expect_job_done(worker: &Driver) {
     worker.expect("started").await;
     worker.expect("ended").await;
 }

@@ -1,44 +1,44 @@
-//! Single requests: their identity, their outcome, their time limit, and the names in them.
+//! Scenarios for single requests: request IDs, outcomes, timeouts, and unusual names.
 
 use std::time::Duration;
 
 use dsync_core::node::Role;
 use rustix::process::Signal;
 
-use super::{LONG, PATIENT, holds_and_releases, pass, releases};
+use super::{LONG, PATIENT, acquire_and_release, sleep_secs, check_and_release};
 use crate::cell::{Cell, Options};
 use crate::scenario::Way;
 
-/// Shorter than the default time limits of the libraries and the recipes.
+/// A timeout that is shorter than the default timeouts of the libraries and the recipes.
 pub(super) const PROMPTLY: Duration = Duration::from_secs(8);
 
 pub(crate) async fn the_answer_of_a_grant_is_lost(cell: &Cell<'_>) {
     let driver = cell.prepare(&["hold", cell.name, LONG, "0"], PATIENT).await;
-    cell.together(async |world| world.hold_answers()).await;
-    driver.tell("go");
+    cell.at_barrier(async |world| world.hold_answers()).await;
+    driver.send_step("go");
     let token = cell.observer.held_by(cell.name, cell.name).await;
-    cell.together(async |world| world.break_connections().await).await;
+    cell.at_barrier(async |world| world.break_connections().await).await;
     assert_eq!(driver.expect("held").await, token, "the repetition finds the same grant");
-    releases(cell, &driver, cell.name, &token).await;
+    check_and_release(cell, &driver, cell.name, &token).await;
 }
 
 pub(crate) async fn the_answer_of_a_release_is_lost(cell: &Cell<'_>) {
     let driver = cell.start_with(&["hold", cell.name, LONG, "0"], PATIENT).await;
     driver.expect("held").await;
-    cell.together(async |world| world.hold_answers()).await;
-    driver.tell("release");
+    cell.at_barrier(async |world| world.hold_answers()).await;
+    driver.send_step("release");
     let next = cell.observer.take(cell.name).await;
-    cell.together(async |world| world.break_connections().await).await;
+    cell.at_barrier(async |world| world.break_connections().await).await;
     driver.expect("released").await;
     assert_eq!(cell.observer.token(cell.name).await, next);
 }
 
 pub(crate) async fn the_answer_of_a_push_is_lost(cell: &Cell<'_>) {
     let driver = cell.prepare(&["push", cell.name, "ok"], PATIENT).await;
-    cell.together(async |world| world.hold_answers()).await;
-    driver.tell("go");
+    cell.at_barrier(async |world| world.hold_answers()).await;
+    driver.send_step("go");
     cell.observer.await_counts(cell.name, &[("ready", 1)]).await;
-    cell.together(async |world| world.break_connections().await).await;
+    cell.at_barrier(async |world| world.break_connections().await).await;
     driver.expect("pushed").await;
     cell.observer.expect_counts(cell.name, &[("ready", 1)]).await;
 }
@@ -58,37 +58,37 @@ pub(crate) async fn an_identity_is_reused_for_a_job(cell: &Cell<'_>) {
     cell.observer.expect_counts(cell.name, &[("ready", 1)]).await;
 }
 
-/// The first attempt has its effect; all later ones certainly have none.
+/// The first attempt takes effect but its reply is lost. All later attempts fail without effect.
 pub(crate) async fn a_push_is_in_doubt(cell: &Cell<'_>) {
     let driver = cell.prepare(&["push", cell.name, "ok"], Options::default()).await;
-    cell.together(async |world| world.hold_answers()).await;
-    driver.tell("go");
+    cell.at_barrier(async |world| world.hold_answers()).await;
+    driver.send_step("go");
     cell.observer.await_counts(cell.name, &[("ready", 1)]).await;
-    cell.together(async |world| {
+    cell.at_barrier(async |world| {
         world.kill_nodes();
         world.break_connections().await;
     })
     .await;
     driver.expect("failed unknown").await;
-    cell.together(async |world| {
+    cell.at_barrier(async |world| {
         world.start_nodes().await;
         if cell.scenario.way != Way::Addresses {
-            // Until the load balancer tries the nodes again.
-            pass(6).await;
+            // Wait until the load balancer tries the nodes again.
+            sleep_secs(6).await;
         }
     })
     .await;
-    driver.tell("again");
+    driver.send_step("again");
     driver.expect("pushed").await;
     cell.observer.expect_counts(cell.name, &[("ready", 1)]).await;
 }
 
 pub(crate) async fn a_grant_is_in_doubt(cell: &Cell<'_>) {
     let driver = cell.prepare(&["hold", cell.name, LONG, "0"], Options::default()).await;
-    cell.together(async |world| world.hold_answers()).await;
-    driver.tell("go");
+    cell.at_barrier(async |world| world.hold_answers()).await;
+    driver.send_step("go");
     cell.observer.held_by(cell.name, cell.name).await;
-    cell.together(async |world| {
+    cell.at_barrier(async |world| {
         world.kill_nodes();
         world.break_connections().await;
     })
@@ -107,7 +107,7 @@ pub(crate) async fn a_queue_is_full(cell: &Cell<'_>) {
     cell.observer.expect_counts(queue, &[("ready", 3)]).await;
 }
 
-/// One request for the role of the scenario, and the event of its success.
+/// Returns a driver step for the scenario's role, and the event that reports its success.
 fn request<'a>(cell: &Cell<'_>, name: &'a str) -> (Vec<&'a str>, &'static str) {
     if cell.scenario.role == Role::Lock {
         (vec!["hold", name, LONG, "0"], "held")
@@ -119,13 +119,13 @@ fn request<'a>(cell: &Cell<'_>, name: &'a str) -> (Vec<&'a str>, &'static str) {
 pub(crate) async fn all_nodes_refuse(cell: &Cell<'_>) {
     let endless = Options { timeout: Some(600), ..Options::default() };
     let driver = cell.prepare(&request(cell, cell.name).0, endless).await;
-    cell.together(async |world| {
+    cell.at_barrier(async |world| {
         world.kill_nodes();
-        // An open connection has ended by then: what is sent on it would be in doubt.
-        pass(1).await;
+        // Wait for open connections to close. A request sent on one would have an unknown outcome.
+        sleep_secs(1).await;
     })
     .await;
-    driver.tell("go");
+    driver.send_step("go");
     driver.expect_within("failed none", PROMPTLY).await;
 }
 
@@ -135,19 +135,19 @@ pub(crate) async fn the_caller_sets_the_time_limit(cell: &Cell<'_>) {
     let (step, success) = request(cell, cell.name);
     let hasty = cell.prepare(&request(cell, &other).0, limit(2)).await;
     let patient = cell.prepare(&step, limit(90)).await;
-    cell.together(async |world| world.signal_nodes(Signal::STOP)).await;
-    hasty.tell("go");
-    patient.tell("go");
-    // Longer than every default.
-    tokio::join!(hasty.expect_within("failed", PROMPTLY), pass(17));
-    cell.together(async |world| world.signal_nodes(Signal::CONT)).await;
+    cell.at_barrier(async |world| world.signal_nodes(Signal::STOP)).await;
+    hasty.send_step("go");
+    patient.send_step("go");
+    // Wait longer than every client's default timeout.
+    tokio::join!(hasty.expect_within("failed", PROMPTLY), sleep_secs(17));
+    cell.at_barrier(async |world| world.signal_nodes(Signal::CONT)).await;
     patient.expect(success).await;
 }
 
 pub(crate) async fn a_lock_has_an_odd_name(cell: &Cell<'_>) {
     for odd in ["/../a b//c/.", "?d=#e&%2F+%zz;", "'\"\\$(é☃)[1]{2}*"] {
         let lock = format!("{}{odd}", cell.name);
-        holds_and_releases(cell, &cell.start(&["hold", &lock, LONG, "0"]).await, &lock).await;
+        acquire_and_release(cell, &cell.start(&["hold", &lock, LONG, "0"]).await, &lock).await;
     }
 }
 
@@ -155,6 +155,6 @@ pub(crate) async fn an_error_is_a_value(cell: &Cell<'_>) {
     cell.observer.take(cell.name).await;
     let driver = cell.start(&["hold", cell.name, LONG, "0"]).await;
     driver.expect("refused").await;
-    driver.tell("copy");
+    driver.send_step("copy");
     driver.expect("copied").await;
 }
