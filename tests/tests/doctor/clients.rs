@@ -1,4 +1,4 @@
-//! Clients that keep being refused are a finding, by every protocol.
+//! Tests that repeatedly rejected client requests become a finding, in every protocol.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_core::node::Role;
@@ -17,7 +17,7 @@ async fn send(cluster: &Cluster, request: &str, times: usize) {
 }
 
 #[tokio::test]
-async fn what_keeps_being_refused_is_named_without_its_secrets() {
+async fn repeatedly_rejected_requests_are_reported_without_secrets() {
     let lines = "STORE=raft\nSQS=false\n".to_owned();
     let cluster =
         Cluster::start_plan(Plan { size: 1, role: Some(Role::Cache), lines, ..Plan::default() })
@@ -54,7 +54,7 @@ async fn what_keeps_being_refused_is_named_without_its_secrets() {
 }
 
 #[tokio::test]
-async fn a_protocol_that_is_off_and_a_lock_that_is_lost_are_named() {
+async fn use_of_a_disabled_protocol_and_renewals_of_a_lost_lock_are_reported() {
     let cluster =
         Cluster::start_plan(Plan { size: 1, lines: "RESP=false\n".to_owned(), ..Plan::default() })
             .await;

@@ -1,4 +1,4 @@
-//! `dsctl doctor docker` on small compose files as people write and save them.
+//! Tests `dsctl doctor docker` on small compose files, in the styles and encodings that people use.
 #![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
 use std::fs;
@@ -10,7 +10,7 @@ use dsync_tests::process::dsctl;
 use dsync_tests::source::root;
 use tempfile::TempDir;
 
-/// Three lock nodes in as few lines as there can be.
+/// A minimal valid compose file with three lock nodes.
 const GOOD: &str = "\
 x-node: &node
   image: dsync-node
@@ -32,27 +32,28 @@ services:
     environment: {<<: *env, NODE_ID: c, PEER_ADDRESSES: 'a:8001,b:8001'}
 ";
 
-/// Without a docker on the PATH: the file alone is checked.
+/// Runs the doctor without docker on the PATH, so that it checks only the file.
 async fn doctor(folder: &Path) -> Diagnosis {
     let mut command = dsctl::command("", &["doctor", "docker", "--file", "c.yml", "-o", "json"]);
     command.current_dir(folder).env("PATH", "/nonexistent");
     Diagnosis::from(dsctl::run_command(command).await)
 }
 
-async fn of(bytes: &[u8]) -> Diagnosis {
+async fn diagnose_file(bytes: &[u8]) -> Diagnosis {
     let folder = TempDir::with_prefix("dsync-compose-").expect("a temporary folder can be made");
     fs::write(folder.path().join("c.yml"), bytes).expect("the folder is writable");
     doctor(folder.path()).await
 }
 
-fn with(from: &str, to: &str) -> Vec<u8> {
+fn good_file_with(from: &str, to: &str) -> Vec<u8> {
     assert!(GOOD.contains(from), "{from}");
     GOOD.replacen(from, to, 1).into_bytes()
 }
 
-/// With the tag of an earlier version, `up` would run its programs with the settings of this one.
+/// With the tag of an earlier version, `up` would run that version's programs with this version's
+/// settings.
 #[test]
-fn the_image_of_our_files_has_the_version_as_its_tag() {
+fn shipped_compose_files_tag_the_image_with_the_current_version() {
     for file in ["docker-compose.yml", "docker-compose.single.yml"] {
         let text = fs::read_to_string(root().join("docker").join(file)).expect("it is there");
         let named: Vec<&str> = text.lines().filter(|line| line.contains("dsync-node")).collect();
@@ -61,14 +62,14 @@ fn the_image_of_our_files_has_the_version_as_its_tag() {
 }
 
 #[tokio::test]
-async fn good_files_in_every_form() {
+async fn valid_compose_files_are_healthy_in_every_style_and_encoding() {
     let utf16 = |text: &str| -> Vec<u8> {
         "\u{feff}".encode_utf16().chain(text.encode_utf16()).flat_map(u16::to_le_bytes).collect()
     };
     let listed = "    environment: [NODE_TYPE=lock, NODE_ID=b, NODE_PORT=8001, 'PEER_ADDRESSES=a:8001,c:8001', CLUSTER_SECRET]";
     let aliases =
         "    networks: {locks: {aliases: [first]}}\n    environment: {<<: *env, NODE_ID: a";
-    let on_networks = with("    environment: {<<: *env, NODE_ID: a", aliases);
+    let on_networks = good_file_with("    environment: {<<: *env, NODE_ID: a", aliases);
     let on_networks = String::from_utf8(on_networks).expect("it is text");
     let on_networks = on_networks
         .replace("image: dsync-node", "image: dsync-node\n  networks: [locks]")
@@ -89,26 +90,26 @@ async fn good_files_in_every_form() {
         ("lines that end in CR LF", GOOD.replace('\n', "\r\n").into_bytes()),
         (
             "a list of variables",
-            with(
+            good_file_with(
                 "    environment: {<<: *env, NODE_ID: b, PEER_ADDRESSES: 'a:8001,c:8001'}",
                 listed,
             ),
         ),
         ("aliases", on_networks.into_bytes()),
         ("the network of the machine", hosts.into_bytes()),
-        ("a name of the container", with("  a:\n", "  a:\n    container_name: first\n")),
+        ("a name of the container", good_file_with("  a:\n", "  a:\n    container_name: first\n")),
         (
             "another project's part",
-            with("  c:\n", "  c:\n    extends: {file: other.yml, service: c}\n"),
+            good_file_with("  c:\n", "  c:\n    extends: {file: other.yml, service: c}\n"),
         ),
     ] {
-        let report = of(&bytes).await;
+        let report = diagnose_file(&bytes).await;
         assert_eq!(report.verdict, "healthy", "{what}: {}", report.run);
     }
 }
 
 #[tokio::test]
-async fn broken_files_are_told_by_what_dsd_would_refuse() {
+async fn compose_settings_that_dsd_would_reject_are_diagnosed() {
     for (from, to, id, node, says) in [
         ("NODE_ID: b, ", "", "DS-DOCK-021", "b", "NODE_ID is required"),
         ("NODE_TYPE: lock", "NODE_TYPE: locks", "DS-DOCK-021", "a", "is not a node type"),
@@ -131,15 +132,16 @@ async fn broken_files_are_told_by_what_dsd_would_refuse() {
         ("'a:8001,c:8001'", "'a:8001,d:8001'", "DS-DOCK-018", "b", "there is no service d"),
         ("  b:\n", "  b:\n    env_file: gone.env\n", "DS-DOCK-021", "b", "gone.env"),
     ] {
-        let report = of(&with(from, to)).await;
+        let report = diagnose_file(&good_file_with(from, to)).await;
         report.expect("failed", id, node);
         assert!(report.run.stdout.contains(says), "{says}: {}", report.run);
     }
 }
 
-/// Compose puts in the values of `.env` beside the file, and those of files that a service names.
+/// Compose substitutes variables from the `.env` next to the file, and reads the `env_file` of each
+/// service.
 #[tokio::test]
-async fn variables_come_from_where_compose_takes_them() {
+async fn variables_are_read_from_the_same_env_files_as_in_compose() {
     let folder = TempDir::with_prefix("dsync-compose-").expect("a temporary folder can be made");
     let write = |name: &str, text: &str| {
         fs::write(folder.path().join(name), text).expect("the folder is writable");

@@ -1,4 +1,4 @@
-//! `dsctl doctor` on files alone: node files, compose files and Dockerfiles with one thing broken.
+//! Tests `dsctl doctor` on node files, compose files and Dockerfiles that each have one fault.
 #![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, Permissions};
@@ -10,8 +10,9 @@ use dsync_tests::process::dsctl;
 use dsync_tests::source::root;
 use tempfile::TempDir;
 
-/// What an image is built from, without the sources: each is there, and empty.
-fn project() -> TempDir {
+/// Creates a build context with the real Docker files, and empty placeholders for the crates and
+/// their manifests.
+fn create_build_context() -> TempDir {
     let folder = TempDir::with_prefix("dsync-docker-").expect("a temporary folder can be made");
     let at = |path: &str| folder.path().join(path);
     let shared = ["commit", "core", "derive", "ops", "rpc"].map(|name| format!("shared/{name}"));
@@ -36,7 +37,7 @@ fn edit(folder: &Path, file: &str, from: &str, to: &str) {
     fs::write(path, text.replacen(from, to, 1)).expect("the folder is writable");
 }
 
-/// Without a docker on the PATH: the files alone are checked.
+/// Runs the doctor without docker on the PATH, so that it checks only the files.
 async fn doctor(folder: &Path, file: &str) -> Diagnosis {
     let mut command = dsctl::command("", &["doctor", "docker", "--file", file, "-o", "json"]);
     command.current_dir(folder).env("PATH", "/nonexistent");
@@ -47,8 +48,8 @@ const COMPOSE: &str = "docker/docker-compose.yml";
 const DOCKERFILE: &str = "docker/Dockerfile.node";
 
 #[tokio::test]
-async fn the_shipped_files_are_well_and_a_missing_docker_is_skipped() {
-    let folder = project();
+async fn shipped_docker_files_are_healthy_and_a_missing_docker_is_skipped() {
+    let folder = create_build_context();
     let report = doctor(folder.path(), COMPOSE).await;
     report.expect_healthy();
     assert!(report.run.stdout.contains("docker is not installed"), "{}", report.run);
@@ -57,15 +58,15 @@ async fn the_shipped_files_are_well_and_a_missing_docker_is_skipped() {
     }
 }
 
-/// Docker 28 ends `docker info --format` well, with zeros, when its engine is down: what is asked of the
-/// engine itself decides.
+/// In Docker 28, `docker info --format` succeeds and prints zeros when the engine is down. The
+/// doctor must rely on a request to the engine itself.
 #[tokio::test]
-async fn a_client_that_hides_that_its_engine_does_not_answer() {
+async fn an_unreachable_engine_is_diagnosed_even_if_docker_info_succeeds() {
     for (says, id) in [
         ("Cannot connect to the Docker daemon. Is it running?", "DS-DOCK-002"),
         ("permission denied while trying to connect to the docker API", "DS-DOCK-003"),
     ] {
-        let folder = project();
+        let folder = create_build_context();
         let client = format!(
             "#!/bin/sh\ncase \"$1\" in\n--version) echo Docker version 28.0.1;;\n\
              info) printf '\\t0\\t0\\t\\n';;\n*) echo '{says}' >&2; exit 1;;\nesac\n"
@@ -80,7 +81,7 @@ async fn a_client_that_hides_that_its_engine_does_not_answer() {
 }
 
 #[tokio::test]
-async fn each_broken_variant_is_named() {
+async fn each_fault_in_a_dockerfile_or_compose_file_is_diagnosed() {
     type Case<'a> = (&'a str, &'a str, &'a str, &'a str, &'a str);
     let cases: [Case<'_>; 12] = [
         (DOCKERFILE, "FROM debian", "FRUM debian", "DS-DOCK-030", "init"),
@@ -121,16 +122,16 @@ async fn each_broken_variant_is_named() {
         (COMPOSE, "services:", "services: [", "DS-DOCK-010", ""),
     ];
     for (file, from, to, id, node) in cases {
-        let folder = project();
+        let folder = create_build_context();
         edit(folder.path(), file, from, to);
         doctor(folder.path(), COMPOSE).await.expect("failed", id, node);
     }
-    let folder = project();
+    let folder = create_build_context();
     fs::remove_file(folder.path().join("Cargo.lock")).expect("it was there");
     doctor(folder.path(), COMPOSE).await.expect("failed", "DS-DOCK-031", "init");
     doctor(folder.path(), "docker/nothing.yml").await.expect("failed", "DS-DOCK-010", "");
-    // What stands in a file beside it counts as well.
-    let folder = project();
+    // Settings in a service's `env_file` are checked too.
+    let folder = create_build_context();
     fs::write(folder.path().join("docker/two.env"), "NODE_PORT=8009\n").expect("it is writable");
     edit(folder.path(), COMPOSE, "      NODE_PORT: 8002\n", "");
     edit(folder.path(), COMPOSE, "  node_lock_2:\n", "  node_lock_2:\n    env_file: two.env\n");
@@ -138,7 +139,7 @@ async fn each_broken_variant_is_named() {
 }
 
 #[tokio::test]
-async fn node_files_of_other_systems() {
+async fn node_files_with_odd_encodings_or_mistakes_are_diagnosed() {
     let folder = TempDir::with_prefix("dsync-config-").expect("a temporary folder can be made");
     let shipped = |number: usize| root().join(format!("envs/lock_node{number}.env"));
     let write = |name: &str, text: String| -> String {

@@ -1,9 +1,9 @@
-//! The doctor and its neighbours, called as people call them.
+//! Tests the doctor and related commands in the short forms that people type.
 
 use dsync_tests::process::Cluster;
 
 #[tokio::test]
-async fn a_bare_doctor_begins_with_cause_and_fix() {
+async fn doctor_without_arguments_prints_the_root_cause_and_fix_first() {
     let mut cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
     for name in ["node-lock-2", "node_lock_2", "lock-node-2"] {

@@ -1,4 +1,4 @@
-//! `dsctl doctor` on clusters of real processes, each with one thing broken: it names that one.
+//! Tests that `dsctl doctor` identifies the single fault in a cluster of real processes.
 #![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
 use std::io::{Read as _, Write as _};
@@ -14,20 +14,21 @@ use dsync_tests::timeouts::assert_within;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
-/// A whole diagnosis takes no longer, even where nodes hang.
+/// The maximum duration of a diagnosis, even if nodes hang.
 const LONGEST: Duration = Duration::from_secs(7);
 
 fn address(port: u16) -> String {
     format!("127.0.0.1:{port}")
 }
 
-/// Something that is no node, at an address, until it is dropped.
-struct Other {
+/// A server that is not a dsync node. It listens until it is dropped.
+struct ForeignServer {
     _stop: std::sync::Arc<()>,
 }
 
-impl Other {
-    /// Answers each connection with these bytes and closes it; with `None` it never answers.
+impl ForeignServer {
+    /// Listens at `listen`, replies to each connection with `answer`, and closes it. With `None`,
+    /// it keeps connections open and never replies.
     fn at(listen: &str, answer: Option<&'static [u8]>) -> Self {
         let listener = TcpListener::bind(listen).expect("the port is free");
         let stop = std::sync::Arc::new(());
@@ -55,7 +56,7 @@ impl Other {
 }
 
 #[tokio::test]
-async fn a_healthy_cluster_twenty_times_without_a_false_alarm() {
+async fn a_healthy_cluster_raises_no_false_alarm_in_twenty_runs() {
     let cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
     for _ in 0..20 {
@@ -67,13 +68,13 @@ async fn a_healthy_cluster_twenty_times_without_a_false_alarm() {
         Diagnosis::with(&one, &["doctor", "cluster", part]).await.expect_healthy();
     }
     Diagnosis::with(&one, &["doctor", "cluster", "health", "--no-write"]).await.expect_healthy();
-    // Impatient clients do not make nodes hang.
+    // A very short client timeout must not make the nodes look hung.
     let impatient = ["--timeout", "1ms", "doctor", "cluster", "health"];
     Diagnosis::with(&one, &impatient).await.expect_healthy();
 }
 
 #[tokio::test]
-async fn stopped_nodes_are_named() {
+async fn stopped_nodes_are_reported_by_name() {
     let mut cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
     let leader = cluster.wait_for_leader().await.at;
@@ -83,7 +84,7 @@ async fn stopped_nodes_are_named() {
     cluster.node(first).kill();
     let down = name(&cluster, first);
     Diagnosis::of(&cluster.endpoints()).await.expect("failed", "DS-NET-002", &down);
-    // One endpoint will do: the others are known from there.
+    // One endpoint is enough, because the doctor learns of the other nodes from it.
     let one = cluster.nodes[leader].listen.clone();
     Diagnosis::of(&one).await.expect("failed", "DS-NET-002", &down);
     cluster.node(second).kill();
@@ -96,7 +97,7 @@ async fn stopped_nodes_are_named() {
     for wanted in ["DS-RAFT-001", "DS-RAFT-002", "DS-WRITE-001"] {
         assert!(ids.iter().any(|id| id == wanted), "{wanted}: {}", report.run);
     }
-    // It waits until all is well again.
+    // With `--wait`, the doctor waits until the cluster is healthy again.
     let waiting = ["doctor", "cluster", "health", "--wait", "40s"];
     let wait = Diagnosis::with(&one, &waiting);
     let mend = async {
@@ -107,9 +108,9 @@ async fn stopped_nodes_are_named() {
     report.expect_healthy();
 }
 
-/// Messages quote the names of nodes, which may be the words of any other message.
+/// Messages quote node names, which may contain words that also occur in other messages.
 #[tokio::test]
-async fn the_names_of_nodes_change_no_diagnosis() {
+async fn node_names_do_not_affect_the_diagnosis() {
     let mut cluster = Cluster::prepare(Plan::default());
     for (node, number) in cluster.nodes.iter_mut().zip(1..) {
         let name = format!("sentinel-{number}");
@@ -130,9 +131,9 @@ async fn the_names_of_nodes_change_no_diagnosis() {
     assert!(!report.findings().iter().any(is_of_redis), "{}", report.run);
 }
 
-/// The node waits for a peer whose name is in the reason why it is not ready.
+/// The reason why the node is not ready quotes the name of a peer, which contains "stopping".
 #[tokio::test]
-async fn the_names_of_nodes_do_not_hold_back_readiness() {
+async fn node_names_do_not_affect_readiness() {
     let mut cluster = Cluster::prepare(Plan::default());
     let first = cluster.node(0);
     first.edit(&format!("NODE_ID={}", first.name), "NODE_ID=a-stopping");
@@ -158,7 +159,7 @@ async fn the_names_of_nodes_do_not_hold_back_readiness() {
 }
 
 #[tokio::test]
-async fn a_node_that_stands_still_is_named_in_time() {
+async fn a_frozen_node_is_diagnosed_within_the_time_limit() {
     let mut cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
     let leader = cluster.wait_for_leader().await.at;
@@ -167,7 +168,8 @@ async fn a_node_that_stands_still_is_named_in_time() {
     let begun = Instant::now();
     let report = Diagnosis::of(&cluster.endpoints()).await;
     let took = begun.elapsed();
-    // To start it would not help, also where nobody else can be asked.
+    // Starting a frozen node would not help, so it must not be reported as down, even if no other
+    // node can be asked.
     let listen = cluster.nodes[frozen].listen.clone();
     let alone = Diagnosis::of(&listen).await;
     cluster.nodes.iter().for_each(|node| node.signal(Signal::STOP));
@@ -179,10 +181,10 @@ async fn a_node_that_stands_still_is_named_in_time() {
     assert_within(took, LONGEST);
 }
 
-/// The lock nodes have heard of queue nodes, of which one ends, and then all. At another address in their
-/// lists nothing ever answered.
+/// The lock nodes know of queue nodes, of which first one and then all are killed. Another address
+/// in their lists has never answered.
 #[tokio::test]
-async fn nodes_of_another_type_that_are_gone() {
+async fn dead_nodes_of_another_role_are_diagnosed() {
     let lines = "STORE=raft\n".to_owned();
     let plan = Plan { role: Some(Role::Queue), lines, ..Plan::default() };
     let mut queues = Cluster::start_plan(plan).await;
@@ -205,7 +207,7 @@ async fn nodes_of_another_type_that_are_gone() {
 }
 
 #[tokio::test]
-async fn a_wrong_port_in_a_list() {
+async fn a_wrong_port_in_a_peer_list_is_diagnosed_with_its_fix() {
     let mut cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
     let right = cluster.nodes[1].listen.clone();
@@ -221,7 +223,7 @@ async fn a_wrong_port_in_a_list() {
 }
 
 #[tokio::test]
-async fn one_of_three_that_never_met() {
+async fn peers_that_never_started_are_diagnosed() {
     let mut cluster = Cluster::prepare(Plan::default());
     cluster.node(0).spawn();
     let listen = cluster.nodes[0].listen.clone();
@@ -237,14 +239,14 @@ async fn one_of_three_that_never_met() {
 }
 
 #[tokio::test]
-async fn nothing_runs() {
+async fn nothing_runs_at_the_endpoint_and_the_doctor_reports_it() {
     let mut cluster = Cluster::prepare(Plan::default());
     let nowhere = address(cluster.spare_port());
     Diagnosis::of(&nowhere).await.expect("failed", "DS-NET-001", "");
 }
 
 #[tokio::test]
-async fn a_node_at_another_port() {
+async fn a_node_that_moved_to_another_port_is_diagnosed() {
     let mut cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
     let leader = cluster.wait_for_leader().await.at;
@@ -265,7 +267,7 @@ async fn a_node_at_another_port() {
 }
 
 #[tokio::test]
-async fn a_node_that_lists_itself() {
+async fn a_node_that_lists_itself_as_a_peer_is_diagnosed() {
     let mut cluster = Cluster::prepare(Plan::default());
     let alias = address(cluster.spare_port());
     let node = cluster.nodes[1].listen.clone();
@@ -283,7 +285,7 @@ async fn a_node_that_lists_itself() {
 }
 
 #[tokio::test]
-async fn two_nodes_of_one_name() {
+async fn two_nodes_with_the_same_id_are_diagnosed() {
     let mut cluster = Cluster::prepare(Plan::default());
     cluster.node(2).edit("NODE_ID=node-lock-3", "NODE_ID=node-lock-2");
     cluster.spawn_all().await;
@@ -296,14 +298,14 @@ async fn two_nodes_of_one_name() {
             .await;
     }
     Diagnosis::of(&cluster.endpoints()).await.expect("failed", "DS-NET-006", "node-lock-2");
-    // One of the two leads to the other, which is not itself.
+    // Asked through one of the duplicates, the doctor finds the other and must tell them apart.
     let one = &cluster.nodes[1].listen;
     Diagnosis::of(one).await.expect("failed", "DS-NET-006", "node-lock-2");
 }
 
-/// Each has formed a cluster alone.
+/// Without peers, each node forms a cluster of its own.
 #[tokio::test]
-async fn nodes_without_peers() {
+async fn nodes_that_formed_separate_clusters_are_diagnosed() {
     let mut cluster = Cluster::prepare(Plan::default());
     for node in &cluster.nodes {
         let file = std::fs::read_to_string(&node.env_file).expect("it was written");
@@ -324,7 +326,7 @@ async fn nodes_without_peers() {
 }
 
 #[tokio::test]
-async fn a_queue_node_among_the_lock_nodes() {
+async fn a_queue_node_listed_as_a_lock_peer_is_diagnosed() {
     let mut cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
     let lines = "STORE=raft\n".to_owned();
@@ -342,9 +344,9 @@ async fn a_queue_node_among_the_lock_nodes() {
     Diagnosis::of(&endpoints).await.expect("failed", "DS-NET-008", "node-lock-1");
 }
 
-/// What answers is told by how it answers.
+/// The doctor identifies the other server from the way it responds.
 #[tokio::test]
-async fn something_else_at_a_nodes_address() {
+async fn a_foreign_server_at_a_node_address_is_diagnosed() {
     let mut cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
     let leader = cluster.wait_for_leader().await.at;
@@ -353,7 +355,7 @@ async fn something_else_at_a_nodes_address() {
     let listen = cluster.nodes[gone].listen.clone();
     let endpoint = cluster.nodes[leader].listen.clone();
     cluster.node(gone).kill();
-    // A node that greets, and then answers nothing.
+    // Imitates a node that completes the handshake, and then answers nothing.
     let greeting = format!("DSYNC/1 OK id={name} role=lock cluster=- proto=1..1 ver=0.1.0\r\n");
     let greeting: &[u8] = greeting.into_bytes().leak();
     let http: &[u8] = b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n";
@@ -363,10 +365,10 @@ async fn something_else_at_a_nodes_address() {
         (Some(greeting), "DS-NET-012"),
         (None, "DS-NET-012"),
     ] {
-        let other = Other::at(&listen, answer);
+        let other = ForeignServer::at(&listen, answer);
         Diagnosis::of(&endpoint).await.expect("failed", id, &name);
         drop(other);
-        // Wakes the listener, which sees that it is over.
+        // Wake the listener thread, so that it notices that it has been dropped.
         drop(std::net::TcpStream::connect(&listen));
         let is_free = async || TcpListener::bind(&listen).is_ok().then_some(());
         cluster.wait_until("the listener to release its port", is_free).await;
@@ -378,7 +380,7 @@ async fn something_else_at_a_nodes_address() {
 }
 
 #[tokio::test]
-async fn a_way_that_goes_in_one_direction_only() {
+async fn a_one_way_network_partition_is_diagnosed() {
     let plan = Plan { proxied: true, ..Plan::default() };
     let mut cluster = Cluster::start_plan(plan).await;
     cluster.wait_for_convergence().await;
@@ -394,7 +396,7 @@ async fn a_way_that_goes_in_one_direction_only() {
 }
 
 #[tokio::test]
-async fn lists_that_do_not_agree() {
+async fn inconsistent_peer_lists_cause_a_warning_and_matching_exit_codes() {
     let mut cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
     let first = cluster.nodes[0].listen.clone();
@@ -407,7 +409,8 @@ async fn lists_that_do_not_agree() {
     cluster.wait_for_convergence().await;
     let report = Diagnosis::of(&cluster.endpoints()).await;
     report.expect("degraded", "DS-NET-004", "node-lock-3");
-    // Plugins say 1 for a warning, 2 for a failure, and 3 when they could not look.
+    // Nagios plugins exit with 1 for a warning, 2 for a failure, and 3 if they could not run the
+    // check.
     let plugin = ["doctor", "cluster", "network", "-o", "nagios"];
     let warned = dsctl::run(&cluster.endpoints(), &plugin).await;
     assert!(warned.expect(1).stdout.starts_with("DSYNC WARNING - DS-NET-004"), "{warned}");
@@ -422,13 +425,13 @@ async fn lists_that_do_not_agree() {
     assert_eq!(Diagnosis::with(&cluster.endpoints(), &strict).await.run.code, 2);
 }
 
-/// The formats of monitoring, and the pages.
+/// Checks the output formats for monitoring systems, and the documentation of each finding.
 #[tokio::test]
-async fn formats_and_pages() {
+async fn monitoring_formats_work_and_every_finding_is_documented() {
     let cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
     let endpoints = cluster.endpoints();
-    // The network alone: a slow machine is worth a warning to the whole report.
+    // Check only the network, because a slow machine would add a warning to the full report.
     let health = |format: &'static str| {
         let endpoints = endpoints.clone();
         async move { dsctl::run(&endpoints, &["doctor", "cluster", "network", "-o", format]).await }

@@ -1,12 +1,12 @@
-//! `dsctl doctor` on clusters where one machine has something wrong: its disk, its clock.
+//! Tests `dsctl doctor` on clusters in which one machine has a slow disk or a wrong clock.
 #![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::slow_disk::SlowDisk;
 use dsync_tests::process::{Cluster, Node, Plan, clock};
 
-/// A cluster whose second node has that fault.
-async fn with(fault: impl FnOnce(&mut Node)) -> Cluster {
+/// Starts a cluster after applying `fault` to its second node.
+async fn start_with_fault(fault: impl FnOnce(&mut Node)) -> Cluster {
     let mut cluster = Cluster::prepare(Plan::default());
     fault(cluster.node(1));
     cluster.spawn_all().await;
@@ -14,8 +14,9 @@ async fn with(fault: impl FnOnce(&mut Node)) -> Cluster {
     cluster
 }
 
-/// That warning, about the second node. The disk of this machine may be slow as well.
-async fn finds(cluster: &Cluster, id: &str) {
+/// Asserts that the doctor has the warning `id` for the second node. Other warnings are allowed,
+/// because the test machine's disk may be slow too.
+async fn assert_warning(cluster: &Cluster, id: &str) {
     let report = Diagnosis::of(&cluster.endpoints()).await;
     let wanted = (id.to_owned(), "warn".to_owned(), cluster.nodes[1].name.clone());
     assert!(report.findings().contains(&wanted), "{}", report.run);
@@ -23,18 +24,18 @@ async fn finds(cluster: &Cluster, id: &str) {
 }
 
 #[tokio::test]
-async fn a_slow_disk() {
-    let cluster = with(|node| SlowDisk::attach(node).delay(150)).await;
-    finds(&cluster, "DS-RAFT-008").await;
+async fn a_slow_disk_causes_a_warning() {
+    let cluster = start_with_fault(|node| SlowDisk::attach(node).delay(150)).await;
+    assert_warning(&cluster, "DS-RAFT-008").await;
 }
 
 #[tokio::test]
-async fn a_wrong_clock() {
+async fn a_wrong_clock_causes_a_warning() {
     let behind = |node: &mut Node| {
         let file = node.env_file.with_extension("clock");
         std::fs::write(&file, "-3600").expect("the folder is writable");
         node.environment = clock::environment(&file);
     };
-    let cluster = with(behind).await;
-    finds(&cluster, "DS-HOST-005").await;
+    let cluster = start_with_fault(behind).await;
+    assert_warning(&cluster, "DS-HOST-005").await;
 }

@@ -1,4 +1,4 @@
-//! What an operator is told when nodes come without their data, or go for good.
+//! Tests what an operator is told when nodes start without their data, move, or leave for good.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
@@ -8,7 +8,7 @@ use dsync_core::node::Role;
 use dsync_tests::process::{Cluster, Node, Plan, Redis, RedisPlan, binaries, dsctl};
 use rustix::process::Signal;
 
-/// A node that was started in a folder of its choice. It ends when this is dropped.
+/// A node process that was started in a given working directory. Dropping this kills it.
 struct Started(Child);
 
 impl Started {
@@ -29,7 +29,7 @@ impl Drop for Started {
 }
 
 #[tokio::test]
-async fn nodes_that_are_started_in_another_folder_say_where_they_look_for_their_data() {
+async fn nodes_started_in_another_directory_report_their_new_data_dir() {
     let cluster = Cluster::prepare(Plan::default());
     let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [first, second] = folders.each_ref().map(|folder| folder.path().canonicalize().unwrap());
@@ -57,7 +57,7 @@ async fn nodes_that_are_started_in_another_folder_say_where_they_look_for_their_
 }
 
 #[tokio::test]
-async fn a_voter_that_is_down_is_missed_although_another_role_answers_first() {
+async fn cluster_wait_notices_a_dead_voter_even_if_another_role_answers_first() {
     let queue =
         Plan { size: 1, role: Some(Role::Queue), lines: "STORE=raft".into(), ..Plan::default() };
     let (queues, mut locks) = tokio::join!(Cluster::start_plan(queue), Cluster::start(3));
@@ -75,7 +75,7 @@ async fn a_voter_that_is_down_is_missed_although_another_role_answers_first() {
     for endpoints in [&all, &few].repeat(4) {
         wait(endpoints.clone(), "500ms").await.expect(75);
     }
-    // No node that answers knows it.
+    // No reachable node knows of the node that is down.
     let down = &locks.nodes[1].listen;
     let said = wait(format!("{},{down}", queues.endpoints()), "30s").await;
     assert!(
@@ -85,7 +85,7 @@ async fn a_voter_that_is_down_is_missed_although_another_role_answers_first() {
 }
 
 #[tokio::test]
-async fn a_moved_member_is_told_from_the_lists_that_lack_it() {
+async fn a_moved_member_is_diagnosed_as_outdated_peer_lists() {
     let mut cluster = Cluster::start(3).await;
     cluster.wait_for_convergence().await;
     let old = cluster.nodes[2].listen.clone();
@@ -106,7 +106,7 @@ async fn a_moved_member_is_told_from_the_lists_that_lack_it() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_in_no_list_and_stops_in_order_is_not_waited_for() {
+async fn cluster_wait_ignores_an_unlisted_node_that_stopped_gracefully() {
     let redis = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
     let mut cluster = Cluster::start_plan(Plan { size: 1, ..Plan::default() }).await;
     let port = redis.port();
@@ -127,13 +127,14 @@ async fn a_node_that_is_in_no_list_and_stops_in_order_is_not_waited_for() {
     wait("nodes=4", "30s").await.expect(0);
     stops.signal(Signal::TERM);
     assert_eq!(stops.exit_code(std::time::Duration::from_secs(30)).await, 0);
-    // Silence would take a minute.
+    // A node that had left without notice would be waited for during a whole minute.
     let left = wait("all-up", "20s").await;
     assert!(left.expect(0).stdout.contains("3 of 3"), "{left:?}");
     stops.spawn();
     wait("nodes=4", "30s").await.expect(0);
 
-    // One that does not answer takes the whole time of a check, so the time limit cuts the last one short.
+    // A frozen node uses up the whole timeout of a check, so the overall timeout interrupts the
+    // last check.
     dies.signal(Signal::STOP);
     for time in ["1400ms", "2600ms"] {
         let said = wait("all-up", time).await;

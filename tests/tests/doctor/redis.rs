@@ -1,4 +1,4 @@
-//! `dsctl doctor` on queue nodes whose Redis has one thing wrong: it names that one.
+//! Tests that `dsctl doctor` identifies the single fault in the Redis of some queue nodes.
 #![expect(clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::net::UdpSocket;
@@ -11,17 +11,17 @@ use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::sleep;
 
-fn safe() -> RedisPlan {
+fn durable_redis_plan() -> RedisPlan {
     RedisPlan { append_only: true, ..RedisPlan::default() }
 }
 
-/// Three queue nodes that look for Redis there.
-fn nodes(port: u16) -> Cluster {
+/// Prepares three queue nodes that expect Redis at `port`.
+fn prepare_nodes(port: u16) -> Cluster {
     let lines = format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={port}\n");
     Cluster::prepare(Plan { role: Some(Role::Queue), lines, ..Plan::default() })
 }
 
-/// Starts them, and waits until each of them answers, whether it serves or not.
+/// Starts the nodes, and waits until each answers a ping, whether or not it is serving.
 async fn start(cluster: &mut Cluster) {
     cluster.spawn_all().await;
     for at in 0..cluster.nodes.len() {
@@ -34,45 +34,45 @@ async fn start(cluster: &mut Cluster) {
     }
 }
 
-/// Waits until no node tells again what it saw of Redis before (`surroundings::FRESH`).
-async fn looks_are_old() {
+/// Waits until the nodes' cached observations of Redis have expired.
+async fn wait_for_fresh_observations() {
     sleep(Duration::from_millis(400)).await;
 }
 
-async fn set(redis: &Redis, key: &str, value: &str) {
+async fn set_redis_config(redis: &Redis, key: &str, value: &str) {
     let mut to = redis.connection();
     redis::cmd("CONFIG").arg("SET").arg(key).arg(value).exec(&mut to).expect("it is set");
-    looks_are_old().await;
+    wait_for_fresh_observations().await;
 }
 
 #[tokio::test]
-async fn a_healthy_redis_and_what_makes_it_less() {
-    let redis = Redis::start(safe()).await;
-    let mut cluster = nodes(redis.port());
+async fn unsafe_redis_settings_and_full_memory_are_diagnosed() {
+    let redis = Redis::start(durable_redis_plan()).await;
+    let mut cluster = prepare_nodes(redis.port());
     start(&mut cluster).await;
     let endpoints = cluster.endpoints();
     let healthy = ["doctor", "cluster", "health", "--wait", "20s"];
     Diagnosis::with(&endpoints, &healthy).await.expect_healthy();
-    set(&redis, "appendonly", "no").await;
+    set_redis_config(&redis, "appendonly", "no").await;
     Diagnosis::of(&endpoints).await.expect("degraded", "DS-REDIS-010", "node-queue-1");
-    set(&redis, "appendonly", "yes").await;
-    set(&redis, "maxmemory-policy", "allkeys-lru").await;
+    set_redis_config(&redis, "appendonly", "yes").await;
+    set_redis_config(&redis, "maxmemory-policy", "allkeys-lru").await;
     Diagnosis::of(&endpoints).await.expect("failed", "DS-REDIS-011", "node-queue-1");
-    set(&redis, "maxmemory-policy", "noeviction").await;
-    set(&redis, "maxmemory", "1").await;
+    set_redis_config(&redis, "maxmemory-policy", "noeviction").await;
+    set_redis_config(&redis, "maxmemory", "1").await;
     Diagnosis::of(&endpoints).await.expect("failed", "DS-REDIS-008", "node-queue-1");
     let quiet = ["doctor", "cluster", "redis", "--no-write"];
-    looks_are_old().await;
-    // A failure as soon as the nodes' own heartbeats are refused.
+    wait_for_fresh_observations().await;
+    // This becomes a failure as soon as Redis rejects the nodes' own heartbeats.
     assert_eq!(Diagnosis::with(&endpoints, &quiet).await.root().0, "DS-REDIS-008");
-    set(&redis, "maxmemory", "0").await;
+    set_redis_config(&redis, "maxmemory", "0").await;
     Diagnosis::with(&endpoints, &healthy).await.expect_healthy();
 }
 
 #[tokio::test]
-async fn a_redis_that_stops() {
-    let mut redis = Redis::start(safe()).await;
-    let mut cluster = nodes(redis.port());
+async fn a_frozen_or_killed_redis_is_diagnosed() {
+    let mut redis = Redis::start(durable_redis_plan()).await;
+    let mut cluster = prepare_nodes(redis.port());
     start(&mut cluster).await;
     redis.stop();
     let report = Diagnosis::of(&cluster.endpoints()).await;
@@ -88,10 +88,10 @@ async fn a_redis_that_stops() {
 }
 
 #[tokio::test]
-async fn a_redis_with_a_password() {
-    let plan = RedisPlan { password: Some("s3cret".to_owned()), ..safe() };
+async fn a_redis_with_a_password_that_nodes_lack_is_diagnosed() {
+    let plan = RedisPlan { password: Some("s3cret".to_owned()), ..durable_redis_plan() };
     let redis = Redis::start(plan).await;
-    let mut cluster = nodes(redis.port());
+    let mut cluster = prepare_nodes(redis.port());
     start(&mut cluster).await;
     let report = Diagnosis::of(&cluster.endpoints()).await;
     report.expect("failed", "DS-REDIS-003", "node-queue-1");
@@ -107,31 +107,32 @@ async fn a_redis_with_a_password() {
 }
 
 #[tokio::test]
-async fn a_replica() {
-    let master = Redis::start(safe()).await;
+async fn nodes_pointed_at_a_replica_are_diagnosed() {
+    let master = Redis::start(durable_redis_plan()).await;
     let replica = Redis::start(replica_of(master.port())).await;
-    let mut cluster = nodes(replica.port());
+    let mut cluster = prepare_nodes(replica.port());
     start(&mut cluster).await;
     Diagnosis::of(&cluster.endpoints()).await.expect("failed", "DS-REDIS-005", "node-queue-1");
 }
 
 #[tokio::test]
-async fn two_redis_servers() {
-    let (one, other) = (Redis::start(safe()).await, Redis::start(safe()).await);
-    let mut cluster = nodes(one.port());
+async fn nodes_on_different_redis_servers_are_diagnosed() {
+    let (one, other) = (Redis::start(durable_redis_plan()).await, Redis::start(durable_redis_plan()).await);
+    let mut cluster = prepare_nodes(one.port());
     let port = |redis: &Redis| format!("REDIS_PORT={}\n", redis.port());
     cluster.nodes[1].edit(&port(&one), &port(&other));
     start(&mut cluster).await;
     Diagnosis::of(&cluster.endpoints()).await.expect("failed", "DS-REDIS-013", "node-queue-2");
 }
 
-/// The nodes name its servers in different orders, and the first one has not the slot of every key.
+/// The nodes list the cluster's servers in different orders, and the first server does not own
+/// every slot.
 #[tokio::test]
-async fn a_healthy_redis_cluster() {
+async fn a_healthy_redis_cluster_has_no_findings() {
     let shards = Shards::start().await;
     let servers = shards.lines().trim().replace("REDIS_CLUSTER=", "");
     let mut servers: Vec<&str> = servers.split(',').collect();
-    let mut cluster = nodes(0);
+    let mut cluster = prepare_nodes(0);
     for node in &cluster.nodes {
         servers.rotate_left(1);
         let line = format!("REDIS_CLUSTER={}\n", servers.join(","));
@@ -143,20 +144,20 @@ async fn a_healthy_redis_cluster() {
 }
 
 #[tokio::test]
-async fn a_node_where_redis_should_be() {
+async fn a_node_exits_78_if_its_redis_address_is_a_dsd_node() {
     let locks = Cluster::start(1).await;
     let port: u16 =
         locks.nodes[0].listen.rsplit(':').next().and_then(|p| p.parse().ok()).expect("a port");
-    let mut cluster = nodes(port);
+    let mut cluster = prepare_nodes(port);
     cluster.spawn_all().await;
     assert_eq!(cluster.node(0).exit_code(Duration::from_secs(30)).await, 78);
     assert!(cluster.nodes[0].logged().contains("this is dsd node-lock-1"));
 }
 
 #[tokio::test]
-async fn another_server_where_redis_should_be() {
+async fn a_foreign_server_at_the_redis_address_is_diagnosed() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
-    let mut cluster = nodes(listener.local_addr().expect("it has an address").port());
+    let mut cluster = prepare_nodes(listener.local_addr().expect("it has an address").port());
     tokio::spawn(async move {
         while let Ok((mut caller, _)) = listener.accept().await {
             tokio::spawn(async move {
@@ -169,7 +170,7 @@ async fn another_server_where_redis_should_be() {
     Diagnosis::of(&cluster.endpoints()).await.expect("failed", "DS-REDIS-004", "node-queue-1");
 }
 
-/// An address of this machine that other machines would use. Nothing is sent.
+/// Returns a non-loopback address of this machine, without sending anything.
 fn own_address() -> String {
     let socket = UdpSocket::bind("0.0.0.0:0").expect("a port is free");
     let way = socket.connect("198.51.100.1:9").and_then(|()| socket.local_addr());
@@ -178,23 +179,24 @@ fn own_address() -> String {
         .to_string()
 }
 
-/// Redis takes no connection but from loopback: what a node on another machine meets.
+/// In protected mode, Redis accepts only loopback connections, which locks out nodes on other
+/// machines.
 #[tokio::test]
-async fn protected_mode() {
+async fn redis_in_protected_mode_is_diagnosed() {
     let args = ["--bind", "0.0.0.0", "--protected-mode", "yes"].map(str::to_owned).to_vec();
-    let redis = Redis::start(RedisPlan { args, ..safe() }).await;
-    let mut cluster = nodes(redis.port());
+    let redis = Redis::start(RedisPlan { args, ..durable_redis_plan() }).await;
+    let mut cluster = prepare_nodes(redis.port());
     let there = format!("REDIS_HOST={}\n", own_address());
     cluster.nodes.iter().for_each(|node| node.edit("REDIS_HOST=127.0.0.1\n", &there));
     start(&mut cluster).await;
     Diagnosis::of(&cluster.endpoints()).await.expect("failed", "DS-REDIS-006", "node-queue-1");
 }
 
-/// Somebody puts a job into a list by hand.
+/// Simulates someone who adds an entry to a queue's Redis list by hand.
 #[tokio::test]
-async fn a_queue_that_counts_what_it_does_not_have() {
-    let redis = Redis::start(safe()).await;
-    let mut cluster = nodes(redis.port());
+async fn a_queue_with_inconsistent_data_is_diagnosed() {
+    let redis = Redis::start(durable_redis_plan()).await;
+    let mut cluster = prepare_nodes(redis.port());
     start(&mut cluster).await;
     let endpoints = cluster.endpoints();
     let healthy = ["doctor", "cluster", "redis", "--wait", "20s"];
@@ -220,8 +222,9 @@ async fn a_queue_that_counts_what_it_does_not_have() {
     }
 }
 
-/// Waits until the doctor has a finding, and no other, with that summary.
-async fn finds(cluster: &Cluster, id: &str, summary: &str) {
+/// Waits until the doctor's only finding contains `summary`, and asserts that it is a failure with
+/// this `id`.
+async fn wait_for_only_finding(cluster: &Cluster, id: &str, summary: &str) {
     let found = async || {
         let report = Diagnosis::with(&cluster.endpoints(), &["doctor", "cluster", "redis"]).await;
         let root = report.document["root_cause"]["summary"].as_str();
@@ -233,23 +236,23 @@ async fn finds(cluster: &Cluster, id: &str, summary: &str) {
 }
 
 #[tokio::test]
-async fn a_redis_that_has_lost_its_data() {
-    let mut redis = Redis::start(safe()).await;
-    let mut cluster = nodes(redis.port());
+async fn redis_data_loss_is_diagnosed() {
+    let mut redis = Redis::start(durable_redis_plan()).await;
+    let mut cluster = prepare_nodes(redis.port());
     start(&mut cluster).await;
     let healthy = ["doctor", "cluster", "health", "--wait", "20s"];
     Diagnosis::with(&cluster.endpoints(), &healthy).await.expect_healthy();
     redis::cmd("FLUSHALL").exec(&mut redis.connection()).expect("it is emptied");
     let summary = format!("Redis at 127.0.0.1:{} has lost all its data", redis.port());
-    finds(&cluster, "DS-REDIS-016", &summary).await;
+    wait_for_only_finding(&cluster, "DS-REDIS-016", &summary).await;
     redis.kill9();
     redis.restart().await;
     Diagnosis::with(&cluster.endpoints(), &healthy).await.expect_healthy();
 }
 
-/// The server in the settings is healthy.
+/// The server that the node's settings name stays healthy. Another master fails.
 #[tokio::test]
-async fn a_master_of_a_redis_cluster_that_stops() {
+async fn an_unresponsive_redis_cluster_master_is_diagnosed() {
     let mut shards = Shards::start_with(0, &["--cluster-node-timeout", "60000"]).await;
     let at = shards.master_of("dsync:formats").expect("a master");
     let lines = format!("REDIS_CLUSTER=127.0.0.1:{}\n", shards.servers[(at + 1) % 3].port());
@@ -262,21 +265,21 @@ async fn a_master_of_a_redis_cluster_that_stops() {
     let summary =
         format!("the master 127.0.0.1:{} of the Redis Cluster does not answer", master.port());
     master.stop();
-    finds(&cluster, "DS-REDIS-001", &summary).await;
+    wait_for_only_finding(&cluster, "DS-REDIS-001", &summary).await;
     let upgrade = cluster.dsctl(&["cluster", "upgrade"]).await;
     assert!(upgrade.code == 69 && upgrade.stderr.contains(&summary), "{upgrade}");
     master.kill9();
-    looks_are_old().await;
-    finds(&cluster, "DS-REDIS-001", &summary).await;
+    wait_for_fresh_observations().await;
+    wait_for_only_finding(&cluster, "DS-REDIS-001", &summary).await;
 }
 
 #[tokio::test]
-async fn the_port_of_a_sentinel() {
-    let redis = Redis::start(safe()).await;
+async fn a_sentinel_port_configured_as_redis_is_diagnosed() {
+    let redis = Redis::start(durable_redis_plan()).await;
     let sentinel = Sentinel::start_with(redis.port(), "");
     let lines = sentinel.lines();
     let port = lines.split([':', '\n']).find_map(|part| part.parse().ok()).expect("its port");
-    let mut cluster = nodes(port);
+    let mut cluster = prepare_nodes(port);
     start(&mut cluster).await;
     assert!(Diagnosis::finding(&cluster, "is a Sentinel").await.1.contains("REDIS_SENTINELS"));
 }

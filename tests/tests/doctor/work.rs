@@ -1,4 +1,5 @@
-//! Work that is stuck, on both stores: `show`, the doctor and the metrics agree, and the fix that they print frees it.
+//! Tests stuck work on both stores. `show`, the doctor and the metrics must agree, and the
+//! suggested fix must resolve it.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::process::Command;
@@ -36,13 +37,14 @@ impl Queues {
         };
         cluster.wait_until("the latest format", latest).await;
         if redis.is_some() {
-            // Until they agree, two nodes may report one queue.
+            // Until the nodes agree on the ring, two of them may report the same queue.
             wait_for_ring(&cluster, cluster.nodes.len()).await;
         }
         Self { cluster, _redis: redis }
     }
 
-    /// Runs `dsctl queue` with these words.
+    /// Runs `dsctl queue` with the space-separated arguments in `words`, and returns its JSON
+    /// output.
     async fn run(&self, words: &str) -> Value {
         let words: Vec<&str> =
             ["-o", "json", "queue"].into_iter().chain(words.split(' ')).collect();
@@ -51,7 +53,7 @@ impl Queues {
         dsctl::run_command(command).await.ok()
     }
 
-    /// A queue that warns at once, with the jobs a, b and c of one group.
+    /// Creates a queue that warns immediately, and pushes the jobs a, b and c in one group.
     async fn fill(&self, queue: &str, limits: &str) {
         self.run(format!("limit {queue} --warn-after 1ms {limits}").trim()).await;
         for id in ["a", "b", "c"] {
@@ -69,21 +71,22 @@ impl Queues {
         futures::future::join_all(pages).await.concat()
     }
 
-    /// All views have that warning, and the command of its fix that has `verb` ends it.
-    async fn is_freed(&self, queue: &str, (reason, text): (&str, &str), verb: &str) {
+    /// Checks that the doctor, `show` and the metrics all have the warning, and that the suggested
+    /// command containing `verb` clears it.
+    async fn check_warning_and_fix(&self, queue: &str, (reason, text): (&str, &str), verb: &str) {
         let (summary, fix) = Diagnosis::finding(&self.cluster, text).await;
         assert!(summary.starts_with(&format!("queue {queue}: ")), "{summary}");
         let shown = self.cluster.dsctl(&["queue", "show", queue, "-o", "table"]).await;
         assert!(shown.stdout.contains(text) && shown.stdout.contains(&fix), "{shown}");
         let series = format!("dsync_queue_warning{{queue={queue:?},reason={reason:?}}} 1");
         assert_eq!(self.metrics().await.matches(&series).count(), 1, "{series}");
-        carry_out(&self.cluster, &fix, verb).await;
+        run_suggested_fix(&self.cluster, &fix, verb).await;
         assert!(!self.reasons(&format!("show {queue}")).await.iter().any(|one| one == reason));
     }
 }
 
-/// Runs the command of a fix that has this verb, as a shell reads it.
-async fn carry_out(cluster: &Cluster, fix: &str, verb: &str) {
+/// Runs the `dsctl` command in `fix` that contains `verb`, with its arguments parsed by a shell.
+async fn run_suggested_fix(cluster: &Cluster, fix: &str, verb: &str) {
     let command =
         fix.split('`').find(|part| part.starts_with("dsctl ") && part.contains(verb)).unwrap();
     let read =
@@ -92,14 +95,14 @@ async fn carry_out(cluster: &Cluster, fix: &str, verb: &str) {
     cluster.dsctl(&words.lines().skip(1).collect::<Vec<_>>()).await.expect(0);
 }
 
-async fn what_holds_jobs_back_is_named_and_freed(on_redis: bool) {
+async fn check_blocked_queues(on_redis: bool) {
     let queues = Queues::start(on_redis).await;
     let odd = "it\"s$odd";
     queues.fill(odd, "").await;
     queues.run(&format!("pause {odd} --reason deploy")).await;
     let pause = &queues.run(&format!("job show {odd} b")).await["obstacles"][0]["details"];
     assert!(pause["by"].is_string() && pause["for_ms"].is_u64(), "{pause}");
-    queues.is_freed(odd, ("paused", "(reason: deploy)"), "resume").await;
+    queues.check_warning_and_fix(odd, ("paused", "(reason: deploy)"), "resume").await;
 
     let _typo =
         Background::start(&queues.cluster.endpoints(), &["queue", "work", "typo", "--", "true"]);
@@ -108,15 +111,15 @@ async fn what_holds_jobs_back_is_named_and_freed(on_redis: bool) {
     Diagnosis::of(&queues.cluster.endpoints()).await.expect_healthy();
     assert_eq!(queues.reasons(&format!("show {odd}")).await, ["no_consumer"]);
 
-    limits_are_named_and_freed(&queues).await;
+    check_queues_blocked_by_limits(&queues).await;
 }
 
-async fn limits_are_named_and_freed(queues: &Queues) {
+async fn check_queues_blocked_by_limits(queues: &Queues) {
     queues.fill("one", "--max-in-flight 1").await;
     queues.run("pop one --lease 24h").await;
     assert_eq!(queues.run("show one").await["consumers"][0]["name"], "dead-host");
     queues
-        .is_freed(
+        .check_warning_and_fix(
             "one",
             ("in_flight_limit", "max-in-flight limit of 1; dead-host has had job a"),
             "force-release",
@@ -131,26 +134,26 @@ async fn limits_are_named_and_freed(queues: &Queues) {
     );
     queues.run("job cancel fifo c").await;
     queues
-        .is_freed("fifo", ("group", "in group g, dead-host has had job a"), "max-per-group")
+        .check_warning_and_fix("fifo", ("group", "in group g, dead-host has had job a"), "max-per-group")
         .await;
 
     queues.fill("slow", "--rate 1/1h").await;
     let _worker =
         Background::start(&queues.cluster.endpoints(), &["queue", "work", "slow", "--", "true"]);
-    queues.is_freed("slow", ("rate_limit", "the rate limit of 1 in 1h"), "rate").await;
+    queues.check_warning_and_fix("slow", ("rate_limit", "the rate limit of 1 in 1h"), "rate").await;
 }
 
 #[tokio::test]
-async fn what_holds_jobs_back_is_named_and_freed_on_raft() {
-    what_holds_jobs_back_is_named_and_freed(false).await;
+async fn blocked_queues_are_diagnosed_and_the_fix_unblocks_them_on_raft() {
+    check_blocked_queues(false).await;
 }
 
 #[tokio::test]
-async fn what_holds_jobs_back_is_named_and_freed_on_redis() {
-    what_holds_jobs_back_is_named_and_freed(true).await;
+async fn blocked_queues_are_diagnosed_and_the_fix_unblocks_them_on_redis() {
+    check_blocked_queues(true).await;
 }
 
-async fn jobs_that_are_lost_or_repeated_are_named(on_redis: bool) {
+async fn check_rejected_and_failing_jobs(on_redis: bool) {
     let queues = Queues::start(on_redis).await;
     queues.fill("full", "--max-jobs 3").await;
     queues.run("cron add full tick x --every 1s").await;
@@ -160,19 +163,19 @@ async fn jobs_that_are_lost_or_repeated_are_named(on_redis: bool) {
     for _ in 0..3 {
         assert_ne!(queues.cluster.dsctl(&["queue", "push", "full", "x"]).await.code, 0);
     }
-    queues.is_freed("full", ("full", "the queue is full (max jobs 3)"), "max-jobs").await;
+    queues.check_warning_and_fix("full", ("full", "the queue is full (max jobs 3)"), "max-jobs").await;
 
-    deaths_and_short_leases_are_named(&queues).await;
+    check_dead_jobs_and_short_leases(&queues).await;
 }
 
-async fn deaths_and_short_leases_are_named(queues: &Queues) {
+async fn check_dead_jobs_and_short_leases(queues: &Queues) {
     queues.fill("bad", "").await;
     for job in queues.run("pop bad --max 3").await["items"].as_array().unwrap() {
         queues
             .run(&format!("reject bad {} --error KeyError", job["receipt"].as_str().unwrap()))
             .await;
     }
-    queues.is_freed("bad", ("jobs_die", "the queue has 3 dead jobs"), "redrive").await;
+    queues.check_warning_and_fix("bad", ("jobs_die", "the queue has 3 dead jobs"), "redrive").await;
     assert!(queues.metrics().await.contains("dsync_queue_job_run_seconds_count 3"));
 
     queues.fill("long", "").await;
@@ -183,17 +186,17 @@ async fn deaths_and_short_leases_are_named(queues: &Queues) {
 }
 
 #[tokio::test]
-async fn jobs_that_are_lost_or_repeated_are_named_on_raft() {
-    jobs_that_are_lost_or_repeated_are_named(false).await;
+async fn full_queues_dead_jobs_and_short_leases_are_diagnosed_on_raft() {
+    check_rejected_and_failing_jobs(false).await;
 }
 
 #[tokio::test]
-async fn jobs_that_are_lost_or_repeated_are_named_on_redis() {
-    jobs_that_are_lost_or_repeated_are_named(true).await;
+async fn full_queues_dead_jobs_and_short_leases_are_diagnosed_on_redis() {
+    check_rejected_and_failing_jobs(true).await;
 }
 
 #[tokio::test]
-async fn a_schedule_that_ran_while_the_clocks_were_ahead_is_named() {
+async fn a_schedule_that_ran_while_the_clocks_were_ahead_is_diagnosed() {
     let lines = "STORE=raft\n".to_owned();
     let mut cluster =
         Cluster::prepare(Plan { size: 1, role: Some(Role::Queue), lines, ..Plan::default() });
@@ -204,11 +207,11 @@ async fn a_schedule_that_ran_while_the_clocks_were_ahead_is_named() {
     queues.run("cron add q tick x --every 2s").await;
     queues.run("pop q --wait 20s --ack").await;
     std::fs::write(&file, "+0").unwrap();
-    queues.is_freed("q", ("schedule_ahead", "the clocks were ahead"), "delete").await;
+    queues.check_warning_and_fix("q", ("schedule_ahead", "the clocks were ahead"), "delete").await;
 }
 
 #[tokio::test]
-async fn a_lock_says_who_is_in_the_way_and_how_to_free_it() {
+async fn lock_show_names_the_blocking_holder_and_a_working_fix() {
     let cluster = Cluster::start(1).await;
     cluster.dsctl(&["lock", "acquire", "l", "--owner", "hung", "--ttl", "1h"]).await.expect(0);
     let mut waiter = Background::start(
@@ -228,7 +231,7 @@ async fn a_lock_says_who_is_in_the_way_and_how_to_free_it() {
     let oldest =
         page.lines().find_map(|line| line.strip_prefix("dsync_lock_oldest_holder_seconds "));
     assert!(oldest.unwrap().parse::<f64>().unwrap() > 0.0);
-    carry_out(&cluster, obstacle["fix"].as_str().unwrap(), "force-release").await;
+    run_suggested_fix(&cluster, obstacle["fix"].as_str().unwrap(), "force-release").await;
     assert_eq!(waiter.code().await, 0);
     let page = metrics().await;
     assert!(

@@ -1,4 +1,4 @@
-//! The ways in which `dsd` ends, besides a configuration that it refuses.
+//! Tests the doctor on the reasons why `dsd` exits, other than an invalid configuration.
 
 use std::fs;
 use std::time::Duration;
@@ -7,9 +7,9 @@ use dsync_core::node::Role;
 use dsync_tests::process::Cluster;
 use rustix::process::Signal;
 
-use super::{assert_none, chosen, doctor, found, mended, nodes, redis};
+use super::{assert_no_failures, sample_cases, doctor, check_root_cause, start_until_healthy, prepare_nodes, redis};
 
-/// What is done to the third node while it is down.
+/// A change that is made to the third node while it is down.
 type Change = fn(&mut Cluster);
 
 fn set(cluster: &mut Cluster, key: &str, value: String) {
@@ -20,9 +20,9 @@ fn folder(cluster: &Cluster, at: usize) -> String {
     cluster.nodes[at].data_dir.display().to_string()
 }
 
-/// Each with the words that its root cause must have.
+/// Changes that prevent a restart, each with the text that the root cause must contain.
 const STARTS: [(Change, &[&str]); 9] = [
-    // A copied file, and the default DATA_DIR that follows from its NODE_ID.
+    // Simulates a copied node file, whose NODE_ID also determines the default DATA_DIR.
     (
         |all| {
             set(all, "NODE_ID", all.nodes[0].name.clone());
@@ -39,7 +39,7 @@ const STARTS: [(Change, &[&str]); 9] = [
         |all| set(all, "METRICS_ADDR", all.nodes[0].metrics.clone()),
         &["node-lock-3", "METRICS_ADDR"],
     ),
-    // A variable that was left exported.
+    // Simulates a variable that was left exported in the shell.
     (
         |all| {
             set(all, "NODE_PORT", all.nodes[0].listen.rsplit(':').next().expect("a port").into());
@@ -63,75 +63,76 @@ const STARTS: [(Change, &[&str]); 9] = [
 ];
 
 #[tokio::test]
-async fn a_node_that_cannot_start_again() {
+async fn the_reason_why_a_node_cannot_restart_is_diagnosed() {
     let mut failures = Vec::new();
-    for (change, words) in chosen(STARTS, 4) {
-        let mut cluster = nodes(Role::Lock, None);
-        mended(&mut cluster).await;
+    for (change, words) in sample_cases(STARTS, 4) {
+        let mut cluster = prepare_nodes(Role::Lock, None);
+        start_until_healthy(&mut cluster).await;
         cluster.node(2).kill();
         change(&mut cluster);
         cluster.node(2).spawn();
-        failures.extend(found(&cluster, words[1], words).await);
+        failures.extend(check_root_cause(&cluster, words[1], words).await);
     }
-    assert_none(&failures);
+    assert_no_failures(&failures);
 }
 
-/// No node is left to tell the others to.
+/// All nodes exit, so no running node can report the reason.
 #[tokio::test]
-async fn nodes_that_all_refuse_their_redis() {
+async fn an_unsafe_redis_is_diagnosed_after_all_nodes_have_exited() {
     let redis = redis(&["--maxmemory-policy", "allkeys-lru"]).await;
-    let mut cluster = nodes(Role::Queue, Some(&redis));
+    let mut cluster = prepare_nodes(Role::Queue, Some(&redis));
     cluster.spawn_all().await;
     let words = ["node-queue-1", "maxmemory-policy noeviction"];
-    assert_none(&Vec::from_iter(found(&cluster, "all", &words).await));
+    assert_no_failures(&Vec::from_iter(check_root_cause(&cluster, "all", &words).await));
 }
 
 #[tokio::test]
-async fn last_words_keep_no_refused_value_and_do_not_outlast_a_start() {
-    let mut cluster = nodes(Role::Lock, None);
-    mended(&mut cluster).await;
+async fn exit_reasons_omit_rejected_values_and_are_cleared_by_a_start() {
+    let mut cluster = prepare_nodes(Role::Lock, None);
+    start_until_healthy(&mut cluster).await;
     cluster.node(2).kill();
     set(&mut cluster, "LOCK_DELAY_MS", "0 CLUSTER_SECRET=hunter2".to_owned());
     cluster.node(2).spawn();
-    assert_none(&Vec::from_iter(found(&cluster, "refused", &["LOCK_DELAY_MS"]).await));
+    assert_no_failures(&Vec::from_iter(check_root_cause(&cluster, "refused", &["LOCK_DELAY_MS"]).await));
     let told = doctor(&cluster, &[]).await.run.stdout + &cluster.nodes[0].logged();
     assert!(!told.contains("hunter2"), "{told}");
     cluster.node(2).exit_code(Duration::from_secs(10)).await;
     cluster.node(2).environment.clear();
     for signal in [Signal::TERM, Signal::KILL] {
-        mended(&mut cluster).await;
+        start_until_healthy(&mut cluster).await;
         cluster.node(2).signal(signal);
         cluster.node(2).exit_code(Duration::from_secs(20)).await;
         doctor(&cluster, &[]).await.expect("failed", "DS-NET-002", "node-lock-3");
     }
 }
 
-/// As when they are started in another working directory: nothing fails, and all locks are gone.
+/// This happens when nodes are started in another working directory: nothing fails, but all locks
+/// are gone.
 #[tokio::test]
-async fn nodes_that_start_empty_beside_their_data_say_where_it_is() {
-    let mut cluster = nodes(Role::Lock, None);
-    mended(&mut cluster).await;
+async fn nodes_started_with_a_new_data_dir_report_the_previous_one() {
+    let mut cluster = prepare_nodes(Role::Lock, None);
+    start_until_healthy(&mut cluster).await;
     cluster.kill_all();
     for node in &mut cluster.nodes {
         node.environment.push(("DATA_DIR".to_owned(), format!("{}.new", node.data_dir.display())));
     }
-    mended(&mut cluster).await;
+    start_until_healthy(&mut cluster).await;
     let fix = |at| format!("with DATA_DIR={} ", folder(&cluster, at));
-    assert_none(&Vec::from_iter(found(&cluster, "moved", &[&fix(0), &fix(1), &fix(2)]).await));
+    assert_no_failures(&Vec::from_iter(check_root_cause(&cluster, "moved", &[&fix(0), &fix(1), &fix(2)]).await));
 }
 
 #[tokio::test]
-async fn a_data_dir_that_is_deleted_under_its_node() {
-    let mut cluster = nodes(Role::Lock, None);
-    mended(&mut cluster).await;
+async fn a_data_dir_deleted_under_a_running_node_is_diagnosed() {
+    let mut cluster = prepare_nodes(Role::Lock, None);
+    start_until_healthy(&mut cluster).await;
     fs::remove_dir_all(folder(&cluster, 0)).expect("it is there");
-    assert_none(&Vec::from_iter(found(&cluster, "deleted", &["node-lock-1", "was deleted"]).await));
+    assert_no_failures(&Vec::from_iter(check_root_cause(&cluster, "deleted", &["node-lock-1", "was deleted"]).await));
 }
 
-/// Only the first one starts, and has never heard of the others.
+/// Only the first node can start, and it has never heard from the others.
 #[tokio::test]
-async fn a_port_that_is_exported_for_all_nodes() {
-    let mut cluster = nodes(Role::Lock, None);
+async fn one_port_exported_for_all_nodes_is_diagnosed() {
+    let mut cluster = prepare_nodes(Role::Lock, None);
     let first = cluster.nodes[0].listen.clone();
     cluster.node(0).spawn();
     let answers = async || (cluster.dsctl(&["node", "ping", &first]).await.code == 0).then_some(());
@@ -143,5 +144,5 @@ async fn a_port_that_is_exported_for_all_nodes() {
         node.spawn();
     }
     let words = ["node-lock-2 has the port of node-lock-1", "node-lock-3 has the port of"];
-    assert_none(&Vec::from_iter(found(&cluster, "exported", &words).await));
+    assert_no_failures(&Vec::from_iter(check_root_cause(&cluster, "exported", &words).await));
 }

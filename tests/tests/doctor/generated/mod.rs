@@ -1,7 +1,9 @@
-//! The doctor's properties, on faults that are made from the lists of keys, of errors of Redis and of ways to end.
+//! Tests the doctor on faults that are generated from the lists of configuration keys, Redis errors
+//! and reasons to exit.
 //!
-//! Always: the verdict is not healthy, the root cause has the fault's own words, it names what was changed, and no
-//! fix is only "check the log". A sample runs by default; `DSYNC_DOCTOR=all` runs every case.
+//! In every case, the verdict must not be healthy, the root cause must quote the fault and name
+//! what was changed, and no fix may be just "check the log". A sample runs by default;
+//! `DSYNC_DOCTOR=all` runs every case.
 #![expect(clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 mod exits;
@@ -18,11 +20,11 @@ use dsync_tests::process::doctor::Diagnosis;
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan, dsctl};
 use tokio::time::{Instant, sleep};
 
-/// Time for a fault to show.
+/// How long the doctor may take to diagnose a fault.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// All cases, or every so many.
-fn chosen<T>(cases: impl IntoIterator<Item = T>, every: usize) -> Vec<T> {
+/// Returns one case in `every`, or all cases if `DSYNC_DOCTOR=all` is set.
+fn sample_cases<T>(cases: impl IntoIterator<Item = T>, every: usize) -> Vec<T> {
     let is_all = std::env::var("DSYNC_DOCTOR").is_ok_and(|value| value == "all");
     cases.into_iter().step_by(if is_all { 1 } else { every }).collect()
 }
@@ -32,15 +34,16 @@ async fn redis(args: &[&str]) -> Redis {
     Redis::start(RedisPlan { append_only: true, args, ..RedisPlan::default() }).await
 }
 
-/// Three nodes that are not started yet: on that Redis, or with their own log.
-fn nodes(role: Role, redis: Option<&Redis>) -> Cluster {
+/// Prepares three nodes without starting them. They use `redis` if it is given, and otherwise Raft.
+fn prepare_nodes(role: Role, redis: Option<&Redis>) -> Cluster {
     let lines = redis.map_or("STORE=raft\n".to_owned(), |redis| {
         format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port())
     });
     Cluster::prepare(Plan { role: Some(role), lines, ..Plan::default() })
 }
 
-/// The report on the machine of the nodes, where they leave their last words.
+/// Runs the doctor with the nodes' temporary directory, so that it finds their recorded exit
+/// reasons.
 async fn doctor(cluster: &Cluster, more: &[&str]) -> Diagnosis {
     let arguments = [&["doctor", "cluster", "health", "-o", "json"], more].concat();
     let mut command = dsctl::command(&cluster.endpoints(), &arguments);
@@ -48,16 +51,17 @@ async fn doctor(cluster: &Cluster, more: &[&str]) -> Diagnosis {
     Diagnosis::from(dsctl::run_command(command).await)
 }
 
-/// Starts the nodes that do not run, and waits until nothing fails.
-async fn mended(cluster: &mut Cluster) {
+/// Starts the nodes that are not running, and waits until the doctor reports no failure.
+async fn start_until_healthy(cluster: &mut Cluster) {
     cluster.spawn_all().await;
     let report = doctor(cluster, &["--wait", "30s"]).await;
     assert_ne!(report.verdict, "failed", "{}", report.run);
 }
 
-/// Waits until summary and fix of the root cause have all these words. Returns what is wrong if they never do.
+/// Waits until the root cause's summary and fix contain all `words`. Returns a description of the
+/// failure if they never do, or if the report is otherwise wrong.
 #[expect(clippy::print_stdout, reason = "what was found, and how fast, for whoever reads a run")]
-async fn found(cluster: &Cluster, case: &str, words: &[&str]) -> Option<String> {
+async fn check_root_cause(cluster: &Cluster, case: &str, words: &[&str]) -> Option<String> {
     let until = Instant::now() + PATIENCE;
     loop {
         let begun = Instant::now();
@@ -78,16 +82,16 @@ async fn found(cluster: &Cluster, case: &str, words: &[&str]) -> Option<String> 
 }
 
 #[track_caller]
-fn assert_none(wrong: &[String]) {
+fn assert_no_failures(wrong: &[String]) {
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
 }
 
-/// With all roles, both stores, and nodes that forward to each other.
+/// The cluster has all roles, both stores, and nodes that forward to each other.
 #[tokio::test]
-async fn a_healthy_cluster_is_quiet_and_shows_no_probe() {
+async fn a_healthy_cluster_has_no_findings_and_probe_data_stays_hidden() {
     let redis = redis(&[]).await;
     let mut all =
-        [nodes(Role::Lock, None), nodes(Role::Queue, Some(&redis)), nodes(Role::Cache, None)];
+        [prepare_nodes(Role::Lock, None), prepare_nodes(Role::Queue, Some(&redis)), prepare_nodes(Role::Cache, None)];
     let firsts = all.each_ref().map(|cluster| cluster.nodes[0].listen.clone());
     for (at, cluster) in all.iter_mut().enumerate() {
         let others = format!("{},{}", firsts[(at + 1) % 3], firsts[(at + 2) % 3]);
@@ -103,7 +107,7 @@ async fn a_healthy_cluster_is_quiet_and_shows_no_probe() {
         (report.run.stdout.matches("through 9 nodes").count() == 3).then_some(())
     };
     locks.wait_until("every role to be used through every node", probed).await;
-    for _ in chosen(0..20, 4) {
+    for _ in sample_cases(0..20, 4) {
         doctor(locks, &[]).await.expect_healthy();
     }
     locks.dsctl(&["queue", "push", "dsync:doctor", "x"]).await.expect(64);

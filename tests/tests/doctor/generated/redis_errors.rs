@@ -1,12 +1,13 @@
-//! The errors that Redis can answer, provoked on a real one.
+//! Provokes each kind of Redis error on a real server, and checks the doctor's diagnosis.
 
 use dsync_core::node::Role;
 use dsync_tests::process::Redis;
 use dsync_tests::process::ports::Ports;
 
-use super::{assert_none, chosen, found, mended, nodes, redis};
+use super::{assert_no_failures, sample_cases, check_root_cause, start_until_healthy, prepare_nodes, redis};
 
-/// Arguments of the server, the commands that break it, and a word of its error or of the fix.
+/// For each case: the server's arguments, the commands that break it, and text that the diagnosis
+/// or its fix must contain.
 const CASES: [(&str, &str, &str); 15] = [
     ("", "ACL SETUSER default -@scripting", "NOPERM"),
     ("", "FLUSHALL", "has lost all its data"),
@@ -19,7 +20,7 @@ const CASES: [(&str, &str, &str); 15] = [
     ("", "CLIENT PAUSE 60000 WRITE", "CLIENT UNPAUSE"),
     ("", "SHUTDOWN", "start Redis"),
     ("--lua-time-limit 100", "EVAL while(true)do(function()end)()end 0", "SCRIPT KILL"),
-    // Its snapshot cannot replace a folder.
+    // Saving fails, because a directory has the name of the snapshot file.
     ("--dbfilename in-the-way --save 3600 1", "SET a b; BGSAVE", "disk"),
     (
         "--enable-debug-command yes --loading-process-events-interval-bytes 1024",
@@ -44,40 +45,40 @@ fn provoke(redis: &Redis, commands: &str) -> redis::Connection {
     to
 }
 
-async fn each_error_of(role: Role, every: usize) {
+async fn check_redis_errors(role: Role, every: usize) {
     let mut failures = Vec::new();
     let mut ports = Ports::claim();
-    for (args, commands, word) in chosen(CASES, every) {
+    for (args, commands, word) in sample_cases(CASES, every) {
         let args = args.replace("FREE", &ports.take().to_string());
         let redis = redis(&args.split_whitespace().collect::<Vec<_>>()).await;
-        let mut cluster = nodes(role, Some(&redis));
+        let mut cluster = prepare_nodes(role, Some(&redis));
         let _open = if commands.is_empty() {
             cluster.spawn_all().await;
             None
         } else {
-            mended(&mut cluster).await;
+            start_until_healthy(&mut cluster).await;
             Some(provoke(&redis, commands))
         };
         let place = format!("127.0.0.1:{}", redis.port());
-        failures.extend(found(&cluster, &format!("{args} {commands}"), &[&place, word]).await);
+        failures.extend(check_root_cause(&cluster, &format!("{args} {commands}"), &[&place, word]).await);
     }
-    assert_none(&failures);
+    assert_no_failures(&failures);
 }
 
 #[tokio::test]
-async fn with_queue_nodes() {
-    each_error_of(Role::Queue, 4).await;
+async fn redis_errors_are_diagnosed_on_queue_nodes() {
+    check_redis_errors(Role::Queue, 4).await;
 }
 
 #[tokio::test]
-async fn with_cache_nodes() {
-    each_error_of(Role::Cache, 7).await;
+async fn redis_errors_are_diagnosed_on_cache_nodes() {
+    check_redis_errors(Role::Cache, 7).await;
 }
 
 #[tokio::test]
 async fn a_client_is_told_why_the_nodes_never_connected() {
     let redis = redis(&["--rename-command", "EVALSHA", "hidden"]).await;
-    let mut cluster = nodes(Role::Queue, Some(&redis));
+    let mut cluster = prepare_nodes(Role::Queue, Some(&redis));
     cluster.spawn_all().await;
     let is_told = async || {
         let run = cluster.dsctl(&["queue", "push", "mails", "x"]).await;
