@@ -1,7 +1,8 @@
-//! The house keeps its shape: crate arrows, single owners, sizes and suppressions.
+//! Enforces the architecture: crate dependencies, which files may do I/O, layering, and lint
+//! suppressions.
 //!
-//! What ARCHITECTURE.md draws is held here, so that the picture cannot go stale; `pages` holds the rest of
-//! the documents to the files that they name.
+//! These tests keep the diagram in ARCHITECTURE.md from going stale. `pages` checks the rest of the
+//! documentation against the files that it names.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +16,7 @@ mod pages;
 mod public_api;
 mod texts;
 
-/// Which crates of the workspace each crate may name, in any kind of dependency.
+/// The workspace crates that each crate may depend on, in any kind of dependency.
 const ARROWS: [(&str, &[&str]); 8] = [
     ("dsync-commit", &[]),
     ("dsync-core", &["dsync-derive"]),
@@ -27,7 +28,8 @@ const ARROWS: [(&str, &[&str]); 8] = [
     ("dsync-tests", &["dsync", "dsync-core", "dsync-ops", "dsd"]),
 ];
 
-/// All that the pure core builds on. A crate that opens files or sockets must not slip in here.
+/// The only dependencies allowed for the pure core. No crate that opens files or sockets may be
+/// added.
 const CORE_DEPENDENCIES: [&str; 8] = [
     "dsync-derive",
     "hashbrown",
@@ -39,11 +41,11 @@ const CORE_DEPENDENCIES: [&str; 8] = [
     "xxhash-rust",
 ];
 
-/// Something that only some files may do.
+/// An operation that only certain files may perform.
 struct Owner {
     what: &'static str,
     words: &'static [&'static str],
-    /// Paths, or beginnings of paths, that may.
+    /// The paths, or path prefixes, of the files that may perform the operation.
     owners: &'static [&'static str],
 }
 
@@ -54,12 +56,12 @@ const OWNERS: [Owner; 9] = [
         owners: &[
             "daemon/src/app/config",
             "cli/src/settings",
-            // No setting: whether systemd or Kubernetes has started the node.
+            // Reads no setting, only whether systemd or Kubernetes has started the node.
             "daemon/src/node/environment.rs",
             // Only for a program that calls `Client::from_env`.
             "shared/rpc/src/client/connect.rs",
             "shared/rpc/src/queue/follow_up.rs",
-            // It runs in the compiler.
+            // This macro runs at compile time.
             "shared/commit",
         ],
     },
@@ -70,7 +72,7 @@ const OWNERS: [Owner; 9] = [
             "cli/src/output",
             "daemon/src/app/report.rs",
             "daemon/src/telemetry/logging.rs",
-            // Not in what ships: what was searched, and how fast it is.
+            // These do not ship. They print what the model checker explored, and benchmark results.
             "shared/core/src/cache/model_tests",
             "shared/core/examples",
         ],
@@ -90,11 +92,12 @@ const OWNERS: [Owner; 9] = [
         owners: &[
             "shared/rpc/src/net",
             "daemon/src/telemetry/http.rs",
-            // How long the redis crate's own sockets may be silent.
+            // Sets how long the redis crate's own sockets may be silent.
             "daemon/src/store/redis/connect.rs",
-            // Whether what answers is a Redis at all: the redis crate takes anything for one.
+            // Checks that the server is Redis at all, because the redis crate accepts any server.
             "daemon/src/store/redis/inspect.rs",
-            // Whether the client of an accepted socket has gone, before the runtime knows.
+            // Detects that the client of an accepted socket has disconnected, before the runtime
+            // does.
             "daemon/src/gateways/http/slow_client.rs",
             // A socket pair between two local processes.
             "cli/src/child/guardian.rs",
@@ -124,12 +127,12 @@ const OWNERS: [Owner; 9] = [
             "daemon/src/raft/storage/snapshot",
             "daemon/src/raft/storage/identity",
             "daemon/src/raft/storage/fs",
-            // What a cache node has and its memory does not.
+            // The journal of a cache node's changes that are not in the backing store yet.
             "daemon/src/roles/cache/directory/local/journal",
-            // The drawn name of NODE_ID=auto, and what a dev cluster leaves.
+            // The generated name for NODE_ID=auto, and the files of a dev cluster.
             "daemon/src/app/config.rs",
             "daemon/src/app/dev.rs",
-            // Notes on this machine: where a node had its data, and why it has ended.
+            // Local notes on where a node kept its data, and why it exited.
             "daemon/src/app/data_dir.rs",
             "daemon/src/app/exit_reason.rs",
             "daemon/src/app/start_history.rs",
@@ -167,7 +170,7 @@ const OWNERS: [Owner; 9] = [
 ];
 
 #[test]
-fn crates_point_downwards_only() {
+fn crates_depend_only_on_allowed_workspace_crates() {
     let packages = packages();
     let ours: BTreeSet<&str> = ARROWS.iter().map(|(name, _)| *name).collect();
     assert_eq!(ours, packages.keys().map(String::as_str).collect(), "crates of the workspace");
@@ -175,7 +178,8 @@ fn crates_point_downwards_only() {
         for dependency in &packages[name] {
             assert!(
                 !ours.contains(dependency.name.as_str())
-                    // That is how a crate turns on a feature for its own tests.
+                    // A dev-dependency on itself is how a crate enables a feature for its own
+                    // tests.
                     || (dependency.dev && dependency.name == name)
                     || allowed.contains(&dependency.name.as_str()),
                 "{name} depends on {}: the arrows allow {allowed:?}",
@@ -199,7 +203,7 @@ fn the_programs_have_no_test_code() {
 }
 
 #[test]
-fn the_core_builds_on_pure_crates_alone() {
+fn the_core_depends_only_on_crates_without_io() {
     for dependency in &packages()["dsync-core"] {
         assert!(
             dependency.dev || CORE_DEPENDENCIES.contains(&dependency.name.as_str()),
@@ -210,14 +214,14 @@ fn the_core_builds_on_pure_crates_alone() {
 }
 
 #[test]
-fn every_right_has_its_owners() {
+fn restricted_operations_appear_only_in_allowed_files() {
     let mut found = Vec::new();
     for source in sources().iter().filter(|s| !s.path.starts_with("tests/")) {
         for owner in &OWNERS {
             if owner.owners.iter().any(|prefix| source.path.starts_with(prefix)) {
                 continue;
             }
-            for (line, word) in hits(&source.product, owner.words) {
+            for (line, word) in find_words(&source.product, owner.words) {
                 found.push(format!(
                     "{}:{line}: `{word}` {}; only {:?} may",
                     source.path, owner.what, owner.owners
@@ -265,13 +269,13 @@ fn lower_layers_of_the_daemon_do_not_import_upper_ones() {
     assert!(imports > 0, "imports were found");
 }
 
-/// Files of `dsctl`, by module, and the modules that each one names.
+/// Maps each module of `dsctl` to the modules that it refers to.
 type Needs = BTreeMap<String, BTreeSet<String>>;
 
-/// What both of two folders need lies below them.
+/// Code that two folders both need belongs in a lower layer than either.
 #[test]
-fn no_two_folders_of_dsctl_need_each_other() {
-    let needs = needs_of_dsctl();
+fn dsctl_has_no_dependency_cycle_between_folders() {
+    let needs = dsctl_module_dependencies();
     assert!(needs["lock::run"].contains("signals"), "it sees what is needed");
     let folder = |module: &str| module.split("::").next().unwrap_or_default().to_owned();
     for (from, direct) in &needs {
@@ -286,7 +290,7 @@ fn no_two_folders_of_dsctl_need_each_other() {
     }
 }
 
-fn needs_of_dsctl() -> Needs {
+fn dsctl_module_dependencies() -> Needs {
     let module = |path: &str| {
         let path = path.strip_prefix("cli/src/")?.strip_suffix(".rs")?;
         Some(path.strip_suffix("/mod").unwrap_or(path).replace('/', "::"))
@@ -313,7 +317,7 @@ fn needs_of_dsctl() -> Needs {
     files.iter().map(|(module, code)| (module.clone(), named(code))).collect()
 }
 
-/// The paths that a tree of `use` stands for.
+/// Expands a `use` tree into its full paths, and appends them to `into`.
 fn leaves(tree: &str, into: &mut Vec<String>) {
     let Some((head, rest)) = tree.split_once('{') else {
         into.push(tree.trim().to_owned());
@@ -335,9 +339,9 @@ fn leaves(tree: &str, into: &mut Vec<String>) {
     }
 }
 
-/// Nobody runs examples in the documentation of these crates: `doctest = false`.
+/// These crates set `doctest = false`, so examples in their documentation would never run.
 #[test]
-fn examples_stand_where_they_are_run() {
+fn crates_without_doctests_have_no_doc_examples() {
     let mut found = Vec::new();
     for Source { path, text, .. } in sources() {
         if !["daemon/src", "shared/ops/src", "tests/src"].iter().any(|at| path.starts_with(at)) {
@@ -345,7 +349,7 @@ fn examples_stand_where_they_are_run() {
         }
         let fences = text.lines().map(str::trim_start).filter(|line| line.starts_with("//"));
         let fences = fences.filter_map(|line| line.split_once("```")).map(|(_, kind)| kind.trim());
-        // Every second one is the end of a block.
+        // Every second fence closes a block.
         if fences.step_by(2).any(|kind| kind != "text") {
             found.push(path.clone());
         }
@@ -354,19 +358,20 @@ fn examples_stand_where_they_are_run() {
 }
 
 #[test]
-fn nothing_is_silenced_or_left_for_later() {
+fn sources_have_no_allow_ignore_todo_or_dbg() {
     let words = ["[allow(", "[ignore", "todo!", "unimplemented!", "dbg!"];
     let mut found = Vec::new();
     for Source { path, code, .. } in sources() {
-        for (line, word) in hits(&code, &words) {
+        for (line, word) in find_words(&code, &words) {
             found.push(format!("{path}:{line}: `{word}`"));
         }
     }
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
-/// Line number and word of every place where one of `words` stands on its own.
-fn hits<'a>(code: &str, words: &[&'a str]) -> Vec<(usize, &'a str)> {
+/// Returns the line number and the word for each line in which one of `words` occurs, other than as
+/// the end of a longer identifier.
+fn find_words<'a>(code: &str, words: &[&'a str]) -> Vec<(usize, &'a str)> {
     let mut found = Vec::new();
     for (number, line) in code.lines().enumerate() {
         for word in words {
@@ -387,7 +392,7 @@ struct Dependency {
     dev: bool,
 }
 
-/// What cargo prints.
+/// Runs cargo with `args`, and returns its stdout.
 fn cargo(args: &[&str]) -> Vec<u8> {
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
     let output = Command::new(cargo).args(args).current_dir(root()).output().unwrap();
@@ -395,7 +400,7 @@ fn cargo(args: &[&str]) -> Vec<u8> {
     output.stdout
 }
 
-/// Direct dependencies of each crate of the workspace.
+/// Returns the direct dependencies of each crate in the workspace.
 fn packages() -> BTreeMap<String, Vec<Dependency>> {
     let metadata = cargo(&["metadata", "--format-version", "1", "--no-deps", "--offline"]);
     let metadata: Value = serde_json::from_slice(&metadata).unwrap();
@@ -415,9 +420,9 @@ fn packages() -> BTreeMap<String, Vec<Dependency>> {
 }
 
 #[test]
-fn the_test_sees_what_it_looks_for() {
-    assert_eq!(hits("x\nstd::env::var(\"A\")", &["env::var"]), [(2, "env::var")]);
-    assert_eq!(hits("eprintln!()", &["println!"]), []);
+fn the_source_scanner_finds_words_and_files() {
+    assert_eq!(find_words("x\nstd::env::var(\"A\")", &["env::var"]), [(2, "env::var")]);
+    assert_eq!(find_words("eprintln!()", &["println!"]), []);
     let sources = sources();
     assert!(sources.len() > 10, "sources were found");
     assert!(sources.iter().any(|s| s.path == "shared/core/src/lib.rs" && !s.product.is_empty()));

@@ -1,4 +1,4 @@
-//! The whole system in containers, from the compose file as it is.
+//! Tests the whole system in containers, using the shipped compose file unchanged.
 #![expect(clippy::expect_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "what a run measured belongs to its output")]
 
@@ -12,14 +12,14 @@ use dsync_tests::process::{access, dsctl};
 use dsync_tests::source::root;
 use tokio::time::{Instant, sleep};
 
-/// Services of the compose file.
+/// Number of running services in the compose file.
 const SERVICES: usize = 11;
-/// What the image may add to its base.
+/// Maximum size that the image may add to its base image, in megabytes.
 const IMAGE_MB: u64 = 60;
-/// The same where `tests/run` had to take programs that are not optimized.
+/// The size limit when `tests/run` had to use unoptimized binaries.
 const UNOPTIMIZED_IMAGE_MB: u64 = 80;
 
-/// The published ports, as `dsctl` has them by default.
+/// An empty endpoint list, so that `dsctl` uses its defaults, which are the published ports.
 const ANY: &str = "";
 
 fn size_of(image: &str) -> u64 {
@@ -36,16 +36,16 @@ async fn up() -> Compose {
     compose
 }
 
-async fn ok(arguments: &[&str]) -> serde_json::Value {
+async fn dsctl_json(arguments: &[&str]) -> serde_json::Value {
     let mut arguments = arguments.to_vec();
     arguments.extend(["-o", "json"]);
     dsctl::run(ANY, &arguments).await.ok()
 }
 
-/// Locks, jobs and the cache through the published ports; `down` and `up` keep all of them, and
-/// `down --volumes` removes them.
+/// Uses locks, jobs and the cache through the published ports. Their data survives `down` and `up`,
+/// and `down --volumes` removes it.
 #[tokio::test]
-async fn up_and_down_and_up_again() {
+async fn data_survives_compose_down_unless_volumes_are_removed() {
     let compose = up().await;
     let added = size_of(IMAGE).saturating_sub(size_of("debian:bookworm-slim"));
     println!(
@@ -55,15 +55,15 @@ async fn up_and_down_and_up_again() {
     let unoptimized = std::env::var_os("DSYNC_TEST_UNOPTIMIZED_IMAGE").is_some();
     let limit = if unoptimized { UNOPTIMIZED_IMAGE_MB } else { IMAGE_MB };
     assert!(added < limit * 1_000_000, "{added} bytes");
-    let lock = ok(&["lock", "acquire", "kept", "--ttl", "1h"]).await;
-    ok(&["queue", "push", "q", "work", "--id", "kept"]).await;
+    let lock = dsctl_json(&["lock", "acquire", "kept", "--ttl", "1h"]).await;
+    dsctl_json(&["queue", "push", "q", "work", "--id", "kept"]).await;
     for port in [7001, 7002, 7003] {
         let at = format!("127.0.0.1:{port}");
         let key = format!("k{port}");
         dsctl::run(&at, &["cache", "set", &key, "v"]).await.expect(0);
-        assert_eq!(ok(&["cache", "get", &key]).await["value"], "v");
+        assert_eq!(dsctl_json(&["cache", "get", &key]).await["value"], "v");
     }
-    redis_clients_are_told_an_address_that_they_reach(&compose).await;
+    check_sentinel_addresses_are_reachable(&compose).await;
     Diagnosis::of(ANY).await.expect_healthy();
     let mut command = dsctl::command(ANY, &["doctor", "docker", "-o", "json"]);
     command.current_dir(root());
@@ -86,10 +86,10 @@ async fn up_and_down_and_up_again() {
     compose.down(&[]);
     compose.run(&["up", "-d", "--no-build"]);
     compose.wait_healthy(SERVICES).await;
-    let again = ok(&["lock", "show", "kept"]).await;
+    let again = dsctl_json(&["lock", "show", "kept"]).await;
     assert_eq!(again["holders"][0]["token"], lock["token"], "the same grant");
-    assert_eq!(ok(&["cache", "get", "k7002"]).await["value"], "v");
-    let job = ok(&["queue", "pop", "q", "--ack"]).await;
+    assert_eq!(dsctl_json(&["cache", "get", "k7002"]).await["value"], "v");
+    let job = dsctl_json(&["queue", "pop", "q", "--ack"]).await;
     assert_eq!(job["items"][0]["id"], "kept");
     compose.down(&["--volumes"]);
     compose.run(&["up", "-d", "--no-build"]);
@@ -101,8 +101,9 @@ async fn up_and_down_and_up_again() {
     dsctl::run(ANY, &["cache", "get", "k7002"]).await.expect(66);
 }
 
-/// From this machine that is the published port, and from a container the name of the service.
-async fn redis_clients_are_told_an_address_that_they_reach(compose: &Compose) {
+/// Checks that Sentinel replies give the published port to clients on the host, and the service
+/// name to clients in a container.
+async fn check_sentinel_addresses_are_reachable(compose: &Compose) {
     let token = access::used().expect("it was entered").token;
     let mut outside = Resp::open("127.0.0.1:7002").await;
     assert_eq!(outside.call(["AUTH", token.expose()]).await, "+OK");
@@ -121,15 +122,15 @@ async fn redis_clients_are_told_an_address_that_they_reach(compose: &Compose) {
 /// The leader's container is killed, and another one is cut off from the network: locks stay, the
 /// doctor names each, and both come back.
 #[tokio::test]
-async fn containers_that_die_and_are_cut_off() {
+async fn killed_and_disconnected_containers_are_diagnosed_and_recover() {
     let compose = up().await;
-    let lock = ok(&["lock", "acquire", "kept", "--ttl", "1h"]).await;
+    let lock = dsctl_json(&["lock", "acquire", "kept", "--ttl", "1h"]).await;
     let leader =
-        ok(&["raft", "leader"]).await["leader"]["node"].as_str().expect("a name").to_owned();
+        dsctl_json(&["raft", "leader"]).await["leader"]["node"].as_str().expect("a name").to_owned();
     let service = leader.replace('-', "_");
     compose.run(&["kill", &service]);
     sleep(Duration::from_secs(3)).await;
-    assert_eq!(ok(&["lock", "show", "kept"]).await["holders"][0]["token"], lock["token"]);
+    assert_eq!(dsctl_json(&["lock", "show", "kept"]).await["holders"][0]["token"], lock["token"]);
     let report = Diagnosis::of(ANY).await;
     report.expect("failed", "DS-NET-002", &leader);
     assert!(report.run.stdout.contains("exited with code 137"), "{}", report.run);
@@ -152,16 +153,16 @@ async fn containers_that_die_and_are_cut_off() {
     assert_eq!(report.verdict, "failed", "{}", report.run);
     assert_eq!(report.root().1, cut.replace('_', "-"), "{}", report.run);
     assert!(report.run.stdout.contains("is not on dist_sys_net"), "{}", report.run);
-    assert_eq!(ok(&["lock", "show", "kept"]).await["holders"][0]["token"], lock["token"]);
-    nothing_secret_is_shown(&compose);
+    assert_eq!(dsctl_json(&["lock", "show", "kept"]).await["holders"][0]["token"], lock["token"]);
+    assert_no_secret_is_exposed(&compose);
     let alias = ["network", "connect", "--alias", cut, &network, &container];
     assert!(docker(&alias).status.success());
     Diagnosis::with(ANY, &["doctor", "cluster", "health", "--wait", "40s"]).await.expect_healthy();
 }
 
-/// What the engine tells of containers and of the image, what runs in them and what they log has neither
-/// the secret nor what follows from it.
-fn nothing_secret_is_shown(compose: &Compose) {
+/// Asserts that neither the secret nor anything derived from it appears in container metadata,
+/// image history, process lists or logs.
+fn assert_no_secret_is_exposed(compose: &Compose) {
     let read = |file: &str| compose.exec("node_lock_1", &["cat", file]).trim().to_owned();
     let mut secrets = vec![read("/etc/dsync/cluster.secret"), read("/etc/dsync/redis.password")];
     for role in ["reader", "writer", "admin"] {
@@ -187,24 +188,25 @@ fn nothing_secret_is_shown(compose: &Compose) {
 
 /// Replicas join the ring under load and leave it again; no job is lost, none comes twice.
 #[tokio::test]
-async fn scaled_up_and_down_under_load() {
+async fn scaling_queue_nodes_under_load_loses_and_duplicates_no_job() {
     let compose = up().await;
     let pushing = tokio::spawn(async {
         for number in 0..300 {
             let id = format!("job-{number}");
-            ok(&["queue", "push", "load", "x", "--id", &id]).await;
+            dsctl_json(&["queue", "push", "load", "x", "--id", &id]).await;
         }
     });
     compose.run(&["up", "-d", "--no-build", "--scale", "node_queue_scalable=3"]);
     compose.wait_healthy(SERVICES + 2).await;
-    let ring = ring_of(6).await;
+    let ring = wait_for_ring_size(6).await;
     let members = ring["items"].as_array().expect("a list").clone();
     let names: BTreeSet<&str> =
         members.iter().filter_map(|member| member["node"].as_str()).collect();
     assert_eq!(names.len(), 6, "each has a name of its own: {ring}");
     let idle = members.iter().any(|member| member["partitions"].as_u64() == Some(0));
     assert!(!idle, "all of them have partitions: {ring}");
-    // Under another name it would be missed for a minute, and a change of the secret would stop there.
+    // A restarted replica must keep its name. Otherwise its old name would count as missing for a
+    // minute, and block a rotation of the secret.
     let name = || compose.exec("node_queue_scalable", &["sh", "-c", "cat $DATA_DIR/node_id"]);
     let before = name();
     assert!(docker(&["restart", &compose.container("node_queue_scalable")]).status.success());
@@ -224,14 +226,15 @@ async fn scaled_up_and_down_under_load() {
         }
     }
     assert_eq!(seen.len(), 300, "no job is lost");
-    ring_of(4).await;
+    wait_for_ring_size(4).await;
 }
 
-/// Waits until the node that answers has seen so many in the ring: each looks once a second.
-async fn ring_of(nodes: usize) -> serde_json::Value {
+/// Waits until the ring has `nodes` members, and returns it. Each node refreshes its ring once a
+/// second.
+async fn wait_for_ring_size(nodes: usize) -> serde_json::Value {
     let until = Instant::now() + Duration::from_secs(10);
     loop {
-        let ring = ok(&["queue", "ring"]).await;
+        let ring = dsctl_json(&["queue", "ring"]).await;
         if ring.get("items").and_then(|items| items.as_array()).map(Vec::len) == Some(nodes) {
             return ring;
         }
@@ -240,9 +243,9 @@ async fn ring_of(nodes: usize) -> serde_json::Value {
     }
 }
 
-/// An engine that is not there is a finding with its fix, and no hang.
+/// An unreachable Docker engine is reported as a finding, and does not make the doctor hang.
 #[tokio::test]
-async fn an_engine_that_is_down() {
+async fn an_unreachable_docker_engine_is_diagnosed() {
     let mut command = dsctl::command(ANY, &["doctor", "docker", "-o", "json"]);
     command.current_dir(root());
     command.env("DOCKER_HOST", "unix:///nonexistent/docker.sock");
@@ -252,7 +255,7 @@ async fn an_engine_that_is_down() {
 
 /// Without either version of compose, the files are checked all the same.
 #[tokio::test]
-async fn an_engine_without_compose() {
+async fn docker_files_are_checked_even_without_compose() {
     let folder = tempfile::TempDir::with_prefix("dsync-path-").expect("a folder can be made");
     let path = std::env::var_os("PATH").unwrap_or_default();
     let docker = std::env::split_paths(&path).map(|folder| folder.join("docker"));
@@ -265,7 +268,7 @@ async fn an_engine_without_compose() {
     let mut command = here(dsctl::command(ANY, &["doctor", "docker", "-o", "json"]));
     command.current_dir(root());
     let report = Diagnosis::from(dsctl::run_command(command).await);
-    // Version 2 may be a part of docker, wherever that is.
+    // Compose 2 is a docker plugin, so it may be available whatever the PATH is.
     let mut version = here(std::process::Command::new("docker"));
     let is_there = version.args(["compose", "version"]).output().is_ok_and(|o| o.status.success());
     let checks = report.document["checks"].as_array().expect("a list").clone();
@@ -283,9 +286,9 @@ impl Drop for Container {
     }
 }
 
-/// The mistake of everybody who takes a node file into a container as it is.
+/// This is the usual mistake when a node file is used in a container unchanged.
 #[tokio::test]
-async fn a_redis_at_localhost_of_a_container() {
+async fn redis_host_localhost_in_a_container_is_diagnosed() {
     let name = format!("dsynctest{}", std::process::id());
     let mut ports = dsync_tests::process::ports::Ports::claim();
     let published = format!("127.0.0.1:{}", ports.take());

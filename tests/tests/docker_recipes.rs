@@ -1,4 +1,4 @@
-//! What the manual has an operator of the Compose stack do, and what goes wrong meanwhile.
+//! Tests the manual's procedures for operators of the Compose stack, including their failure cases.
 #![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
 use std::fs;
@@ -10,11 +10,12 @@ use dsync_tests::process::dsctl;
 use dsync_tests::source::root;
 use tempfile::TempDir;
 
-/// The published ports, as `dsctl` has them by default.
+/// An empty endpoint list, so that `dsctl` uses its defaults, which are the published ports.
 const ANY: &str = "";
 
-/// Follows a block of docs/operate, with the backup in `home`. Returns whether it succeeded, and what it said.
-fn follow(compose: &Compose, home: &Path, name: &str) -> (bool, String) {
+/// Runs the shell block `name` from docs/operate, with the backup in `home`. Returns whether it
+/// succeeded, and its stderr.
+fn run_documented_procedure(compose: &Compose, home: &Path, name: &str) -> (bool, String) {
     let page = dsync_tests::source::procedures();
     let begins = format!("<!-- test: {name} -->\n```sh\n");
     let commands = page.split_once(&begins).and_then(|(_, rest)| rest.split_once("```"));
@@ -24,35 +25,35 @@ fn follow(compose: &Compose, home: &Path, name: &str) -> (bool, String) {
     (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-/// One node of each type, and Redis.
+/// Starts one node of each role and Redis, and waits until they are healthy.
 async fn up(compose: &Compose) {
     compose.run(&["up", "-d", "--no-build"]);
     compose.wait_healthy(4).await;
     compose.enter();
 }
 
-async fn shows(command: &[&str], what: &str) {
+async fn assert_output_contains(command: &[&str], what: &str) {
     let run = dsctl::run(ANY, &[command, &["-o", "json", "--timeout", "30s"]].concat()).await;
     assert!(run.expect(0).stdout.contains(what), "{run}");
 }
 
 #[tokio::test]
-async fn all_volumes_are_lost_and_redis_is_restored() {
+async fn the_documented_redis_restore_works_after_all_volumes_are_lost() {
     const SAVE: &str = "Redis is backed up in Compose";
     const RESTORE: &str = "Redis is restored in Compose";
     let compose = Compose::of("docker-compose.single.yml");
     let home = TempDir::new().expect("a home");
     let backup = home.path().join("redis.rdb");
     let ends = |name: &str, well: bool| {
-        let (succeeded, said) = follow(&compose, home.path(), name);
+        let (succeeded, said) = run_documented_procedure(&compose, home.path(), name);
         assert_eq!(succeeded, well, "{name}\n{said}");
     };
     up(&compose).await;
-    shows(&["queue", "push", "q", "kept", "--id", "kept"], "kept").await;
-    shows(&["cache", "set", "k", "kept"], "version").await;
+    assert_output_contains(&["queue", "push", "q", "kept", "--id", "kept"], "kept").await;
+    assert_output_contains(&["cache", "set", "k", "kept"], "version").await;
     fs::write(&backup, "REDIS0010").expect("it is writable");
     ends(RESTORE, false);
-    shows(&["queue", "peek", "q"], "kept").await;
+    assert_output_contains(&["queue", "peek", "q"], "kept").await;
     ends(SAVE, true);
     let saved = fs::read(&backup).expect("a backup");
     compose.run(&["stop", "redis"]);
@@ -62,9 +63,10 @@ async fn all_volumes_are_lost_and_redis_is_restored() {
     compose.down(&["--volumes"]);
     up(&compose).await;
     ends(RESTORE, true);
-    shows(&["queue", "peek", "q"], "kept").await;
-    shows(&["cache", "get", "k"], "kept").await;
-    // Whoever is told now that all data is lost restores it again, and loses what came since.
+    assert_output_contains(&["queue", "peek", "q"], "kept").await;
+    assert_output_contains(&["cache", "get", "k"], "kept").await;
+    // A false report of data loss would make an operator restore again, and lose the writes made
+    // since.
     let status = dsctl::run(ANY, &["cluster", "status", "-o", "json"]).await;
     assert!(!status.stdout.contains("has lost"), "{status}");
     assert!(!compose.run(&["logs"]).contains("redis-emptied"));
@@ -72,7 +74,7 @@ async fn all_volumes_are_lost_and_redis_is_restored() {
 
 /// Compose 2 creates the other containers and does not start them; version 1 does not create them.
 #[tokio::test]
-async fn an_init_that_fails_is_the_root_cause() {
+async fn a_failed_init_container_is_reported_as_the_root_cause() {
     let compose = Compose::of("docker-compose.yml");
     compose.run(&["run", "--rm", "-T", "init", "sh", "-c", "echo no > /etc/dsync/cluster.secret"]);
     assert!(!compose.output(&["up", "-d", "--no-build"]).status.success());

@@ -1,14 +1,14 @@
-//! A change of the secret under Compose. It restarts containers for minutes: `tests/run --long`. The same steps
-//! without containers are in `process/secrets.rs`.
+//! Tests rotating the secret under Compose. It restarts containers for minutes, so only `tests/run
+//! --long` runs it. `process/secrets.rs` has the same steps without containers.
 
 use dsync::secure::ClusterSecret;
 use dsync_tests::process::compose::Compose;
 use dsync_tests::process::steps::{Steps, only_the_new_one_opens};
 
-/// As docs/operate/secrets.md has it. Locks and jobs have clients at work; the nodes of the cache stay out of it, for each
-/// restart takes its time.
+/// Follows docs/operate/secrets.md while lock and queue clients are active. The cache nodes are
+/// left out, because each restart takes time.
 #[tokio::test]
-async fn the_secret_is_changed_by_the_steps() {
+async fn the_documented_steps_rotate_the_secret_under_compose() {
     const NODES: [&str; 6] = [
         "node_lock_1",
         "node_lock_2",
@@ -20,7 +20,7 @@ async fn the_secret_is_changed_by_the_steps() {
     let compose = Compose::of("docker-compose.yml");
     let start = [&["up", "-d", "--no-build"][..], &NODES].concat();
     compose.run(&start);
-    // Those, and Redis.
+    // Wait for the nodes and for Redis.
     compose.wait_healthy(NODES.len() + 1).await;
     compose.enter();
     let secret = || {
@@ -52,7 +52,7 @@ async fn the_secret_is_changed_by_the_steps() {
         compose.run(&[&["exec", "-T", "redis"], &ping[..]].concat()).contains("PONG")
     };
     assert!(opens(&new) && !opens(&old));
-    // `init` has nothing against what it finds.
+    // Running `init` again must accept the rotated secret.
     compose.run(&start);
     compose.wait_healthy(NODES.len() + 1).await;
 }

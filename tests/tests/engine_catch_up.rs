@@ -1,4 +1,5 @@
-//! A node that is so far behind that the log it misses is gone gets a snapshot, and then serves.
+//! Tests that a node whose missing log entries have been purged receives a snapshot, and then
+//! serves.
 //!
 //! The nodes run in this process, on loopback and real files: a snapshot every 40 entries instead
 //! of every 20 000 is a setting that `dsd` does not offer.
@@ -12,7 +13,7 @@ use dsync_core::node::Role;
 use dsync_tests::load::holdings::{self, acquire, call, name, picture, request};
 use dsync_tests::process::local::{Local, wait_until};
 
-/// Entries between two snapshots.
+/// Number of log entries between two snapshots.
 const EVERY: u64 = 40;
 /// Long enough that no lease ends during a test.
 const TTL_MS: u64 = 3_600_000;
@@ -28,8 +29,8 @@ async fn events(client: &Client, from_index: u64) -> (Vec<Event>, u64, bool) {
     (items, next_index, gap)
 }
 
-/// Far more entries than a snapshot leaves in the log, one after the other.
-async fn make_history(client: &Client) {
+/// Appends, one at a time, far more entries than the log keeps after a snapshot.
+async fn append_many_entries(client: &Client) {
     let session = holdings::open(client, "history", TTL_MS).await;
     for seq in 1..=3 * EVERY {
         let lock = format!("made-{}", seq % 7);
@@ -41,12 +42,13 @@ async fn make_history(client: &Client) {
     }
 }
 
-fn purged_past(view: &RaftStatus, index: u64) {
+fn assert_purged_past(view: &RaftStatus, index: u64) {
     assert!(view.purged > index, "{} purged up to {}, not {index}", view.node, view.purged);
 }
 
-/// What a watcher, the holders and the next ones see of a node that leads after a snapshot.
-async fn serves(client: &Client, watched: u64, held: &[holdings::LockSummary]) {
+/// Checks what watchers, holders and new clients see from a leader that was restored from a
+/// snapshot.
+async fn assert_serves_restored_state(client: &Client, watched: u64, held: &[holdings::LockSummary]) {
     assert_eq!(picture(client).await, held, "holders, tokens and waiters");
     let (_, next, gap) = events(client, watched).await;
     assert!(gap, "events up to the snapshot are not known here");
@@ -79,7 +81,7 @@ async fn a_follower_far_behind_gets_a_snapshot_and_then_leads() {
     let behind = (local.leader().await + 1) % 3;
     let last = local.status(behind).await.unwrap().last_log_index;
     local.stop(behind).await;
-    make_history(&client).await;
+    append_many_entries(&client).await;
     let leader = local.leader().await;
     let view = wait_until("the log to be purged", async || {
         local.status(leader).await.filter(|view| view.purged > last)
@@ -89,20 +91,20 @@ async fn a_follower_far_behind_gets_a_snapshot_and_then_leads() {
     local.run(behind).await;
     let views = local.converge().await;
     assert!(views[behind].snapshot > last, "{:?}", views[behind]);
-    // Its log begins behind the snapshot: what it missed did not come entry by entry.
-    purged_past(&views[behind], last);
+    // The node's log starts after the snapshot, so it did not catch up entry by entry.
+    assert_purged_past(&views[behind], last);
     assert!(views[behind].purged >= view.purged, "{:?}", views[behind]);
     assert_eq!(picture(&client).await, held);
     local.lead(behind).await;
-    serves(&client, watched, &held).await;
+    assert_serves_restored_state(&client, watched, &held).await;
 
-    // What it has on disk by now is as good.
+    // The node must serve equally well after a restart from its own disk.
     local.stop(behind).await;
     local.run(behind).await;
     let held = picture(&client).await;
     local.converge().await;
     local.lead(behind).await;
-    serves(&client, watched, &held).await;
+    assert_serves_restored_state(&client, watched, &held).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -110,7 +112,7 @@ async fn a_wiped_node_gets_a_snapshot_votes_and_leads() {
     let mut local = start().await;
     let client = local.client();
     let (_, watched, _) = events(&client, 0).await;
-    make_history(&client).await;
+    append_many_entries(&client).await;
     let leader = local.leader().await;
     let wiped = (leader + 1) % 3;
     let old = local.status(wiped).await.unwrap().id;
@@ -129,7 +131,7 @@ async fn a_wiped_node_gets_a_snapshot_votes_and_leads() {
     })
     .await;
     let views = local.converge().await;
-    purged_past(&views[wiped], 1);
+    assert_purged_past(&views[wiped], 1);
     local.lead(wiped).await;
-    serves(&client, watched, &held).await;
+    assert_serves_restored_state(&client, watched, &held).await;
 }

@@ -1,7 +1,7 @@
 //! How a record is added: the example of `docs/contribute/formats.md`, driven by the real engine.
 //!
-//! The page shows parts of this file word for word; the last test holds it to that.
-//! The example borrows `Rule::Take` of format 2 from the locks, where real code would add its own rule.
+//! The page quotes parts of this file verbatim, and the last test checks that they match. The
+//! example borrows `Rule::Take` of format 2 from the locks, where real code would add its own rule.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io;
@@ -35,7 +35,7 @@ enum Command {
     Take(i64), // since Rule::Take
 }
 
-/// How many there are, and how many were taken.
+/// An example state machine: the number of items in stock, and the number taken out.
 #[derive(Debug, Default)]
 struct Stock {
     format: Format,
@@ -47,7 +47,7 @@ struct Stock {
 impl Machine for Stock {
     type Command = Command;
     type Response = i64;
-    /// The time, the count and what was taken.
+    /// The time, the count, and the number of items taken.
     type State = (u64, i64, i64);
 
     fn apply(&mut self, at: LogPosition, command: Command) -> i64 {
@@ -121,13 +121,13 @@ async fn take(engine: &Engine<Stock>, count: i64) -> i64 {
     engine.propose(&command).await.unwrap()
 }
 
-/// A cluster of one, in this process, on real files.
+/// A single-node cluster that runs in this process, on real files.
 struct Node {
     engine: Engine<Stock>,
     group: RaftGroup,
 }
 
-/// Starts it; a new one is formed at that format.
+/// Starts the node in `dir`. A new cluster is formed at `format`.
 async fn start(dir: &Path, format: Format) -> Node {
     let host = real_host(1, &LimitsConfig::default());
     let config = lock_node(0, &[9], dir);
@@ -182,7 +182,7 @@ async fn start(dir: &Path, format: Format) -> Node {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_record_and_a_rule_wait_for_their_format() {
+async fn a_new_command_and_rule_apply_only_after_the_format_is_raised() {
     let folder = tempfile::TempDir::new().unwrap();
     let node = start(folder.path(), Format::FIRST).await;
     assert_eq!(node.engine.format(), Format::FIRST);
@@ -196,7 +196,7 @@ async fn a_record_and_a_rule_wait_for_their_format() {
     node.group.shutdown().await;
     drop(node);
 
-    // The log and its snapshot say the format.
+    // After a restart, the format is read from the log and its snapshot.
     let node = start(folder.path(), Format::FIRST).await;
     assert_eq!(node.engine.propose(&Command::Change(0)).await.unwrap(), 0);
     assert_eq!(node.engine.format(), Rule::Take.since());
@@ -205,7 +205,7 @@ async fn a_record_and_a_rule_wait_for_their_format() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_cluster_has_them_from_its_first_entry() {
+async fn a_new_cluster_uses_the_latest_format_from_its_first_entry() {
     let folder = tempfile::TempDir::new().unwrap();
     for taken in [3, 6] {
         let node = start(folder.path(), Format::LATEST).await;
@@ -217,7 +217,7 @@ async fn a_new_cluster_has_them_from_its_first_entry() {
 }
 
 #[test]
-fn the_page_shows_what_is_run_here() {
+fn code_blocks_in_formats_md_match_this_file() {
     let page = include_str!("../../docs/contribute/formats.md");
     let blocks: Vec<&str> = page.split("```").skip(1).step_by(2).collect();
     assert!(blocks.len() >= 3);

@@ -1,5 +1,5 @@
-//! Nodes that are killed just when they write, receive or replace a snapshot, each on a small disk. It takes
-//! the whole machine for a minute: `tests/run --long`.
+//! Kills nodes on small disks just when they write, receive or replace a snapshot. It loads the
+//! whole machine for a minute, so only `tests/run --long` runs it.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
@@ -15,10 +15,11 @@ use dsync_tests::jobs::{Load, Mix, QueueTestClient};
 use dsync_tests::process::{Cluster, Plan};
 use tokio::time::{Instant, sleep};
 
-/// Set in a mount namespace, where this user may have disks of its own.
+/// An environment variable that is set once the test runs in a mount namespace, where it may mount
+/// its own disks.
 const INSIDE: &str = "DSYNC_TEST_SMALL_DISKS";
 const NAME: &str = "nodes_killed_while_they_write_snapshots_lose_no_job";
-/// Kills that are wanted, and the longest time for them.
+/// Number of kills to aim for, within the time limit `WITHIN`.
 const KILLS: usize = 6;
 const WITHIN: Duration = Duration::from_secs(60);
 
@@ -29,8 +30,8 @@ fn mount(data_dir: &Path) {
     assert!(made.unwrap().success(), "a small disk at {}", data_dir.display());
 }
 
-/// Pushes and takes out what fills the log: its snapshots follow each other within seconds.
-async fn fill(client: QueueTestClient, stop: Arc<AtomicBool>) {
+/// Pushes and acknowledges large jobs to fill the log, so that snapshots are only seconds apart.
+async fn generate_log_traffic(client: QueueTestClient, stop: Arc<AtomicBool>) {
     let large = vec![7_u8; 250_000];
     let pause = Duration::from_millis(20);
     for round in 0.. {
@@ -40,7 +41,7 @@ async fn fill(client: QueueTestClient, stop: Arc<AtomicBool>) {
         let jobs = (0..3).map(|n| job(&format!("{round}-{n}"), large.clone())).collect();
         let push = dsync_core::queue::Command::Push { jobs };
         let pop = QueueTestClient::pop_command(rand::random(), 3, Duration::from_secs(30), false);
-        // Whatever came of it: this is weight, and another queue is judged.
+        // Ignore the outcome. These jobs only add load, and the test verifies another queue.
         if client.try_do(push, Duration::ZERO, None).await.is_err() {
             sleep(pause).await;
         }
@@ -53,17 +54,17 @@ async fn fill(client: QueueTestClient, stop: Arc<AtomicBool>) {
     }
 }
 
-/// A snapshot is half written there.
-fn writes_a_snapshot(data_dir: &Path) -> bool {
+/// Returns whether `data_dir` contains a partly written snapshot.
+fn is_writing_snapshot(data_dir: &Path) -> bool {
     let Ok(files) = std::fs::read_dir(data_dir.join("snapshots")) else { return false };
     files.flatten().any(|file| file.file_name().to_string_lossy().starts_with("draft-"))
 }
 
-async fn kill_writers(cluster: &mut Cluster) -> usize {
+async fn kill_snapshot_writers(cluster: &mut Cluster) -> usize {
     let mut killed = 0;
     let until = Instant::now() + WITHIN;
     while killed < KILLS && Instant::now() < until {
-        let writer = cluster.nodes.iter().position(|node| writes_a_snapshot(&node.data_dir));
+        let writer = cluster.nodes.iter().position(|node| is_writing_snapshot(&node.data_dir));
         let Some(at) = writer else {
             sleep(Duration::from_millis(1)).await;
             continue;
@@ -99,17 +100,18 @@ async fn nodes_killed_while_they_write_snapshots_lose_no_job() {
     let weight =
         (0..2).map(|n| QueueTestClient::new(cluster.client("weight"), &format!("weight-{n}")));
     let weight: Vec<_> =
-        weight.map(|client| tokio::spawn(fill(client, Arc::clone(&stop)))).collect();
+        weight.map(|client| tokio::spawn(generate_log_traffic(client, Arc::clone(&stop)))).collect();
     let queue = Name::parse("queue", "judged").unwrap();
     let pause = Duration::from_millis(100);
     let mix = Mix { producers: 2, consumers: 3, jobs: 500, rough: true, pause };
     let load = Load::start(|name| cluster.client(name), &queue, 5, mix);
-    let killed = kill_writers(&mut cluster).await;
+    let killed = kill_snapshot_writers(&mut cluster).await;
     stop.store(true, Ordering::Relaxed);
     for task in weight {
         task.await.unwrap();
     }
-    // As a service manager does with those whose disk was full for a moment.
+    // Restart the nodes that exited because their disk was briefly full, as a service manager
+    // would.
     let down: Vec<usize> = (0..3).filter(|at| !cluster.node(*at).is_running()).collect();
     for at in &down {
         cluster.node(*at).spawn();

@@ -1,4 +1,4 @@
-//! Replays what was worth trying at whatever reads bytes from outside.
+//! Replays the saved fuzzing corpus against every parser of external input.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
@@ -12,11 +12,11 @@ mod seeds;
 #[global_allocator]
 static MEMORY: Meter = Meter;
 
-/// Most bytes of the whole corpus.
+/// Maximum total size of the corpus, in bytes.
 const CORPUS_MAX: usize = 200_000;
 
 #[test]
-fn every_reader_stands_its_corpus() {
+fn every_fuzz_target_handles_its_corpus_without_panic_or_excess_memory() {
     let mut failed = Vec::new();
     let mut size = 0;
     for target in TARGETS {
@@ -38,7 +38,7 @@ fn every_reader_stands_its_corpus() {
     assert!(size <= CORPUS_MAX, "the corpus has {size} bytes, the limit is {CORPUS_MAX}");
 }
 
-/// A message that is new to the golden snapshots is new to the corpus too.
+/// A message that is added to the golden snapshots must be added to the corpus too.
 #[test]
 fn the_corpus_has_every_seed() {
     let write = std::env::var_os("FUZZ_SEEDS").is_some_and(|how| how == "write");

@@ -1,4 +1,4 @@
-//! Good inputs to begin with: what nodes, clients and people really write.
+//! Seed inputs for the fuzz targets, modeled on what nodes, clients and people really write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -23,7 +23,7 @@ use dsync_tests::fuzz::state_after;
 use dsync_tests::source::root;
 use dsync_tests::wire::{frame, request_frame};
 
-/// A reader's name, the input's, the input.
+/// The name of the fuzz target, the name of the seed, and its bytes.
 pub(super) type Seed = (&'static str, String, Vec<u8>);
 
 pub(super) fn all() -> Vec<Seed> {
@@ -44,21 +44,21 @@ pub(super) fn all() -> Vec<Seed> {
         "huge".to_owned(),
         [&[0, 0xff, 0xff, 0xff, 0xff], &frame(b"")[..]].concat(),
     ));
-    seeds.push(("frames", "nested".to_owned(), nested()));
-    seeds.extend(texts());
-    for (role, entries) in [(0, locks()), (1, queues()), (2, memory())] {
+    seeds.push(("frames", "nested".to_owned(), deeply_nested_request()));
+    seeds.extend(text_seeds());
+    for (role, entries) in [(0, lock_entries()), (1, queue_entries()), (2, cache_entries())] {
         let bytes = [&[role][..], &entries].concat();
         let state = [&[role][..], &state_after(&bytes), &entries].concat();
         let name = ["lock", "queue", "cache"][usize::from(role)].to_owned();
         seeds.push(("backups", name.clone(), state));
         seeds.push(("commands", name, bytes));
     }
-    seeds.extend(disk());
+    seeds.extend(storage_seeds());
     seeds
 }
 
-/// A request with 100 000 commands, each within the one before.
-fn nested() -> Vec<u8> {
+/// Returns a request with 100 000 nested commands.
+fn deeply_nested_request() -> Vec<u8> {
     let command = Queue::Once { key: 1, command: Box::new(Queue::Resume) };
     let queue = Name::parse("queue", "q").unwrap();
     let request = QueueRequest::Do { queue, command, wait_ms: 0, durability: None };
@@ -76,10 +76,10 @@ fn name(text: &str) -> Name {
     Name::parse("name", text).unwrap()
 }
 
-/// Every message of the golden snapshots, with what goes around it on its way.
+/// Returns every message of the golden snapshots, wrapped in its envelope.
 fn messages() -> Vec<Seed> {
     let mut seeds = BTreeMap::new();
-    // Head and answer as `services` of the same snapshots has them.
+    // The request and reply headers, as they appear in the `services` snapshot.
     let head = "ac0201010174";
     let answer = "016e03613a3100";
     let around = [
@@ -106,9 +106,9 @@ fn messages() -> Vec<Seed> {
                 if variant.is_empty() { number.to_string() } else { variant.to_lowercase() };
             let Some(message) = unhex(&format!("{before}{hex}")) else { continue };
             let seed = format!("{end}-{variant}");
-            if reads::<NodeRequest>(&message) || reads::<NodeResponse>(&message) {
+            if decodes_as::<NodeRequest>(&message) || decodes_as::<NodeResponse>(&message) {
                 seeds.insert(("requests", seed), message);
-            } else if reads::<PeerRequest>(&message) || reads::<PeerResponse>(&message) {
+            } else if decodes_as::<PeerRequest>(&message) || decodes_as::<PeerResponse>(&message) {
                 seeds.insert(("peer_requests", seed), message);
             }
         }
@@ -116,7 +116,7 @@ fn messages() -> Vec<Seed> {
     seeds.into_iter().map(|((target, seed), message)| (target, seed, message)).collect()
 }
 
-fn reads<T: DeserializeOwned>(message: &[u8]) -> bool {
+fn decodes_as<T: DeserializeOwned>(message: &[u8]) -> bool {
     postcard::take_from_bytes::<T>(message).is_ok_and(|(_, rest)| rest.is_empty())
 }
 
@@ -125,7 +125,7 @@ fn unhex(text: &str) -> Option<Vec<u8>> {
     pairs.map(|pair| u8::from_str_radix(pair.ok()?, 16).ok()).collect()
 }
 
-fn texts() -> Vec<Seed> {
+fn text_seeds() -> Vec<Seed> {
     let read = |path: &str| fs::read(root().join(path)).unwrap();
     let secret = dsync::secure::ClusterSecret::parse(&format!("{}A=", "A".repeat(42))).unwrap();
     let hash = "0".repeat(64);
@@ -175,8 +175,8 @@ fn texts() -> Vec<Seed> {
     ]
 }
 
-/// Sessions, grants, waiters of every kind.
-fn locks() -> Vec<u8> {
+/// Returns lock log entries that create sessions, grants and waiters of every kind.
+fn lock_entries() -> Vec<u8> {
     let opened = |nonce, ephemeral| {
         let owner = name("ci");
         let meta = "m".to_owned();
@@ -213,8 +213,8 @@ fn locks() -> Vec<u8> {
     entries.iter().flat_map(bytes).collect()
 }
 
-/// Jobs in every state.
-fn queues() -> Vec<u8> {
+/// Returns queue log entries that leave jobs in every state.
+fn queue_entries() -> Vec<u8> {
     let job = |id| NewJob {
         id: JobId::parse(id).unwrap(),
         payload: vec![1],
@@ -252,8 +252,8 @@ fn queues() -> Vec<u8> {
         .collect()
 }
 
-/// A home that takes over and writes.
-fn memory() -> Vec<u8> {
+/// Returns cache log entries in which a home node takes over and writes.
+fn cache_entries() -> Vec<u8> {
     let write = |key, id, action| {
         let write = WritePayload::Apply(Op { request: id, action });
         Memory::Write { key: name(key).into(), by: Writer::Home(1), id, write }
@@ -272,7 +272,7 @@ fn memory() -> Vec<u8> {
     entries.iter().flat_map(|entry: &(u32, _)| bytes(entry)).collect()
 }
 
-fn disk() -> Vec<Seed> {
+fn storage_seeds() -> Vec<Seed> {
     let id = |index| LogId { term: 1, index };
     let member = Member { node: "n".to_owned(), address: "a:1".to_owned() };
     let configs = vec![BTreeSet::from([2])];

@@ -1,10 +1,11 @@
-//! Imports that would close a circle between two folders.
+//! Forbids imports that would create a dependency cycle between two folders.
 
 use dsync_tests::source::sources;
 
 use crate::leaves;
 
-/// Files whose path begins so must not use this item of their crate, nor anything in it.
+/// Pairs of a path prefix and a module. Files under the prefix must not use that module of their
+/// crate, or anything in it.
 const FORBIDDEN: [(&str, &str); 8] = [
     // The server hands connections to the gateways; what both need is in `inbound`.
     ("daemon/src/gateways/", "server"),
@@ -12,16 +13,16 @@ const FORBIDDEN: [(&str, &str); 8] = [
     ("daemon/src/inbound/", "gateways"),
     // Redis is an alternative to Raft, and `node` chooses between them.
     ("daemon/src/raft/", "store"),
-    // Roles give their machines to the engine.
+    // Roles pass their state machines to the engine, so the engine must not import them.
     ("daemon/src/raft/", "roles"),
-    // What all machines need is in `raft`, which therefore knows none of them.
+    // All state machines depend on `raft`, so it must not depend on any of them.
     ("shared/core/src/raft/", "lock"),
     ("shared/core/src/raft/", "queue"),
     ("shared/core/src/raft/", "cache"),
 ];
 
 #[test]
-fn no_import_closes_a_circle() {
+fn no_import_creates_a_dependency_cycle() {
     let sources = sources();
     let mut found = Vec::new();
     for (folder, item) in FORBIDDEN {
@@ -33,9 +34,9 @@ fn no_import_closes_a_circle() {
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
-/// Of Raft's folder, Redis needs only the file operations.
+/// The Redis store may use only the file operations from the `raft` module.
 #[test]
-fn a_store_is_no_raft_group() {
+fn the_store_module_uses_only_file_operations_from_raft() {
     for file in sources().iter().filter(|file| file.path.starts_with("daemon/src/store/")) {
         for path in paths(&file.product).iter().filter(|path| is_within(path, "raft")) {
             assert!(is_within(path, "raft::storage::fs"), "{} uses crate::{path}", file.path);
@@ -59,7 +60,7 @@ fn is_within(path: &str, item: &str) -> bool {
     path.strip_prefix(item).is_some_and(|rest| rest.is_empty() || rest.starts_with([':', ' ']))
 }
 
-/// All paths that the code names after `crate::`.
+/// Returns every path that follows `crate::` in `code`.
 fn paths(code: &str) -> Vec<String> {
     let mut paths = Vec::new();
     for (at, prefix) in code.match_indices("crate::") {

@@ -1,4 +1,4 @@
-//! The daemon's configuration from outside: files, environment, flags, exit codes.
+//! Tests the daemon's configuration as a user sees it: files, environment, flags and exit codes.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
@@ -14,28 +14,28 @@ use dsync_core::config::{Flag, Inputs, Key, NodeConfig, resolve};
 use dsync_tests::process::binaries;
 use proptest::prelude::*;
 
-/// `dsd` in an empty environment, in a directory of its own.
+/// Returns a command that runs `dsd` in `dir`, with an empty environment.
 fn dsd(dir: &Path, args: &[&str]) -> Command {
     let mut command = Command::new(binaries::dsd());
-    // Without a folder for it, a refused start leaves no note for the doctor of this machine.
+    // TMPDIR does not exist, so a refused start leaves no note for the doctor on this machine.
     command.args(args).env_clear().env("TMPDIR", "/nonexistent").current_dir(dir);
     command
 }
 
 fn run(dir: &Path, args: &[&str]) -> (i32, String, String) {
-    told(&dsd(dir, args).output().unwrap())
+    code_and_output(&dsd(dir, args).output().unwrap())
 }
 
-/// Exit code, stdout, stderr.
-fn told(output: &Output) -> (i32, String, String) {
+/// Returns the exit code, stdout and stderr of a finished process.
+fn code_and_output(output: &Output) -> (i32, String, String) {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     (output.status.code().unwrap_or(-1), text(&output.stdout), text(&output.stderr))
 }
 
 const NODE: &str = "NODE_ID=lock-node-1\nNODE_PORT=8001\nPEER_ADDRESSES=127.0.0.1:2, 127.0.0.1:3\n";
 
-/// A directory with `node.env` in it.
-fn with_file(text: impl AsRef<[u8]>) -> tempfile::TempDir {
+/// Creates a temporary directory in which `node.env` contains `text`.
+fn dir_with_env_file(text: impl AsRef<[u8]>) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("node.env"), text).unwrap();
     dir
@@ -44,8 +44,8 @@ fn with_file(text: impl AsRef<[u8]>) -> tempfile::TempDir {
 const CHECK: [&str; 5] = ["--env-file", "node.env", "--node-type", "lock", "--check-config"];
 const PRINT: [&str; 5] = ["--env-file", "node.env", "--node-type", "lock", "--print-config"];
 
-/// The value that `--print-config` shows for a key, and its source.
-fn shown(stdout: &str, key: &str) -> (String, String) {
+/// Returns the value that `--print-config` shows for `key`, and its source.
+fn printed_setting(stdout: &str, key: &str) -> (String, String) {
     let line = stdout.lines().find(|l| l.split_whitespace().next() == Some(key)).unwrap();
     let cells: Vec<&str> = line.split("  ").map(str::trim).filter(|c| !c.is_empty()).collect();
     match cells.as_slice() {
@@ -59,31 +59,31 @@ fn flag(name: &'static str, key: Key, value: impl Into<String>) -> Flag {
     Flag { name, key, value: value.into() }
 }
 
-fn lock() -> Flag {
+fn lock_role_flag() -> Flag {
     flag("--node-type", Key::NodeType, "lock")
 }
 
-/// What the check says of [`NODE`].
+/// The output of `--check-config` for [`NODE`].
 const VALID: &str =
     "valid: lock node lock-node-1 at 127.0.0.1:8001, with 127.0.0.1:2 and 127.0.0.1:3\n";
 
 #[test]
-fn a_good_configuration_is_0_and_told_in_a_line() {
-    let dir = with_file(NODE);
+fn a_valid_configuration_exits_0_with_a_one_line_summary() {
+    let dir = dir_with_env_file(NODE);
     assert_eq!(run(dir.path(), &CHECK), (0, VALID.to_owned(), String::new()));
     let (code, stdout, stderr) = run(dir.path(), &PRINT);
     assert_eq!((code, stderr.as_str()), (0, ""));
-    assert_eq!(shown(&stdout, "NODE_ID"), ("lock-node-1".to_owned(), "node.env:1".to_owned()));
-    assert_eq!(shown(&stdout, "NODE_TYPE"), ("lock".to_owned(), "flag --node-type".to_owned()));
-    assert_eq!(shown(&stdout, "STORE"), ("raft".to_owned(), "default".to_owned()));
-    assert_eq!(shown(&stdout, "METRICS_ADDR"), (String::new(), "default".to_owned()));
+    assert_eq!(printed_setting(&stdout, "NODE_ID"), ("lock-node-1".to_owned(), "node.env:1".to_owned()));
+    assert_eq!(printed_setting(&stdout, "NODE_TYPE"), ("lock".to_owned(), "flag --node-type".to_owned()));
+    assert_eq!(printed_setting(&stdout, "STORE"), ("raft".to_owned(), "default".to_owned()));
+    assert_eq!(printed_setting(&stdout, "METRICS_ADDR"), (String::new(), "default".to_owned()));
     assert_eq!(stdout.lines().count(), Key::ALL.len() + 1);
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
 }
 
 #[test]
-fn all_problems_come_together_and_are_78() {
-    let dir = with_file(
+fn all_configuration_problems_are_reported_together_with_exit_78() {
+    let dir = dir_with_env_file(
         b"\xef\xbb\xbfNODE_ID=lock node\r\n\
           NODE_PROT=8001\r\n\
           REDIS_PASSWORD hunter2\r\n\
@@ -116,8 +116,8 @@ warning: node.env:2: \"NODE_PROT\" is not a key; did you mean NODE_PORT?
 }
 
 #[test]
-fn bad_files_are_named() {
-    let dir = with_file(NODE);
+fn unreadable_or_invalid_env_files_are_named_in_the_error() {
+    let dir = dir_with_env_file(NODE);
     let huge = format!("{NODE}LOG_LEVEL={}\n", "x".repeat(1 << 20));
     fs::write(dir.path().join("huge.env"), huge).unwrap();
     fs::write(dir.path().join("twice.env"), "NODE_PORT=1\nNODE_PORT=2\n").unwrap();
@@ -138,7 +138,7 @@ fn bad_files_are_named() {
 }
 
 #[test]
-fn wrong_usage_is_64_and_help_is_0() {
+fn wrong_usage_exits_64_and_help_exits_0() {
     let dir = tempfile::tempdir().unwrap();
     for args in [
         &["--no-such-flag"][..],
@@ -162,7 +162,7 @@ fn wrong_usage_is_64_and_help_is_0() {
 }
 
 #[test]
-fn without_a_file_a_newcomer_is_shown_the_way() {
+fn starting_without_configuration_suggests_how_to_get_started() {
     let dir = tempfile::tempdir().unwrap();
     let (code, _, stderr) = run(dir.path(), &[]);
     assert_eq!(code, 78);
@@ -170,50 +170,50 @@ fn without_a_file_a_newcomer_is_shown_the_way() {
 }
 
 #[test]
-fn flag_before_environment_before_file() {
-    let dir = with_file(format!("{NODE}LOG_FORMAT=json\nLOG_LEVEL=warn\nDATA_DIR=from-file\n"));
+fn flags_override_the_environment_which_overrides_files() {
+    let dir = dir_with_env_file(format!("{NODE}LOG_FORMAT=json\nLOG_LEVEL=warn\nDATA_DIR=from-file\n"));
     let mut command = dsd(dir.path(), &PRINT);
     command.args(["--data-dir", "from-flag"]);
     command.env("DATA_DIR", "from-environment").env("LOG_LEVEL", "debug").env("LOG_FORMAT", "");
-    let (code, stdout, _) = told(&command.output().unwrap());
+    let (code, stdout, _) = code_and_output(&command.output().unwrap());
     assert_eq!(code, 0);
     let pair = |value: &str, source: &str| (value.to_owned(), source.to_owned());
-    assert_eq!(shown(&stdout, "DATA_DIR"), pair("from-flag", "flag --data-dir"));
-    assert_eq!(shown(&stdout, "LOG_LEVEL"), pair("debug", "environment"));
-    assert_eq!(shown(&stdout, "LOG_FORMAT"), pair("json", "node.env:4"));
+    assert_eq!(printed_setting(&stdout, "DATA_DIR"), pair("from-flag", "flag --data-dir"));
+    assert_eq!(printed_setting(&stdout, "LOG_LEVEL"), pair("debug", "environment"));
+    assert_eq!(printed_setting(&stdout, "LOG_FORMAT"), pair("json", "node.env:4"));
 }
 
 #[test]
-fn an_environment_that_is_not_text_is_a_problem() {
+fn an_environment_variable_that_is_not_utf8_is_rejected() {
     use std::os::unix::ffi::OsStrExt as _;
-    let dir = with_file(NODE);
+    let dir = dir_with_env_file(NODE);
     let mut command = dsd(dir.path(), &CHECK);
     command.env("NODE_HOST", std::ffi::OsStr::from_bytes(b"\xff"));
-    let (code, _, stderr) = told(&command.output().unwrap());
+    let (code, _, stderr) = code_and_output(&command.output().unwrap());
     assert_eq!(code, 78);
     assert!(stderr.contains("environment: NODE_HOST is not UTF-8"), "{stderr}");
 }
 
 #[test]
-fn a_dollar_in_a_password_is_a_dollar_and_is_not_shown() {
+fn passwords_keep_dollar_signs_literally_and_are_not_printed() {
     let text = format!("{NODE}REDIS_HOST=r\nREDIS_PASSWORD=hunter2$HOME${{PATH}}\n");
-    let dir = with_file(&text);
+    let dir = dir_with_env_file(&text);
     let mut command = dsd(dir.path(), &PRINT);
     command.env("HOME", "/root").env("PATH", "/bin");
-    let (_, _, stderr) = told(&command.output().unwrap());
+    let (_, _, stderr) = code_and_output(&command.output().unwrap());
     assert!(stderr.contains("all users of this machine can read node.env"), "{stderr}");
     let owner = fs::Permissions::from_mode(0o600);
     fs::set_permissions(dir.path().join("node.env"), owner).unwrap();
-    let (code, stdout, stderr) = told(&command.output().unwrap());
+    let (code, stdout, stderr) = code_and_output(&command.output().unwrap());
     assert_eq!((code, stderr.as_str()), (0, ""));
-    assert_eq!(shown(&stdout, "REDIS_PASSWORD").0, "****");
+    assert_eq!(printed_setting(&stdout, "REDIS_PASSWORD").0, "****");
     assert!(!stdout.contains("hunter2"));
-    let config = read("node.env", text.as_bytes(), "lock");
+    let config = resolve_file("node.env", text.as_bytes(), "lock");
     assert_eq!(config.redis.unwrap().password.unwrap().expose(), "hunter2$HOME${PATH}");
 }
 
-/// The configuration that a file makes for a node of that role, without any environment.
-fn read(name: &str, bytes: &[u8], role: &str) -> NodeConfig {
+/// Resolves the configuration that a file gives a node of `role`, ignoring the environment.
+fn resolve_file(name: &str, bytes: &[u8], role: &str) -> NodeConfig {
     let (file, problems) = parse_file(name, bytes);
     let flags = vec![flag("--node-type", Key::NodeType, role)];
     let inputs = Inputs { files: vec![file], flags, problems, ..Inputs::default() };
@@ -223,14 +223,14 @@ fn read(name: &str, bytes: &[u8], role: &str) -> NodeConfig {
 }
 
 #[test]
-fn a_node_names_itself_once() {
-    let dir = with_file(NODE.replace("lock-node-1", "auto"));
+fn an_automatic_node_id_is_generated_once_and_then_reused() {
+    let dir = dir_with_env_file(NODE.replace("lock-node-1", "auto"));
     let (code, stdout, _) = run(dir.path(), &PRINT);
-    assert_eq!((code, shown(&stdout, "NODE_ID").0.as_str()), (0, "auto"));
+    assert_eq!((code, printed_setting(&stdout, "NODE_ID").0.as_str()), (0, "auto"));
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "a check writes nothing");
 
     let data = dir.path().join("data-dir");
-    let flags = || vec![lock(), flag("--data-dir", Key::DataDir, data.display().to_string())];
+    let flags = || vec![lock_role_flag(), flag("--data-dir", Key::DataDir, data.display().to_string())];
     let files = [dir.path().join("node.env")];
     let load = || dsd::app::config::load(&files, flags());
     let id = load().unwrap().config.node_id;
@@ -249,12 +249,12 @@ fn a_node_names_itself_once() {
 }
 
 #[test]
-fn nodes_that_share_a_directory_by_mistake_get_one_name() {
-    let dir = with_file(NODE.replace("lock-node-1", "auto"));
+fn concurrent_nodes_sharing_a_data_dir_get_the_same_automatic_id() {
+    let dir = dir_with_env_file(NODE.replace("lock-node-1", "auto"));
     let data = dir.path().join("data").display().to_string();
     let files = [dir.path().join("node.env")];
     let name = || {
-        let flags = vec![lock(), flag("--data-dir", Key::DataDir, &data)];
+        let flags = vec![lock_role_flag(), flag("--data-dir", Key::DataDir, &data)];
         dsd::app::config::load(&files, flags).unwrap().config.node_id
     };
     let names: BTreeSet<String> = std::thread::scope(|scope| {
@@ -266,8 +266,8 @@ fn nodes_that_share_a_directory_by_mistake_get_one_name() {
 }
 
 #[test]
-fn a_data_directory_that_cannot_be_written_is_named() {
-    let dir = with_file(NODE.replace("lock-node-1", "auto"));
+fn an_unwritable_data_dir_is_named_in_the_error() {
+    let dir = dir_with_env_file(NODE.replace("lock-node-1", "auto"));
     fs::write(dir.path().join("taken"), "").unwrap();
     let args = ["--env-file", "node.env", "--node-type", "lock", "--data-dir", "taken"];
     let (code, _, stderr) = run(dir.path(), &args);
@@ -280,14 +280,14 @@ fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
 }
 
-/// The nine files that come with dsync, read as their role.
-fn shipped() -> Vec<NodeConfig> {
+/// Returns the configurations of the nine node files that ship with dsync.
+fn shipped_configs() -> Vec<NodeConfig> {
     let mut nodes = Vec::new();
     for (role, base) in [("lock", 8001_u16), ("queue", 9001), ("cache", 7001)] {
         for number in 0..3 {
             let name = format!("{role}_node{}.env", number + 1);
             let bytes = fs::read(repository().join("envs").join(&name)).unwrap();
-            let config = read(&name, &bytes, role);
+            let config = resolve_file(&name, &bytes, role);
             assert_eq!((config.port, config.role.as_str()), (base + number, role), "{name}");
             nodes.push(config);
         }
@@ -297,7 +297,7 @@ fn shipped() -> Vec<NodeConfig> {
 
 #[test]
 fn the_shipped_files_describe_three_clusters() {
-    let nodes = shipped();
+    let nodes = shipped_configs();
     let unique =
         |value: fn(&NodeConfig) -> String| nodes.iter().map(value).collect::<BTreeSet<_>>().len();
     assert_eq!(unique(|node| node.node_id.clone()), 9);
@@ -324,7 +324,7 @@ fn the_shipped_files_describe_three_clusters() {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// What stands in single quotes is what arrives, whatever it is.
+    /// Any value in single quotes is read literally.
     #[test]
     fn single_quotes_are_literal(value in "[^'\\p{Cc}]{0,40}") {
         let (file, problems) = parse_file("x", format!("K='{value}'").as_bytes());
@@ -332,8 +332,8 @@ proptest! {
         prop_assert_eq!(file.lines.first().map(|line| &line.value), Some(&value));
     }
 
-    /// A bare value arrives as it stands, or its line is refused; it is never altered. All that may
-    /// be missing are the spaces around it and a comment.
+    /// An unquoted value is either read literally or rejected, and never altered. Only surrounding
+    /// spaces and a trailing comment may be dropped.
     #[test]
     fn bare_values_are_literal_or_refused(
         value in "([^'\"\\p{Cc}]{0,40}|[^'\"\\p{Cc}\\s][a-z $#{}\\\\'\"]{0,20})"
@@ -348,9 +348,9 @@ proptest! {
         }
     }
 
-    /// Whatever the file is, reading it ends, and a key that is read is a key.
+    /// Parsing terminates on arbitrary bytes, and every parsed key has only valid characters.
     #[test]
-    fn any_bytes_are_a_file(bytes in prop::collection::vec(any::<u8>(), 0..2_000)) {
+    fn parsing_arbitrary_bytes_yields_only_valid_keys(bytes in prop::collection::vec(any::<u8>(), 0..2_000)) {
         let (file, problems) = parse_file("x", &bytes);
         prop_assert!(problems.len() <= 42);
         for line in file.lines {
@@ -359,9 +359,10 @@ proptest! {
         }
     }
 
-    /// The same near the format's own characters.
+    /// Input that is rich in the format's special characters yields no more entries and problems
+    /// than it can have lines.
     #[test]
-    fn any_lines_are_a_file(
+    fn parsing_special_characters_yields_a_bounded_number_of_results(
         text in "((export )?[A-Z]{1,3} ?=? ?[\"'\\\\$#{} a\u{a0}\t]{0,12}\r?\n){0,6}"
     ) {
         let (file, problems) = parse_file("x", text.as_bytes());
@@ -369,22 +370,24 @@ proptest! {
     }
 }
 
-/// `dsd` as a user who may not read what is root's, as systemd runs it; as oneself, if one is not root.
+/// Runs `dsd` as an unprivileged user, as systemd does. If the test is not run as root, it keeps
+/// the current user.
 fn run_as_nobody(dir: &Path, args: &[&str]) -> (i32, String, String) {
-    // By its descriptor: the folders above the program may be closed to that user.
+    // Run the program through its file descriptor, because that user may have no access to its
+    // parent directories.
     let program = fs::File::open(binaries::dsd()).unwrap();
     let mut command = Command::new(format!("/proc/self/fd/{}", program.as_raw_fd()));
-    // Without a folder for it, a refused start leaves no note for the doctor of this machine.
+    // TMPDIR does not exist, so a refused start leaves no note for the doctor on this machine.
     command.args(args).env_clear().env("TMPDIR", "/nonexistent").current_dir(dir);
     if rustix::process::geteuid().is_root() {
         command.uid(65_534);
     }
-    told(&command.output().unwrap())
+    code_and_output(&command.output().unwrap())
 }
 
 #[test]
-fn a_file_of_another_user_is_told_by_that() {
-    let dir = with_file(format!("{NODE}CLUSTER_SECRET_FILE=cluster.secret\n"));
+fn an_unreadable_secret_file_is_reported_with_its_owner_and_mode() {
+    let dir = dir_with_env_file(format!("{NODE}CLUSTER_SECRET_FILE=cluster.secret\n"));
     fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
     let secret = dir.path().join("cluster.secret");
     fs::write(&secret, "hunter2").unwrap();
@@ -400,15 +403,15 @@ fn a_file_of_another_user_is_told_by_that() {
 }
 
 #[test]
-fn a_secret_that_the_environment_hides_is_told_without_it() {
-    let dir = with_file(format!("{NODE}CLUSTER_SECRET_FILE=new\n"));
+fn an_overridden_secret_file_causes_a_warning_that_omits_the_secret() {
+    let dir = dir_with_env_file(format!("{NODE}CLUSTER_SECRET_FILE=new\n"));
     for (file, byte) in [("old", "A"), ("new", "E")] {
         let path = dir.path().join(file);
         fs::write(&path, format!("{}=\n", byte.repeat(43))).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
     }
     let run = |file: &str| {
-        told(&dsd(dir.path(), &CHECK).env("CLUSTER_SECRET_FILE", file).output().unwrap())
+        code_and_output(&dsd(dir.path(), &CHECK).env("CLUSTER_SECRET_FILE", file).output().unwrap())
     };
     assert_eq!(run("new"), (0, VALID.to_owned(), String::new()));
     let (code, _, stderr) = run("old");

@@ -1,4 +1,4 @@
-//! A node on a disk that is full, fails or has lost files: its last words and its exit code.
+//! Tests the exit message and exit code of a node whose disk is full, fails or has lost files.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
@@ -14,7 +14,7 @@ use dsd::telemetry::{Recent, Telemetry};
 use dsync::net::TcpNetwork;
 use openraft::storage::RaftLogStorage;
 
-/// Starts a cluster of one on that disk.
+/// Starts a single-node cluster on the simulated disk `fs`.
 async fn start(fs: &SimFs) -> Result<RunningNode, CannotStart> {
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let config = dsd::app::dev::lock_node(0, &[port], Path::new("/data"));
@@ -36,10 +36,10 @@ async fn shutdown_reason(node: &RunningNode) -> String {
 }
 
 #[tokio::test]
-async fn a_node_whose_disk_fills_up_ends_with_the_logs_own_words() {
+async fn a_node_whose_disk_fills_up_stops_with_the_raft_log_error() {
     let fs = SimFs::new();
     let node = start(&fs).await.unwrap();
-    // The log writes a mebibyte ahead with its first record: there is no room for that.
+    // The log preallocates a mebibyte with its first record, which no longer fits.
     fs.full_after(Some(1_000));
     let why = shutdown_reason(&node).await;
     assert!(why.starts_with("the Raft log has stopped: cannot write /data/"), "{why}");
@@ -57,7 +57,7 @@ async fn a_node_whose_disk_fills_up_ends_with_the_logs_own_words() {
 }
 
 #[tokio::test]
-async fn a_node_whose_disk_fails_a_sync_ends_with_the_logs_own_words() {
+async fn a_node_whose_disk_fails_a_sync_stops_with_the_raft_log_error() {
     let fs = SimFs::new();
     let node = start(&fs).await.unwrap();
     let mut leadership = node.leadership();
@@ -73,15 +73,15 @@ async fn a_node_whose_disk_fails_a_sync_ends_with_the_logs_own_words() {
 }
 
 #[tokio::test]
-async fn the_directory_of_another_node_is_a_matter_of_configuration() {
+async fn a_data_dir_with_foreign_files_is_a_configuration_error() {
     let fs = SimFs::new();
     fs.put(Path::new("/data/node-lock-1/dump.rdb"), b"x");
     let refused = start(&fs).await.unwrap_err();
     assert_eq!(refused.exit, dsd::app::exit::CONFIG, "{refused}");
 }
 
-/// Starts a node, lets it lead, and kills it.
-async fn lead_and_die(fs: &SimFs) {
+/// Starts a node, waits until it is the leader, and then stops it and simulates a process crash.
+async fn run_until_leader_then_crash(fs: &SimFs) {
     let node = start(fs).await.unwrap();
     let mut leadership = node.leadership();
     let led = leadership.wait_for(|now| now.mine);
@@ -92,14 +92,14 @@ async fn lead_and_die(fs: &SimFs) {
 }
 
 #[tokio::test]
-async fn a_member_without_its_log_does_not_start_and_takes_its_place_again_as_a_new_one() {
+async fn a_member_without_its_log_starts_only_after_its_identity_is_removed() {
     let fs = SimFs::new();
-    lead_and_die(&fs).await;
+    run_until_leader_then_crash(&fs).await;
     let dir = Path::new("/data/node-lock-1");
     for name in fs.list(&dir.join("log")).unwrap() {
         fs.remove(&dir.join("log").join(name)).unwrap();
     }
-    // Not even the second time: the refused start must not begin a log.
+    // The second start must fail too, so a refused start must not create a new log.
     for _ in 0..2 {
         let refused = start(&fs).await.unwrap_err();
         assert_eq!(refused.exit, dsd::app::exit::INTERNAL, "{refused}");
@@ -117,7 +117,7 @@ async fn a_member_without_its_log_does_not_start_and_takes_its_place_again_as_a_
 #[tokio::test]
 async fn a_member_without_the_snapshot_before_its_log_does_not_start() {
     let fs = SimFs::new();
-    lead_and_die(&fs).await;
+    run_until_leader_then_crash(&fs).await;
     let disk: Arc<dyn Fs> = Arc::new(fs.clone());
     let log = Path::new("/data/node-lock-1/log");
     let mut store = LogStore::open(disk, log, LogOptions::default()).unwrap();

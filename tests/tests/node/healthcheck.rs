@@ -1,5 +1,5 @@
-//! `dsd healthcheck` against what may answer at a node's port. A real node is asked in the process
-//! tests.
+//! Tests `dsd healthcheck` against mock servers at a node's port. The process tests cover a real
+//! node.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{Read as _, Write as _};
@@ -12,8 +12,8 @@ use dsync_core::node::Role;
 use dsync_tests::process::binaries;
 use socket2::{Domain, Socket, Type};
 
-/// Exit code and stderr of a health check of `node-1` at that port.
-fn check(port: u16, args: &[&str], environment: &[(&str, &str)]) -> (i32, String) {
+/// Runs a health check of `node-1` at `port`, and returns its exit code and stderr.
+fn run_healthcheck(port: u16, args: &[&str], environment: &[(&str, &str)]) -> (i32, String) {
     let mut command = Command::new(binaries::dsd());
     command.arg("healthcheck").args(args).env_clear();
     command.env("NODE_ID", "node-1").env("NODE_PORT", port.to_string());
@@ -23,8 +23,9 @@ fn check(port: u16, args: &[&str], environment: &[(&str, &str)]) -> (i32, String
     (output.status.code().unwrap_or(-1), String::from_utf8(output.stderr).unwrap())
 }
 
-/// Answers one connection with those bytes, then hangs up.
-fn answering(bytes: Vec<u8>) -> (u16, thread::JoinHandle<Vec<u8>>) {
+/// Starts a server that replies to one connection with `bytes` and closes it. Returns its port, and
+/// a thread that yields the request.
+fn serve_once(bytes: Vec<u8>) -> (u16, thread::JoinHandle<Vec<u8>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     let thread = thread::spawn(move || {
@@ -38,7 +39,7 @@ fn answering(bytes: Vec<u8>) -> (u16, thread::JoinHandle<Vec<u8>>) {
     (port, thread)
 }
 
-fn greeting(id: &str) -> Vec<u8> {
+fn handshake_reply(id: &str) -> Vec<u8> {
     let greeting = Greeting {
         id: id.to_owned(),
         role: Role::Lock,
@@ -50,10 +51,10 @@ fn greeting(id: &str) -> Vec<u8> {
 }
 
 #[test]
-fn a_node_that_greets_is_alive() {
+fn a_node_that_completes_the_handshake_is_alive() {
     for host in ["127.0.0.1", "0.0.0.0", "localhost"] {
-        let (port, thread) = answering(greeting("node-1"));
-        assert_eq!(check(port, &[], &[("NODE_HOST", host)]), (0, String::new()), "{host}");
+        let (port, thread) = serve_once(handshake_reply("node-1"));
+        assert_eq!(run_healthcheck(port, &[], &[("NODE_HOST", host)]), (0, String::new()), "{host}");
         let asked = String::from_utf8(thread.join().unwrap()).unwrap();
         assert!(asked.starts_with("DSYNC/1 plane=client id=healthcheck ver="), "{asked}");
         assert!(asked.ends_with("\r\n"), "{asked:?}");
@@ -61,42 +62,42 @@ fn a_node_that_greets_is_alive() {
 }
 
 #[test]
-fn another_node_at_the_port_is_not_this_one() {
-    let (port, thread) = answering(greeting("node-2"));
-    let (code, stderr) = check(port, &[], &[]);
+fn healthcheck_fails_if_another_node_answers() {
+    let (port, thread) = serve_once(handshake_reply("node-2"));
+    let (code, stderr) = run_healthcheck(port, &[], &[]);
     assert_eq!(code, 1);
     assert!(stderr.contains("node node-2 answers instead of node-1"), "{stderr}");
     thread.join().unwrap();
 }
 
 #[test]
-fn a_node_that_only_greets_is_not_ready() {
-    let (port, thread) = answering(greeting("node-1"));
-    let (code, stderr) = check(port, &["--ready"], &[]);
+fn a_node_that_answers_only_the_handshake_is_not_ready() {
+    let (port, thread) = serve_once(handshake_reply("node-1"));
+    let (code, stderr) = run_healthcheck(port, &["--ready"], &[]);
     assert_eq!(code, 1);
     assert!(stderr.contains("the node accepts connections but does not answer"), "{stderr}");
     thread.join().unwrap();
 }
 
 #[test]
-fn what_is_no_node_is_told_apart() {
+fn healthcheck_distinguishes_a_closed_port_from_a_foreign_server() {
     // Bound, so that nobody else gets the port, but not listening.
     let bound = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     bound.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
     let port = bound.local_addr().unwrap().as_socket().unwrap().port();
-    let (code, stderr) = check(port, &[], &[]);
+    let (code, stderr) = run_healthcheck(port, &[], &[]);
     assert_eq!(code, 1);
     assert!(stderr.contains("connection refused"), "{stderr}");
-    let (port, thread) = answering(b"-ERR unknown command\r\n".to_vec());
-    let (code, stderr) = check(port, &[], &[]);
+    let (port, thread) = serve_once(b"-ERR unknown command\r\n".to_vec());
+    let (code, stderr) = run_healthcheck(port, &[], &[]);
     assert_eq!(code, 1);
     assert!(stderr.contains("Redis answers at this address"), "{stderr}");
     thread.join().unwrap();
 }
 
 #[test]
-fn a_bad_configuration_is_78() {
-    let (code, stderr) = check(1, &["--env-file", "none.env"], &[("NODE_HOST", "a:1")]);
+fn an_invalid_configuration_exits_78() {
+    let (code, stderr) = run_healthcheck(1, &["--env-file", "none.env"], &[("NODE_HOST", "a:1")]);
     assert_eq!(code, 78);
     assert!(stderr.contains("2 problems"), "{stderr}");
 }

@@ -1,4 +1,4 @@
-//! What happens to real files: torn ends, flipped bits, a disk that is full.
+//! Tests the Raft log on real files with torn tails, flipped bits and a full disk.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -38,8 +38,8 @@ async fn close(store: LogStore) {
     watch.closed().await;
 }
 
-/// The files of a log of 200 entries as a kill leaves them, in a folder of their own.
-async fn image() -> (tempfile::TempDir, PathBuf) {
+/// Returns a temporary copy of a log with 200 entries, in the state in which a kill would leave it.
+async fn crashed_log() -> (tempfile::TempDir, PathBuf) {
     let folder = tempfile::tempdir().unwrap();
     let live = folder.path().join("live");
     let dead = folder.path().join("dead");
@@ -62,8 +62,8 @@ fn segments(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Where the zeros begin.
-fn used(path: &Path) -> usize {
+/// Returns the length of the file without its trailing zeros.
+fn used_length(path: &Path) -> usize {
     fs::read(path).unwrap().iter().rposition(|byte| *byte != 0).unwrap() + 1
 }
 
@@ -72,8 +72,8 @@ fn write_at(path: &Path, bytes: &[u8], offset: usize) {
     file.write_all_at(bytes, offset.try_into().unwrap()).unwrap();
 }
 
-/// Opens, expects so many entries, appends one more, and finds it again.
-async fn starts_with(dir: &Path, count: u64) {
+/// Asserts that the log opens with `count` entries, and that an appended entry survives reopening.
+async fn assert_log_recovers(dir: &Path, count: u64) {
     for expected in [count, count + 1] {
         let mut store = LogStore::open(Arc::new(RealFs), dir, options()).unwrap();
         let entries = store.try_get_log_entries(..).await.unwrap();
@@ -86,32 +86,32 @@ async fn starts_with(dir: &Path, count: u64) {
 #[tokio::test]
 async fn a_torn_tail_is_cut_off() {
     let noise: Vec<u8> = (0..37_u8).map(|n| n.wrapping_mul(151) ^ 0xa5).collect();
-    let (_kept, dir) = image().await;
+    let (_kept, dir) = crashed_log().await;
     let last = segments(&dir).pop().unwrap();
-    write_at(&last, &noise, used(&last));
-    starts_with(&dir, 200).await;
+    write_at(&last, &noise, used_length(&last));
+    assert_log_recovers(&dir, 200).await;
 
-    let (_kept, dir) = image().await;
+    let (_kept, dir) = crashed_log().await;
     let last = segments(&dir).pop().unwrap();
     let length = fs::metadata(&last).unwrap().len();
     write_at(&last, &noise, length.try_into().unwrap());
-    starts_with(&dir, 200).await;
+    assert_log_recovers(&dir, 200).await;
 
-    let (_kept, dir) = image().await;
+    let (_kept, dir) = crashed_log().await;
     let last = segments(&dir).pop().unwrap();
-    let cut = u64::try_from(used(&last) - 5).unwrap();
+    let cut = u64::try_from(used_length(&last) - 5).unwrap();
     fs::File::options().write(true).open(&last).unwrap().set_len(cut).unwrap();
-    starts_with(&dir, 199).await;
+    assert_log_recovers(&dir, 199).await;
 }
 
 #[tokio::test]
 async fn a_flipped_bit_in_an_older_file_is_refused_with_file_and_offset() {
-    let (_kept, dir) = image().await;
+    let (_kept, dir) = crashed_log().await;
     let files = segments(&dir);
     assert!(files.len() > 2);
     let older = &files[files.len() / 2];
     let before = fs::read(older).unwrap();
-    let middle = used(older) / 2;
+    let middle = used_length(older) / 2;
     write_at(older, &[before[middle] ^ 4], middle);
     let error = LogStore::open(Arc::new(RealFs), &dir, options()).unwrap_err();
     let LogError::Damaged { path, offset, .. } = &error else { panic!("{error}") };
@@ -120,21 +120,22 @@ async fn a_flipped_bit_in_an_older_file_is_refused_with_file_and_offset() {
     assert!(offset <= middle && middle < offset + 200, "{offset} for {middle}");
     assert_eq!(segments(&dir), files, "nothing was removed");
     write_at(older, &before, 0);
-    starts_with(&dir, 200).await;
+    assert_log_recovers(&dir, 200).await;
 }
 
 #[tokio::test]
-async fn a_second_process_is_kept_out() {
-    let (_kept, dir) = image().await;
+async fn a_log_that_is_in_use_cannot_be_opened_again() {
+    let (_kept, dir) = crashed_log().await;
     let store = LogStore::open(Arc::new(RealFs), &dir, options()).unwrap();
     let error = LogStore::open(Arc::new(RealFs), &dir, options()).unwrap_err();
     assert!(matches!(error, LogError::InUse { .. }), "{error}");
     close(store).await;
-    starts_with(&dir, 200).await;
+    assert_log_recovers(&dir, 200).await;
 }
 
-/// Fills a disk of 256 KiB, and then gives it room again.
-async fn fill(dir: &Path) {
+/// Appends until the 256 KiB disk is full, enlarges the disk, and checks that no acknowledged entry
+/// is lost.
+async fn fill_disk_and_recover(dir: &Path) {
     let log = dir.join("log");
     let mut store = LogStore::open(Arc::new(RealFs), &log, options()).unwrap();
     let failed = store.watch().failed();
@@ -163,11 +164,11 @@ async fn fill(dir: &Path) {
 
 const DISK: &str = "DSYNC_TEST_SMALL_DISK";
 
-/// Runs itself in a mount namespace with a disk of 256 KiB.
+/// This test runs itself again in a mount namespace that has a disk of 256 KiB.
 #[tokio::test]
 async fn a_full_disk_stops_the_store_and_loses_nothing() {
     if let Some(disk) = std::env::var_os(DISK) {
-        fill(Path::new(&disk)).await;
+        fill_disk_and_recover(Path::new(&disk)).await;
         return;
     }
     let folder = tempfile::tempdir().unwrap();

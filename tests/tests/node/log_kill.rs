@@ -1,4 +1,5 @@
-//! A process that appends is killed again and again: what it acknowledged is there.
+//! Repeatedly kills a process that appends to the log, and checks that no acknowledged entry is
+//! lost.
 //!
 //! The child is this test itself, started with a folder in its environment.
 
@@ -33,7 +34,7 @@ fn entry(index: u64) -> Entry {
     Entry { log_id: LogId::new_term_index(1, index), payload }
 }
 
-/// Appends numbered entries for ever and says which are acknowledged.
+/// Appends numbered entries forever, and prints each acknowledged index and saved vote.
 async fn append_for_ever(folder: &Path) {
     let mut store = open(folder);
     let last = store.get_log_state().await.unwrap().last_log_id;
@@ -60,8 +61,9 @@ async fn append_for_ever(folder: &Path) {
     }
 }
 
-/// Starts a child, kills it after some acknowledgements; the last one and the last vote it spoke of.
-fn kill_one(folder: &Path, lines: u64) -> (u64, u64) {
+/// Starts a child, and kills it after `lines` reports. Returns the last acknowledged index and the
+/// last vote that it printed.
+fn run_and_kill_child(folder: &Path, lines: u64) -> (u64, u64) {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["log_kill::nothing_acknowledged_is_lost_by_kill_9", "--exact", "--nocapture"])
         .env(FOLDER, folder)
@@ -72,7 +74,7 @@ fn kill_one(folder: &Path, lines: u64) -> (u64, u64) {
     let reader = BufReader::new(child.stdout.take().unwrap());
     let (mut acknowledged, mut vote, mut seen) = (0, 0, 0);
     for line in reader.lines() {
-        // The very last line may be cut off by the kill; the harness speaks too.
+        // The kill may cut off the last line, and the test harness prints lines of its own.
         let line = line.unwrap();
         if let Some(index) = line.strip_prefix("ack ") {
             acknowledged = index.parse().unwrap();
@@ -101,7 +103,7 @@ async fn nothing_acknowledged_is_lost_by_kill_9() {
     let log = folder.path().join("log");
     let (mut highest, mut vote) = (0, 0);
     for round in 0..ROUNDS {
-        let (acknowledged, voted) = kill_one(&log, 40 + round * 37 % 211);
+        let (acknowledged, voted) = run_and_kill_child(&log, 40 + round * 37 % 211);
         highest = highest.max(acknowledged);
         vote = vote.max(voted);
         let mut store = open(&log);

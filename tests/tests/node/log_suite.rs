@@ -19,7 +19,8 @@ use parking_lot::Mutex;
 
 type Data = Cursor<Vec<u8>>;
 
-/// The smallest state machine: it counts nothing and remembers where it is.
+/// A minimal state machine that stores no data, only its log position, membership and snapshot
+/// metadata.
 #[derive(Clone, Default)]
 struct PositionOnly(Arc<Mutex<State>>);
 

@@ -1,4 +1,4 @@
-//! A node by itself: its settings, its log on real files, and its health.
+//! Tests of a single node: its configuration, its log on real files, and its health check.
 
 mod config;
 mod full_disk;

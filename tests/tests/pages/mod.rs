@@ -1,4 +1,5 @@
-//! The documents are true to the files that they name, and lead where they say.
+//! Checks that the files and functions that the documentation names exist, and that its links
+//! resolve.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,7 +7,7 @@ use std::path::Path;
 
 use dsync_tests::source::{pages, root};
 
-/// ARCHITECTURE.md is a map, not the country.
+/// Maximum size of ARCHITECTURE.md, which must stay a short overview.
 const MAP_BYTES_MAX: usize = 11_000;
 
 fn read(page: &str) -> String {
@@ -22,7 +23,7 @@ fn all_pages() -> Vec<String> {
     at_the_top.into_iter().chain(elsewhere).chain(pages("docs")).collect()
 }
 
-/// The lines that are no part of a block of code.
+/// Returns the lines that are outside code blocks.
 fn prose(text: &str) -> Vec<&str> {
     let mut inside = false;
     let mut is_prose = |line: &&str| {
@@ -33,7 +34,7 @@ fn prose(text: &str) -> Vec<&str> {
     text.lines().filter(|line| is_prose(line)).collect()
 }
 
-/// What stands in backquotes, and what follows it up to the next one.
+/// Returns each span in backquotes, with the text that follows it up to the next span.
 fn quoted(line: &str) -> Vec<(&str, &str)> {
     let parts: Vec<&str> = line.split('`').skip(1).collect();
     parts.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect()
@@ -45,7 +46,7 @@ fn is_source_path(word: &str) -> bool {
 }
 
 #[test]
-fn the_map_shows_every_crate_on_a_few_screens() {
+fn architecture_md_mentions_the_main_crates_and_stays_short() {
     let text = read("ARCHITECTURE.md");
     for word in
         ["shared/core", "shared/rpc", "daemon", "cli", "tests", "dsync-core", "dsd", "dsctl"]
@@ -55,8 +56,8 @@ fn the_map_shows_every_crate_on_a_few_screens() {
     assert!(text.len() <= MAP_BYTES_MAX, "ARCHITECTURE.md has {} bytes", text.len());
 }
 
-/// A path that begins like a crate's folder exists; a name in brackets behind it, as in
-/// `cli/src/exit.rs` (`of`), is that of a function there.
+/// Every path that starts with a crate's folder must exist. A name in parentheses after it, as in
+/// `cli/src/exit.rs` (`of`), must be a function in that file.
 #[test]
 fn named_files_and_functions_exist() {
     let mut functions = 0;
@@ -84,10 +85,10 @@ fn named_files_and_functions_exist() {
     assert!(functions > 5, "only {functions} functions were found");
 }
 
-/// In the tables of ARCHITECTURE.md that have a folder above them, paths begin there or in the folder of
-/// their row.
+/// In a table of ARCHITECTURE.md that is headed by a folder, paths are relative to that folder or
+/// to the folder of their row.
 #[test]
-fn the_tables_of_the_map_are_true_to_their_folders() {
+fn paths_in_the_tables_of_architecture_md_exist() {
     let text = read("ARCHITECTURE.md");
     let mut folder = None;
     let mut seen = 0;
@@ -115,7 +116,8 @@ fn the_tables_of_the_map_are_true_to_their_folders() {
 #[test]
 fn the_index_lists_every_page() {
     let index = read("docs/README.md");
-    // The other files at the top only say where a page has gone, whose path released programs print.
+    // Skip the top-level files. Apart from the index, they are stubs for moved pages whose paths
+    // released programs print.
     for page in pages("docs").iter().filter_map(|page| page.strip_prefix("docs/")) {
         assert!(
             !page.contains('/') || index.contains(&format!("]({page})")),
@@ -125,7 +127,7 @@ fn the_index_lists_every_page() {
 }
 
 #[test]
-fn no_written_page_is_long() {
+fn handwritten_pages_stay_within_the_size_limit() {
     for page in all_pages() {
         let text = read(&page);
         let is_generated = text.lines().take(3).any(|line| line.starts_with("Generated from"));
@@ -134,7 +136,7 @@ fn no_written_page_is_long() {
 }
 
 #[test]
-fn the_pages_that_programs_name_exist() {
+fn doc_pages_referenced_in_source_code_exist() {
     let mut seen = 0;
     for source in super::sources().iter().filter(|source| !source.product.is_empty()) {
         let (text, _) = source.text.split_once("#[cfg(test)]").unwrap_or((&source.text, ""));
@@ -154,7 +156,7 @@ fn the_pages_that_programs_name_exist() {
     assert!(seen > 15, "only {seen} were found");
 }
 
-/// The headings of a page as links name them.
+/// Returns the link anchors of a page's headings.
 fn anchors(text: &str) -> BTreeSet<String> {
     let headings = prose(text).into_iter().filter(|line| line.starts_with('#'));
     let is_kept = |c: &char| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_');
@@ -166,7 +168,7 @@ fn anchors(text: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn links_lead_somewhere() {
+fn relative_links_and_anchors_resolve() {
     let mut seen = 0;
     for page in all_pages() {
         let text = read(&page);
@@ -188,7 +190,7 @@ fn links_lead_somewhere() {
 }
 
 #[test]
-fn the_reader_of_pages_reads_them() {
+fn markdown_helpers_extract_anchors_and_quoted_spans() {
     let text = "# A `b`, c\n```sh\n# no heading\n```\nsee `a/b.rs` (`run`) and `c`\n";
     assert_eq!(anchors(text), BTreeSet::from(["a-b-c".to_owned()]));
     let words = quoted(prose(text)[1]);

@@ -1,15 +1,16 @@
-//! No decision depends on a message: two modules read texts, and the rest decides by causes.
+//! Checks that no decision depends on the text of a message. Only two modules parse messages, and
+//! all other code decides by `Cause`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use dsync_tests::source::{Source, blank_test_items, blank_texts, root, sources};
 
-/// The modules that read the texts of released nodes, and those of Redis.
+/// The modules that may parse messages: those of released nodes, and those of Redis.
 const READERS: [&str; 2] =
     ["shared/core/src/compat/released_texts", "shared/core/src/redis/errors"];
 
-/// The exceptions: the number of such lines, and what they read.
+/// Other files that may search text: the path, the number of such lines, and what they search.
 const OTHER_TEXTS: &[(&str, usize, &str)] = &[
     ("cli/src/access/ca.rs", 2, "the head of an HTTP response"),
     ("cli/src/doctor/docker.rs", 2, "the output of docker"),
@@ -39,7 +40,7 @@ const OTHER_TEXTS: &[(&str, usize, &str)] = &[
     ("shared/rpc/src/client/retry.rs", 1, "whether a text would be shown twice"),
 ];
 
-/// Methods that look for their argument in a text.
+/// String methods that search for their argument.
 const SEARCHES: [&str; 15] = [
     "contains",
     "starts_with",
@@ -58,7 +59,7 @@ const SEARCHES: [&str; 15] = [
     "replace",
 ];
 
-/// What a message is called.
+/// Variable names and calls that indicate that a receiver is a message.
 const MESSAGES: [&str; 12] = [
     "summary",
     "said",
@@ -74,11 +75,11 @@ const MESSAGES: [&str; 12] = [
     "to_string()",
 ];
 
-fn is_of_name(letter: char) -> bool {
+fn is_identifier_char(letter: char) -> bool {
     letter.is_alphanumeric() || letter == '_'
 }
 
-/// Whether code has a literal of two or more words.
+/// Returns whether `code` has a string literal of two or more words.
 fn has_phrase(code: &str) -> bool {
     let is_word = |word: &&str| word.len() > 1 && word.chars().all(char::is_alphabetic);
     let words = |text: &str| {
@@ -87,13 +88,13 @@ fn has_phrase(code: &str) -> bool {
     code.split('"').skip(1).step_by(2).any(|text| words(text) > 1)
 }
 
-/// The file with its literals, each byte where it is in `product`.
+/// Returns the file's text including its literals, with the same byte offsets as `source.product`.
 fn with_literals(source: &Source) -> String {
     let pairs = source.product.chars().zip(source.text.chars());
     pairs.map(|(blank, own)| if blank.len_utf8() == own.len_utf8() { own } else { 'x' }).collect()
 }
 
-/// The length of the expression with which `code` begins.
+/// Returns the length of the expression at the start of `code`.
 fn expression_length(code: &str, ends: &[char]) -> usize {
     let mut depth = 0;
     let end = code.find(|letter| {
@@ -103,7 +104,8 @@ fn expression_length(code: &str, ends: &[char]) -> usize {
     end.unwrap_or(code.len())
 }
 
-/// The constants of a file that hold phrases, each with whether other files can name it.
+/// Returns the names of a file's constants that hold phrases, each with whether it is visible to
+/// other files.
 fn phrase_constants(source: &Source) -> Vec<(String, bool)> {
     let code = &source.product;
     let text = with_literals(source);
@@ -116,8 +118,9 @@ fn phrase_constants(source: &Source) -> Vec<(String, bool)> {
     constants.collect()
 }
 
-/// The lines on which a message is searched, or any text is searched for a phrase or compared with one.
-fn readings(source: &Source, shared: &BTreeSet<String>) -> BTreeSet<usize> {
+/// Returns the numbers of the lines that search a message, or that search for or compare with a
+/// phrase.
+fn text_matching_lines(source: &Source, shared: &BTreeSet<String>) -> BTreeSet<usize> {
     let code = &source.product;
     let text = with_literals(source);
     let own = phrase_constants(source);
@@ -125,7 +128,7 @@ fn readings(source: &Source, shared: &BTreeSet<String>) -> BTreeSet<usize> {
     let is_phrase = |from: usize, ends: &[char]| {
         let range = from..from + expression_length(&code[from..], ends);
         has_phrase(&text[range.clone()])
-            || code[range].split(|letter| !is_of_name(letter)).any(is_constant)
+            || code[range].split(|letter| !is_identifier_char(letter)).any(is_constant)
     };
     let mut found = Vec::new();
     for search in SEARCHES {
@@ -133,8 +136,9 @@ fn readings(source: &Source, shared: &BTreeSet<String>) -> BTreeSet<usize> {
             let receiver = code[..at].trim_end();
             let from = at + call.len();
             let mut before = MESSAGES.iter().filter_map(|name| receiver.strip_suffix(name));
-            let is_message = before.any(|rest| !rest.ends_with(is_of_name));
-            // These only change how a message looks.
+            let is_message = before.any(|rest| !rest.ends_with(is_identifier_char));
+            // Replacements and searches for a single character only change how a message is
+            // displayed.
             let is_edit = search == "replace" || text[from..].starts_with('\'');
             found.extend((is_message && !is_edit || is_phrase(from, &[',', '|'])).then_some(at));
         }
@@ -147,14 +151,14 @@ fn readings(source: &Source, shared: &BTreeSet<String>) -> BTreeSet<usize> {
 }
 
 #[test]
-fn only_two_modules_read_texts() {
+fn only_two_modules_match_on_message_text() {
     let sources = sources();
     let constants = sources.iter().flat_map(phrase_constants);
     let shared = constants.filter_map(|(name, is_shared)| is_shared.then_some(name)).collect();
     let mut found = Vec::new();
     for source in sources.iter().filter(|it| !READERS.iter().any(|own| it.path.starts_with(own))) {
         let other = OTHER_TEXTS.iter().find(|(path, ..)| *path == source.path);
-        let lines = readings(source, &shared);
+        let lines = text_matching_lines(source, &shared);
         let allowed = other.map_or(0, |(_, count, _)| *count);
         if lines.len() != allowed {
             found.push(format!("{} reads texts in lines {lines:?}, not in {allowed}", source.path));
@@ -164,13 +168,13 @@ fn only_two_modules_read_texts() {
 }
 
 #[test]
-fn the_test_of_texts_sees_each_way_to_read_one() {
+fn the_scanner_detects_each_form_of_message_matching() {
     let count = |text: &str| {
         let text =
             format!("const GONE: &str = \"ä is gone\";\nconst MAGIC: &str = \"DS/\";\n{text}");
         let code = blank_texts(&text);
         let source = Source { path: String::new(), product: blank_test_items(&code), code, text };
-        readings(&source, &BTreeSet::from(["LEFT".to_owned()])).len()
+        text_matching_lines(&source, &BTreeSet::from(["LEFT".to_owned()])).len()
     };
     for reading in [
         "fault.message.contains(\"stopping\")",
@@ -197,12 +201,12 @@ fn the_test_of_texts_sees_each_way_to_read_one() {
     }
 }
 
-/// The Python client has a reader of its own, and the page needs none.
+/// The Python client parses messages in one dedicated module, and the web page parses none.
 #[test]
 fn scripts_do_not_search_the_messages_of_nodes() {
     let mut found = Vec::new();
     for folder in ["shared/python/src", "daemon/page"] {
-        script_readings(&root().join(folder), &mut found);
+        find_text_matching_in_scripts(&root().join(folder), &mut found);
     }
     let (own, others): (Vec<_>, Vec<_>) =
         found.iter().partition(|place| place.contains("_released_texts.py"));
@@ -210,10 +214,10 @@ fn scripts_do_not_search_the_messages_of_nodes() {
     assert!(!own.is_empty(), "the test sees the reader");
 }
 
-fn script_readings(path: &Path, found: &mut Vec<String>) {
+fn find_text_matching_in_scripts(path: &Path, found: &mut Vec<String>) {
     if path.is_dir() {
         for entry in std::fs::read_dir(path).unwrap() {
-            script_readings(&entry.unwrap().path(), found);
+            find_text_matching_in_scripts(&entry.unwrap().path(), found);
         }
     } else if path.extension().is_some_and(|kind| kind == "py" || kind == "js") {
         let searches = [".startswith(", ".endswith(", ".startsWith(", ".endsWith(", ".includes("];
