@@ -1,4 +1,5 @@
-//! Small writes beside each question and each bulk command of an operator, at a cluster that holds much.
+//! Measures the latency of small writes while an operator runs queries and bulk commands against a
+//! cluster that holds many records.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,17 +20,17 @@ use crate::process::redis::{Redis, RedisPlan};
 use crate::process::stats::Usage;
 use crate::process::{Cluster, Leader, Node, Plan, dsctl};
 
-/// Tasks that write all the time.
+/// Number of tasks that write continuously.
 const WRITERS: usize = 4;
 /// A lease that outlives the whole run.
 const TTL: Duration = Duration::from_secs(36_000);
-/// Locks of one request, and requests of one session: 9 000 locks.
+/// Locks per request and requests per session, which gives 9 000 locks per session.
 const GROUP: u64 = 60;
 const GROUPS: u64 = 150;
 
-/// All that an operator asks, and all that changes much at once, as `docs/reference/commands.md` lists them. FILE is a file,
-/// NODE a node.
-const ANY: [&str; 13] = [
+/// The operator's queries and bulk commands that apply to every role, as listed in
+/// `docs/reference/commands.md`. FILE and NODE are placeholders.
+const COMMON_COMMANDS: [&str; 13] = [
     "cluster status",
     "cluster topology",
     "cluster upgrade",
@@ -44,7 +45,7 @@ const ANY: [&str; 13] = [
     "node ping NODE",
     "debug bundle --file FILE",
 ];
-/// Of nodes that keep their data themselves.
+/// Commands that apply only to nodes that store their data in Raft.
 const RAFT: [&str; 6] = [
     "raft leader",
     "raft peers",
@@ -82,39 +83,41 @@ const CACHE: [&str; 8] = [
     "cache invalidate --prefix big/19",
 ];
 
-/// It moves or removes what is there: a second time there is nothing left for it.
-fn is_done_once(command: &str) -> bool {
+/// Returns whether the command moves or removes data, so that a second run would have nothing to
+/// do.
+fn is_unrepeatable(command: &str) -> bool {
     ["redrive", "purge", "delete", "invalidate"].iter().any(|word| command.contains(word))
 }
 
-/// Three nodes of a role, and who writes to them.
+/// A three-node cluster of one role, used to measure write latency.
 #[derive(Debug)]
 pub struct LatencyRig {
     role: Role,
     cluster: Cluster,
     redis: Option<Redis>,
     lasts: Duration,
-    /// They hold their locks until the end.
+    /// Sessions that hold their locks until the end of the run.
     sessions: Vec<Session>,
 }
 
-/// What became of the small writes while a command was carried out.
+/// Latencies and failures of the small writes made while a command ran.
 #[derive(Debug, Clone, Default)]
 pub struct WriteLatencies {
-    /// What 99 of 100 took at most.
+    /// The 99th percentile of the write latency.
     pub p99: Duration,
-    /// What the slowest took.
+    /// The latency of the slowest write.
     pub longest: Duration,
-    /// What the command took each time, about.
+    /// The mean duration of one run of the command.
     pub lasted: Duration,
     /// Why writes were refused.
     pub refused: Vec<String>,
-    /// The command itself, where it did not end as it should.
+    /// Error messages of the runs that ended with an unexpected exit code.
     pub failed: Vec<String>,
 }
 
 impl LatencyRig {
-    /// Starts the nodes. A command that can be is run again and again for so long, and once at least.
+    /// Starts the nodes. Each command runs at least once, and is repeated for `lasts` if it is
+    /// repeatable.
     pub async fn start(role: Role, on_redis: bool, lasts: Duration) -> Self {
         let plan = RedisPlan { append_only: true, ..RedisPlan::default() };
         let redis = if on_redis { Some(Redis::start(plan).await) } else { None };
@@ -128,13 +131,14 @@ impl LatencyRig {
             cluster.wait_for_leader().await;
         }
         let served = Self { role, cluster, redis, lasts, sessions: Vec::new() };
-        // Connections, files, a first view of the cache.
+        // Warm up, so that opening connections and files and forming the first cache view are not
+        // measured.
         let first = async || served.beside(None).await.refused.is_empty().then_some(());
         served.cluster.wait_until("small writes", first).await;
         served
     }
 
-    /// The commands that such a cluster knows.
+    /// Returns the commands that apply to this cluster's role and store.
     pub fn commands(&self) -> Vec<&'static str> {
         let of_role: &[&str] = match self.role {
             Role::Lock => &LOCK,
@@ -142,27 +146,27 @@ impl LatencyRig {
             Role::Cache => &CACHE,
         };
         let of_store: &[&str] = if self.redis.is_some() { &REDIS } else { &RAFT };
-        ANY.iter().chain(of_store).chain(of_role).copied().collect()
+        COMMON_COMMANDS.iter().chain(of_store).chain(of_role).copied().collect()
     }
 
-    /// Who leads, where somebody does.
+    /// Returns the Raft leader, or `None` if the store is Redis.
     pub async fn leader(&self) -> Option<Leader> {
         if self.redis.is_some() { None } else { Some(self.cluster.wait_for_leader().await) }
     }
 
-    /// What the largest node takes now, and has taken at most, in KiB.
+    /// Returns the highest current and the highest peak resident memory among the nodes, in KiB.
     pub fn memory(&self) -> (u64, u64) {
         let used = self.cluster.nodes.iter().filter_map(Node::pid).map(Usage::of);
         used.fold((0, 0), |(now, most), one| (now.max(one.resident_kib), most.max(one.peak_kib)))
     }
 
-    /// The small writes while that command is run.
+    /// Measures small writes while `command` runs, or on their own if it is `None`.
     pub async fn beside(&self, command: Option<&str>) -> WriteLatencies {
         let stop = Arc::new(AtomicBool::new(false));
         let writers: Vec<_> = (0..WRITERS)
             .map(|number| {
                 let client = self.cluster.client(&format!("writer-{number}"));
-                tokio::spawn(write(self.role, client, number, Arc::clone(&stop)))
+                tokio::spawn(write_until_stopped(self.role, client, number, Arc::clone(&stop)))
             })
             .collect();
         let begun = Instant::now();
@@ -172,7 +176,7 @@ impl LatencyRig {
             loop {
                 beside.failed.extend(self.run(command).await);
                 runs += 1;
-                if begun.elapsed() >= self.lasts || is_done_once(command) {
+                if begun.elapsed() >= self.lasts || is_unrepeatable(command) {
                     break;
                 }
             }
@@ -193,7 +197,7 @@ impl LatencyRig {
         beside
     }
 
-    /// Runs a command once; what was wrong with it.
+    /// Runs a command once, and returns an error message if its exit code is unexpected.
     async fn run(&self, command: &str) -> Option<String> {
         let file = self.cluster.folder().join("out");
         let file = file.to_str().expect("a path of our own");
@@ -209,16 +213,17 @@ impl LatencyRig {
         let limit = Duration::from_secs(660);
         let run = dsctl::run_within(dsctl::command(&self.cluster.endpoints(), &words), limit).await;
         drop(std::fs::remove_file(file));
-        // What is purged already is not there: so it says.
+        // Exit code 66 (not found) is expected for data that was already purged.
         let ended = [0, 1, 66].contains(&run.code);
         (!ended).then(|| format!("{command}: exit code {}: {}", run.code, run.stderr))
     }
 
-    /// Puts so many records in, of which a tenth less are locks, and of jobs a tenth are dead letters.
+    /// Fills the cluster with about `records` records. For locks it creates a tenth fewer, and for
+    /// queues a tenth of the jobs are dead letters.
     pub async fn fill(&mut self, records: u64) {
         let client = self.cluster.client("filler");
         match self.role {
-            Role::Lock => self.sessions = hold(&client, records * 9 / 10).await,
+            Role::Lock => self.sessions = hold_locks(&client, records * 9 / 10).await,
             Role::Queue => {
                 let producer = Producer::new(&client, "big").expect("a queue's name");
                 let jobs = || (0..1_000).map(|_| Job::new("x".repeat(100))).collect::<Vec<_>>();
@@ -230,7 +235,7 @@ impl LatencyRig {
                     old.push_all(&jobs()).await.expect("there is room");
                 }
                 for queue in ["big", "old"] {
-                    bury(&client, queue, records / 20_000).await;
+                    create_dead_letters(&client, queue, records / 20_000).await;
                 }
             }
             Role::Cache => {
@@ -249,8 +254,8 @@ impl LatencyRig {
     }
 }
 
-/// Sends so many thousands of jobs to the dead letters.
-async fn bury(client: &Client, queue: &str, thousands: u64) {
+/// Moves `thousands` times 1 000 jobs to the dead letters.
+async fn create_dead_letters(client: &Client, queue: &str, thousands: u64) {
     let user = QueueTestClient::new(client.clone(), queue);
     for _ in 0..thousands {
         let receipts = receipts(&user.pop(1_000, Duration::from_secs(60), Duration::ZERO).await);
@@ -258,7 +263,7 @@ async fn bury(client: &Client, queue: &str, thousands: u64) {
     }
 }
 
-async fn hold(client: &Client, locks: u64) -> Vec<Session> {
+async fn hold_locks(client: &Client, locks: u64) -> Vec<Session> {
     let mut sessions = Vec::new();
     for part in 0..locks.div_ceil(GROUP * GROUPS) {
         let options = SessionOptions::new(format!("holder-{part}")).ttl(TTL);
@@ -282,8 +287,9 @@ async fn hold(client: &Client, locks: u64) -> Vec<Session> {
     sessions
 }
 
-/// Writes until it is told to stop, and once at least: how long each took, and why some were refused.
-async fn write(
+/// Writes at least once, and then until `stop` is set. Returns the latency of each successful write
+/// and the error of each failed one.
+async fn write_until_stopped(
     role: Role,
     client: Client,
     number: usize,

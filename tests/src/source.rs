@@ -1,4 +1,5 @@
-//! Reads Rust sources as the architecture test needs them: without comments, texts and test code.
+//! Reads the workspace's Rust sources for the architecture test, with comments, literals and test
+//! code blanked out.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,20 +9,20 @@ use std::path::{Path, PathBuf};
 pub struct Source {
     /// Path from the workspace root, with `/`.
     pub path: String,
-    /// As it is on disk.
+    /// The unmodified contents of the file.
     pub text: String,
-    /// Comments, string and character literals blanked out; lines stay where they are.
+    /// The contents with comments and literals blanked out. Line numbers are preserved.
     pub code: String,
     /// `code` with every `#[cfg(test)]` item blanked out too.
     pub product: String,
 }
 
-/// The workspace's root folder.
+/// Returns the workspace's root folder.
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ is in the workspace").to_owned()
 }
 
-/// Every `.rs` file of the workspace's crates, sorted by path.
+/// Reads every `.rs` file of the workspace's crates, sorted by path.
 pub fn sources() -> Vec<Source> {
     let root = root();
     let mut paths = Vec::new();
@@ -57,7 +58,7 @@ fn collect(folder: &Path, into: &mut Vec<PathBuf>) {
     }
 }
 
-/// True for integration tests, benches, examples and files that only a `#[cfg(test)] mod` names.
+/// Returns true for integration tests, examples, and files whose name marks them as test modules.
 fn is_test_file(path: &Path) -> bool {
     let in_folder = |name: &str| path.components().any(|c| c.as_os_str() == name);
     let stem = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
@@ -70,7 +71,7 @@ pub fn blank_texts(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut at = 0;
     while at < chars.len() {
-        let end = skip(&chars, at);
+        let end = end_of_comment_or_literal(&chars, at);
         if end == at {
             out.extend(chars.get(at));
             at += 1;
@@ -85,18 +86,18 @@ pub fn blank_texts(text: &str) -> String {
     out
 }
 
-/// End of the comment or literal that begins at `at`; `at` itself when none does.
-fn skip(chars: &[char], at: usize) -> usize {
+/// Returns the end of the comment or literal that begins at `at`, or `at` if none begins there.
+fn end_of_comment_or_literal(chars: &[char], at: usize) -> usize {
     let get = |i: usize| chars.get(i).copied().unwrap_or('\0');
     let before = if at == 0 { '\0' } else { get(at - 1) };
     match (get(at), get(at + 1)) {
         ('/', '/') => find(chars, at, |i| get(i) == '\n'),
-        ('/', '*') => block_comment(chars, at),
-        ('"', _) => quoted(chars, at),
+        ('/', '*') => end_of_block_comment(chars, at),
+        ('"', _) => end_of_string(chars, at),
         ('r', '"' | '#') if !before.is_alphanumeric() && before != '_' || before == 'b' => {
-            raw_string(chars, at)
+            end_of_raw_string(chars, at)
         }
-        // A lifetime has no closing quote one or two characters on.
+        // Unlike a character literal, a lifetime has no closing quote.
         ('\'', '\\') => find(chars, at + 3, |i| get(i) == '\'') + 1,
         ('\'', _) if get(at + 2) == '\'' => at + 3,
         _ => at,
@@ -107,7 +108,7 @@ fn find(chars: &[char], from: usize, hit: impl Fn(usize) -> bool) -> usize {
     (from..chars.len()).find(|i| hit(*i)).unwrap_or(chars.len())
 }
 
-fn block_comment(chars: &[char], at: usize) -> usize {
+fn end_of_block_comment(chars: &[char], at: usize) -> usize {
     let mut depth = 0;
     let mut i = at;
     while i < chars.len() {
@@ -129,7 +130,7 @@ fn block_comment(chars: &[char], at: usize) -> usize {
     i
 }
 
-fn quoted(chars: &[char], at: usize) -> usize {
+fn end_of_string(chars: &[char], at: usize) -> usize {
     let mut i = at + 1;
     while let Some(c) = chars.get(i) {
         match c {
@@ -141,7 +142,7 @@ fn quoted(chars: &[char], at: usize) -> usize {
     i
 }
 
-fn raw_string(chars: &[char], at: usize) -> usize {
+fn end_of_raw_string(chars: &[char], at: usize) -> usize {
     let hashes = chars.iter().skip(at + 1).take_while(|c| **c == '#').count();
     if chars.get(at + 1 + hashes) != Some(&'"') {
         return at;
@@ -176,7 +177,8 @@ fn blank_char(c: char) -> char {
     if c == '\n' { '\n' } else { ' ' }
 }
 
-/// End of the item that begins at `begin`: its closing brace, or a `;` before any brace.
+/// Returns the end of the item that begins at `begin`: its closing brace, or a `;` before any
+/// brace.
 fn item_end(code: &str, begin: usize) -> usize {
     let mut depth = 0;
     for (i, c) in code.char_indices().skip_while(|(i, _)| *i < begin) {
@@ -195,7 +197,7 @@ fn item_end(code: &str, begin: usize) -> usize {
     code.len()
 }
 
-/// The pages in a folder of the manual and below it, sorted, as paths from the root.
+/// Returns the sorted paths of all Markdown pages below `folder`, relative to the workspace root.
 pub fn pages(folder: &str) -> Vec<String> {
     let mut all = Vec::new();
     for entry in fs::read_dir(root().join(folder)).expect("the folder is there").flatten() {
@@ -211,7 +213,7 @@ pub fn pages(folder: &str) -> Vec<String> {
     all
 }
 
-/// The pages on operating whose blocks need nothing but nodes or Compose, as one text.
+/// Returns the concatenated operations pages whose code blocks need only nodes or Compose to run.
 pub fn procedures() -> String {
     let read = |page| {
         fs::read_to_string(root().join(format!("docs/operate/{page}.md")))
@@ -225,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_and_comments_are_blank_and_code_stays() {
+    fn comments_and_literals_are_blanked_and_code_is_kept() {
         let text =
             "a // b\n/* c /* d */ e */ f(\"g \\\" h\", 'i', '\\n', r#\"j \" k\"#, b\"l\") <'m>";
         let code = blank_texts(text);
@@ -235,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn test_items_are_blank_and_what_follows_stays() {
+    fn test_items_are_blanked_and_the_following_code_is_kept() {
         let code = "fn a() {}\n#[cfg(test)]\nmod tests { fn b() { c(); } }\nfn d() {}\n#[cfg(test)]\nmod e;\nfn f() {}";
         let product = blank_test_items(code);
         assert!(product.contains("fn a()") && product.contains("fn d()"), "{product}");

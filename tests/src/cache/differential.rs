@@ -1,4 +1,5 @@
-//! The machine and the scripts, asked the same.
+//! Differential testing of the cache: sends the same requests to the state machine and to the Redis
+//! scripts.
 
 use dsync_core::cache::command::{
     Command, CommandResult, Query, QueryResult, StoreReply, StoreRequest,
@@ -14,11 +15,11 @@ use super::random::Now;
 use crate::process::Redis;
 use crate::queue::scripts::{evalsha, reply};
 
-/// Both, with the machine's clock.
+/// The cache's state machine and its Redis scripts, side by side.
 pub struct Differential {
-    /// The machine.
+    /// The state machine.
     pub machine: BackingMachine,
-    /// Its time.
+    /// The state machine's clock.
     pub now_ms: u64,
     connection: Connection,
     commands: String,
@@ -33,12 +34,12 @@ impl std::fmt::Debug for Differential {
 }
 
 impl Differential {
-    /// With nothing in them.
+    /// Creates both stores, empty.
     pub fn new(server: &Redis) -> Self {
         Self::with(server, &COMMANDS)
     }
 
-    /// With another script of commands.
+    /// Like `new`, but loads `commands` as the Lua script for writes.
     pub fn with(server: &Redis, commands: &str) -> Self {
         let mut connection = server.connection();
         let mut load = |source: &str| -> String {
@@ -53,13 +54,13 @@ impl Differential {
         both
     }
 
-    /// Empties both.
+    /// Empties both stores.
     pub fn begin(&mut self) {
         redis::cmd("FLUSHDB").exec(&mut self.connection).expect("Redis is there");
         self.machine = BackingMachine::new();
     }
 
-    /// Gives the keys in Redis the latest format, which the machine has anyway.
+    /// Upgrades the keys in Redis to the latest format, which the state machine always uses.
     pub fn upgrade(&mut self) {
         let mut set = redis::cmd("SET");
         set.arg("dsync:{dsync-cache}:format").arg(dsync_core::compat::format::Format::LATEST.0);
@@ -68,26 +69,26 @@ impl Differential {
         self.machine(&StoreRequest::Do(clock));
     }
 
-    /// The connection, for commands of Redis itself.
+    /// Returns the connection, for sending plain Redis commands.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.connection
     }
 
-    /// What the machine has.
+    /// Returns the state machine's current epochs.
     pub fn now(&self) -> Now {
         Now { epoch: self.machine.view().epoch, serving: self.machine.serving() }
     }
 
-    /// The version of a key at the machine.
+    /// Returns the version of a key in the state machine.
     pub fn version(&self, key: &Key) -> u64 {
         let found = self.machine.look(self.now_ms, &Query::Get(key.clone()));
         if let QueryResult::Item { item, .. } = found { item.version } else { 0 }
     }
 
-    /// What the scripts say.
+    /// Sends a request to the Redis scripts only, and returns their reply.
     ///
     /// # Errors
-    /// What Redis or the decoder said.
+    /// If Redis returns an error, or the reply cannot be decoded.
     pub fn redis(&mut self, request: &StoreRequest) -> Result<StoreReply, String> {
         let sha =
             if matches!(request, StoreRequest::Look(_)) { &self.reads } else { &self.commands };
@@ -95,10 +96,11 @@ impl Differential {
         decode(request, "r", reply(value.map_err(|error| format!("{request:?}: {error}"))?))
     }
 
-    /// What both say to several writes, or reads, which the scripts get in one call.
+    /// Sends several writes, or several reads, to both stores and returns the replies. The scripts
+    /// receive them in one call.
     ///
     /// # Errors
-    /// They do not say the same.
+    /// If the replies differ.
     pub fn ask_together(&mut self, requests: &[StoreRequest]) -> Result<Vec<StoreReply>, String> {
         let mut call = Gathered::default();
         for request in requests {
@@ -115,7 +117,7 @@ impl Differential {
         requests.iter().zip(gathered_replies(replies, requests.len())).map(compared).collect()
     }
 
-    /// What the machine says.
+    /// Sends a request to the state machine only, and returns its reply.
     pub fn machine(&mut self, request: &StoreRequest) -> StoreReply {
         match request {
             StoreRequest::Do(command) => {
@@ -144,10 +146,10 @@ impl Differential {
         }
     }
 
-    /// What both say.
+    /// Sends a request to both stores and returns their common reply.
     ///
     /// # Errors
-    /// They do not say the same.
+    /// If the replies differ.
     pub fn ask(&mut self, request: &StoreRequest) -> Result<StoreReply, String> {
         let theirs = self.redis(request)?;
         self.compare(request, &theirs)
@@ -159,16 +161,16 @@ impl Differential {
         theirs: &StoreReply,
     ) -> Result<StoreReply, String> {
         let ours = self.machine(request);
-        if comparable(ours.clone()) == comparable(theirs.clone()) {
+        if normalize_reply(ours.clone()) == normalize_reply(theirs.clone()) {
             return Ok(ours);
         }
         Err(format!("{request:?}:\nthe machine: {ours:?}\nRedis: {theirs:?}"))
     }
 }
 
-/// Times to the hour, without what is counted otherwise. Values as they are: their bytes are not
-/// shown.
-fn comparable(mut result: StoreReply) -> (StoreReply, Option<Vec<u8>>) {
+/// Normalizes a reply for comparison: rounds times to the hour and clears figures that the stores
+/// count differently. Also returns the raw bytes of the value.
+fn normalize_reply(mut result: StoreReply) -> (StoreReply, Option<Vec<u8>>) {
     let hours = |ttl: &mut Option<u64>| *ttl = ttl.map(|ms| (ms + 1_800_000) / 3_600_000);
     let mut bytes = None;
     match &mut result {

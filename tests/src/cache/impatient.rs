@@ -10,13 +10,13 @@ use rand::rngs::StdRng;
 use tokio::time::timeout;
 
 use super::journal::{Journal, Observed};
-use super::load::{Mix, count, delete, done};
+use super::load::{Mix, increment, delete, write_and_observe};
 use super::test_client::{CacheTestClient, set, set_if};
 
 /// Number of concurrent changes of one key.
 const BURST: u32 = 5;
 
-/// A client at one node.
+/// A client of one node that may give up on its requests early.
 pub(super) struct Impatient<'a> {
     pub(super) user: &'a CacheTestClient,
     pub(super) name: &'a str,
@@ -33,10 +33,10 @@ impl Impatient<'_> {
         let patience = Duration::from_millis(1 << rng.random_range(0..10));
         match rng.random_range(0..10) {
             _ if which >= self.mix.keys => {
-                join_all((0..BURST).map(|_| self.record(key, count(user, key)))).await;
+                join_all((0..BURST).map(|_| self.record(key, increment(user, key)))).await;
             }
             0..=2 => {
-                let writing = timeout(patience, done(user, key, value.clone(), set(&value)));
+                let writing = timeout(patience, write_and_observe(user, key, value.clone(), set(&value)));
                 let unknown = vec![Observed::Perhaps(value), Observed::PerhapsDeleted];
                 self.record(key, async { writing.await.unwrap_or(unknown) }).await;
             }
@@ -48,14 +48,15 @@ impl Impatient<'_> {
                 .await;
             }
             5 => self.invalidate(key, patience * 8).await,
-            // A flush is the same removal. This one spares the counters, whose sums are checked.
+            // A flush would use the same removal. A prefix spares the counters, whose sums are
+            // checked.
             6 => self.invalidate("key-", patience * 8).await,
             _ => {
                 let write = |number| {
                     let value = format!("{value}.{number}");
                     let condition =
                         if number % 2 == 0 { Condition::Always } else { Condition::Absent };
-                    self.record(key, done(user, key, value.clone(), set_if(&value, condition)))
+                    self.record(key, write_and_observe(user, key, value.clone(), set_if(&value, condition)))
                 };
                 join_all((0..BURST).map(write)).await;
             }

@@ -1,15 +1,16 @@
-//! What clients saw of each key, and whether that is linearizable.
+//! Records what clients observed of each cache key, and checks that it is linearizable.
 //!
-//! Versions are given out by the backing store in the order in which changes happen, and every answer names
-//! one; that of a key that is not there is one that no later value of the key is below. So a history
-//! of a key is linearizable if the order of versions fits: nothing that began after something of a
-//! higher version was answered may have a lower one, a write's is above all answered before it began,
-//! each version has one value, which somebody wrote no later than it was read, and a key that is not
-//! there was deleted since its last value, or that value's time was over. A counter's sums rise with
-//! its versions, each by one write.
+//! The backing store assigns versions in the order of the changes, and every answer carries one.
+//! For an absent key, that version is a lower bound on the versions of its later values. The
+//! history of a key is therefore linearizable if it agrees with the order of versions:
 //!
-//! Answers by the Redis protocol name no version. A key that has some is also checked by its values and
-//! by real time, in `unversioned.rs`.
+//! A request never sees a lower version than one that was returned before it began, and a write
+//! gets a higher one. Each version has one value, whose write began no later than it was read. A
+//! key is absent only if its last value was deleted or has expired. The sums of a counter rise with
+//! its versions, by one for each write.
+//!
+//! Answers over the Redis protocol carry no version. A key with such answers is also checked by its
+//! values and by real time, in `unversioned.rs`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
@@ -21,56 +22,57 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Duration, Instant};
 
-/// What came of a request.
+/// The result of a request, as the client observed it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Observed {
-    /// A read: the version and the value.
+    /// A read returned this version and value.
     Read(u64, String),
-    /// There was no such key, at that version.
+    /// The key was absent at this version.
     Absent(u64),
-    /// A condition did not hold, for the key had that version.
+    /// A condition failed because the key had this version.
     Had(u64),
-    /// A write of that value: its version.
+    /// This value was written with this version.
     Wrote(String, u64),
-    /// A write of that value of which nothing is known.
+    /// A write of this value has an unknown outcome.
     Perhaps(String),
-    /// The value that is written next is gone by itself after that time.
+    /// This value is about to be written with this TTL.
     Ends(String, Duration),
-    /// A write of that value that was not made.
+    /// A write of this value had no effect.
     Refused(String),
-    /// The key was deleted, with that version.
+    /// The key was deleted with this version.
     Deleted(u64),
-    /// Whether it was deleted is not known.
+    /// A deletion has an unknown outcome.
     PerhapsDeleted,
     /// An invalidation that covers the key has succeeded.
     Invalidated,
-    /// One was added: the sum, and its version.
+    /// An increment returned this sum and version.
     Counted(i64, u64),
-    /// Whether one was added is not known.
+    /// An increment has an unknown outcome.
     PerhapsCounted,
-    /// A read, or a condition that did not hold, without a version.
+    /// A read or a failed condition found this content, without a version.
     Found(Content),
-    /// A write of that value without a version, and what it replaced if the answer tells.
+    /// This value was written without a version. Includes the replaced content if the answer
+    /// reveals it.
     Stored(String, Option<Content>),
-    /// The key was there and was deleted, without a version.
+    /// An existing key was deleted, without a version.
     Removed,
-    /// One was added: the sum, without a version.
+    /// An increment returned this sum, without a version.
     Summed(i64),
 }
 
-/// What an answer without a version says that a key held.
+/// The content of a key, according to an answer without a version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Content {
     /// There was no such key.
     Nothing,
-    /// Some value.
+    /// The key existed, but its value is unknown.
     Something,
-    /// That value.
+    /// The key had this value.
     Value(String),
 }
 
 impl Observed {
-    /// The version that it tells of; not that of an absent key.
+    /// Returns the version in the answer, unless the key was absent.
     fn version(&self) -> Option<u64> {
         match self {
             Self::Read(version, _)
@@ -92,7 +94,7 @@ impl Observed {
         }
     }
 
-    /// The value that it found.
+    /// Returns the value that the request found.
     fn found(&self) -> Option<&str> {
         match self {
             Self::Read(_, value)
@@ -102,7 +104,7 @@ impl Observed {
         }
     }
 
-    /// The value that it certainly wrote.
+    /// Returns the value that the request certainly wrote.
     fn written(&self) -> Option<&str> {
         match self {
             Self::Wrote(value, _) | Self::Stored(value, _) => Some(value),
@@ -110,7 +112,7 @@ impl Observed {
         }
     }
 
-    /// The sum that it made by adding one.
+    /// Returns the sum that an increment produced.
     fn sum(&self) -> Option<i64> {
         match self {
             Self::Counted(sum, _) | Self::Summed(sum) => Some(*sum),
@@ -118,7 +120,7 @@ impl Observed {
         }
     }
 
-    fn counts(&self) -> bool {
+    fn is_increment(&self) -> bool {
         matches!(self, Self::Counted(..) | Self::Summed(_) | Self::PerhapsCounted)
     }
 
@@ -126,7 +128,7 @@ impl Observed {
         matches!(self, Self::Found(_) | Self::Stored(..) | Self::Removed | Self::Summed(_))
     }
 
-    fn changes(&self) -> bool {
+    fn is_versioned_change(&self) -> bool {
         matches!(self, Self::Wrote(..) | Self::Deleted(_) | Self::Counted(..))
     }
 }
@@ -147,10 +149,10 @@ impl fmt::Display for Entry {
     }
 }
 
-/// The time that a journal goes by.
+/// The source of a journal's timestamps.
 type Clock = Box<dyn Fn() -> Duration + Send + Sync>;
 
-/// What was seen of all keys.
+/// The observations of all clients, by key.
 pub struct Journal {
     clock: Clock,
     keys: Mutex<BTreeMap<String, Vec<Entry>>>,
@@ -169,16 +171,16 @@ impl Default for Journal {
     }
 }
 
-/// How much there was.
+/// Counts of the requests in a journal, by outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Summary {
     /// Reads that were answered.
     pub reads: usize,
     /// Writes that were answered.
     pub writes: usize,
-    /// Writes of which nothing is known.
+    /// Writes whose outcome is unknown.
     pub unknown: usize,
-    /// Writes that were not made.
+    /// Writes that had no effect.
     pub refused: usize,
 }
 
@@ -192,33 +194,33 @@ impl std::ops::AddAssign for Summary {
 }
 
 impl Journal {
-    /// Nothing seen yet, by that clock.
+    /// Creates an empty journal that takes its timestamps from `clock`.
     pub fn new(clock: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
         Self { clock: Box::new(clock), keys: Mutex::default() }
     }
 
-    /// Now.
+    /// Returns the current time on the journal's clock.
     pub fn now(&self) -> Duration {
         (self.clock)()
     }
 
-    /// Something was seen of a key.
+    /// Records an observation of `key` by a request that began at `begun` and has just ended.
     pub fn note(&self, client: &str, key: &str, begun: Duration, seen: Observed) {
         let entry = Entry { begun, ended: self.now(), client: client.to_owned(), seen };
         self.keys.lock().entry(key.to_owned()).or_default().push(entry);
     }
 
-    /// The keys of which something was seen.
+    /// Returns the keys that have observations.
     pub fn keys(&self) -> Vec<String> {
         self.keys.lock().keys().cloned().collect()
     }
 
-    /// How much was seen.
+    /// Counts the recorded requests by outcome.
     pub fn summary(&self) -> Summary {
         self.summary_of(|_| true)
     }
 
-    /// The same, by those clients.
+    /// Counts the recorded requests of the clients whose names satisfy `of`.
     pub fn summary_of(&self, of: impl Fn(&str) -> bool) -> Summary {
         let mut sum = Summary::default();
         for entry in self.keys.lock().values().flatten().filter(|entry| of(&entry.client)) {
@@ -246,12 +248,12 @@ impl Journal {
         sum
     }
 
-    /// Everything that is not linearizable.
+    /// Returns all linearizability violations.
     pub fn violations(&self) -> Vec<String> {
         self.violations_of(|_| true)
     }
 
-    /// The same, of those keys.
+    /// Returns the linearizability violations of the keys that satisfy `of`.
     pub fn violations_of(&self, of: impl Fn(&str) -> bool) -> Vec<String> {
         let keys = self.keys.lock();
         let keys = keys.iter().filter(|(key, _)| of(key));
@@ -260,17 +262,17 @@ impl Journal {
 }
 
 fn violations(key: &str, entries: &[Entry]) -> Vec<String> {
-    let is_counter = entries.iter().any(|entry| entry.seen.counts());
+    let is_counter = entries.iter().any(|entry| entry.seen.is_increment());
     let mut found = if is_counter {
-        sums(key, entries)
+        check_sums(key, entries)
     } else {
-        let mut found = values(key, entries);
-        found.extend(expiry::gone(key, entries));
-        found.extend(expiry::stays(key, entries));
-        found.extend(expiry::outlives_invalidation(key, entries));
+        let mut found = check_values(key, entries);
+        found.extend(expiry::check_early_removal(key, entries));
+        found.extend(expiry::check_late_expiry(key, entries));
+        found.extend(expiry::check_invalidations(key, entries));
         found
     };
-    found.extend(order(key, entries));
+    found.extend(check_version_order(key, entries));
     if entries.iter().any(|entry| entry.seen.lacks_version()) {
         let check = if is_counter { unversioned::counter } else { unversioned::register };
         found.extend(check(entries).into_iter().map(|what| format!("{key}: {what}")));
@@ -278,8 +280,8 @@ fn violations(key: &str, entries: &[Entry]) -> Vec<String> {
     found
 }
 
-/// Each version has one value, of somebody who had begun to write it.
-fn values(key: &str, entries: &[Entry]) -> Vec<String> {
+/// Checks that each version has one value, and that the write of a value began before it was read.
+fn check_values(key: &str, entries: &[Entry]) -> Vec<String> {
     let mut found = Vec::new();
     let written: HashMap<&str, &Entry> = entries
         .iter()
@@ -315,8 +317,8 @@ fn values(key: &str, entries: &[Entry]) -> Vec<String> {
     found
 }
 
-/// Sums rise by what was added, each told once.
-fn sums(key: &str, entries: &[Entry]) -> Vec<String> {
+/// Checks that a counter's sums match its increments, and that no sum is returned twice.
+fn check_sums(key: &str, entries: &[Entry]) -> Vec<String> {
     let mut found = Vec::new();
     let mut by_version: BTreeMap<u64, i64> = BTreeMap::new();
     let (mut told, mut perhaps) = (0, 0);
@@ -359,10 +361,10 @@ fn sums(key: &str, entries: &[Entry]) -> Vec<String> {
     found
 }
 
-/// Who began after an answer must not be behind it.
-fn order(key: &str, entries: &[Entry]) -> Vec<String> {
+/// Checks that no request sees an older version than one that was returned before it began.
+fn check_version_order(key: &str, entries: &[Entry]) -> Vec<String> {
     let known: BTreeSet<u64> = entries.iter().filter_map(|entry| entry.seen.version()).collect();
-    // An absent key comes behind the last change that is not above its version, whichever that was.
+    // An absence is ordered right after the last known change at or below its version.
     let place = |entry: &Entry| match entry.seen {
         Observed::Absent(version) => {
             Some(known.range(..=version).next_back().map_or(0, |last| 2 * last + 1))
@@ -384,7 +386,7 @@ fn order(key: &str, entries: &[Entry]) -> Vec<String> {
             }
         }
         let (Some((most, before)), Some(place)) = (highest, place(entry)) else { continue };
-        if place < most || (entry.seen.changes() && place == most) {
+        if place < most || (entry.seen.is_versioned_change() && place == most) {
             found.push(format!("{key}: {entry} began after {before} was answered"));
         }
     }
@@ -427,7 +429,7 @@ mod tests {
             entry(21, 22, wrote("d", 8)),
             entry(23, 24, Observed::PerhapsDeleted),
             entry(25, 26, Observed::Absent(10)),
-            // A copy of before: nothing came between.
+            // An absence with an older version is valid, because no change came in between.
             entry(27, 28, Observed::Absent(9)),
         ];
         assert_eq!(violations("k", &entries), Vec::<String>::new());

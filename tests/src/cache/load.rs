@@ -1,4 +1,4 @@
-//! Clients at work on few keys.
+//! Cache clients that send random requests for a small set of keys.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,48 +15,49 @@ use super::impatient::Impatient;
 use super::journal::{Journal, Observed};
 use super::test_client::{CacheTestClient, set, set_for, set_if, set_with, text};
 
-/// What clients do.
+/// The parameters of the random cache workload.
 #[derive(Debug, Clone, Copy)]
 pub struct Mix {
-    /// Keys that are set.
+    /// Number of keys that are set.
     pub keys: u32,
-    /// Keys that are counted up.
+    /// Number of keys that are incremented.
     pub counters: u32,
     /// Longest pause between two requests.
     pub pause_ms: u64,
-    /// Of a hundred requests so many are reads, at most 95.
+    /// Percentage of requests that are reads, at most 95.
     pub reads: u32,
-    /// Keys are deleted, too.
+    /// Whether clients also delete keys.
     pub deletes: bool,
-    /// Longest time to live of values that have one; 0: none has.
+    /// The longest TTL that a value gets, or 0 if no value gets one.
     pub ttl_ms: u64,
-    /// The store evicts: keys may go at any time, but not the counters, which begin as locks.
+    /// Whether the store evicts. Keys may then disappear at any time, except for counters, which
+    /// are created as locks to pin them.
     pub evicts: bool,
     /// Clients also hang up, invalidate keys, and send bursts of changes that a node merges.
     pub impatient: bool,
 }
 
 impl Mix {
-    /// The name of a key; the counters come last.
+    /// Returns the name of key number `which`. The counters come after the ordinary keys.
     pub fn name(&self, which: u32) -> String {
         if which < self.keys { format!("key-{which}") } else { format!("counter-{which}") }
     }
 }
 
-/// What is shared by the clients of a run.
+/// State shared by the clients of a run.
 #[derive(Debug, Default)]
 pub struct Work {
-    /// What they saw.
+    /// The observations of all clients.
     pub journal: Journal,
-    /// They end.
+    /// Set to make the clients stop.
     pub stop: AtomicBool,
-    /// Reads that a node answered from its own lines.
+    /// Number of reads that a node answered from its local copy.
     pub local: AtomicU64,
 }
 
-/// Works until it is told to stop: reads mostly, and writes of all kinds. Each request goes to one of
-/// the hands.
-pub async fn work(number: u32, seed: u64, mix: Mix, hands: Vec<CacheTestClient>, work: Arc<Work>) {
+/// Sends random reads and writes until `work.stop` is set. Each request goes through a random
+/// client from `connections`.
+pub async fn work(number: u32, seed: u64, mix: Mix, connections: Vec<CacheTestClient>, work: Arc<Work>) {
     let mut rng = StdRng::seed_from_u64(seed ^ u64::from(number));
     let client = format!("client-{number}");
     let mut serial = 0_u64;
@@ -65,8 +66,8 @@ pub async fn work(number: u32, seed: u64, mix: Mix, hands: Vec<CacheTestClient>,
         work.journal.note(&client, &mix.name(which), Duration::ZERO, Observed::PerhapsDeleted);
     }
     while !work.stop.load(Ordering::Relaxed) {
-        let at = rng.random_range(0..hands.len());
-        let user = hands.get(at).expect("below the length");
+        let at = rng.random_range(0..connections.len());
+        let user = connections.get(at).expect("below the length");
         let which = rng.random_range(0..mix.keys + mix.counters);
         let counter = which >= mix.keys;
         let name = mix.name(which);
@@ -82,8 +83,8 @@ pub async fn work(number: u32, seed: u64, mix: Mix, hands: Vec<CacheTestClient>,
         } else if counter {
             let at = usize::try_from(which - mix.keys).expect("few");
             let is_pinned = is_pinned.get_mut(at).expect("one of them");
-            *is_pinned = *is_pinned || pin(user, &name).await;
-            if *is_pinned { count(user, &name).await.into_iter().collect() } else { Vec::new() }
+            *is_pinned = *is_pinned || pin_counter(user, &name).await;
+            if *is_pinned { increment(user, &name).await.into_iter().collect() } else { Vec::new() }
         } else {
             serial += 1;
             let rest = 100 - mix.reads;
@@ -93,9 +94,9 @@ pub async fn work(number: u32, seed: u64, mix: Mix, hands: Vec<CacheTestClient>,
                 let ttl_ms = rng.random_range(1..=mix.ttl_ms);
                 let ends = Observed::Ends(value.clone(), Duration::from_millis(ttl_ms));
                 work.journal.note(&client, &name, begun, ends);
-                done(user, &name, value.clone(), set_for(&value, ttl_ms)).await
+                write_and_observe(user, &name, value.clone(), set_for(&value, ttl_ms)).await
             } else {
-                change(user, &name, value, (share, mix.deletes)).await
+                random_write(user, &name, value, (share, mix.deletes)).await
             }
         };
         for seen in seen {
@@ -106,9 +107,9 @@ pub async fn work(number: u32, seed: u64, mix: Mix, hands: Vec<CacheTestClient>,
     }
 }
 
-/// Reads at one node until it is told to stop, with hardly a pause: what others write must be seen
-/// there at once, or nothing.
-pub async fn look_on(number: u32, seed: u64, mix: Mix, user: CacheTestClient, work: Arc<Work>) {
+/// Reads from one node with short pauses until `work.stop` is set. This catches a node that serves
+/// a stale value right after a write elsewhere.
+pub async fn read_at_one_node(number: u32, seed: u64, mix: Mix, user: CacheTestClient, work: Arc<Work>) {
     let mut rng = StdRng::seed_from_u64(seed ^ u64::from(number) << 8);
     let client = format!("client-{number}");
     while !work.stop.load(Ordering::Relaxed) {
@@ -130,7 +131,7 @@ async fn read(user: &CacheTestClient, name: &str, work: &Work) -> Option<Observe
     Some(seen(&got))
 }
 
-/// What was read.
+/// Converts the result of a read into a journal observation.
 pub fn seen(got: &GetResult) -> Observed {
     match &got.value {
         Some(value) => Observed::Read(got.version, text(value)),
@@ -138,8 +139,8 @@ pub fn seen(got: &GetResult) -> Observed {
     }
 }
 
-/// One of twenty kinds of changes.
-async fn change(
+/// Performs the kind of write that `share`, a number below 20, selects.
+async fn random_write(
     user: &CacheTestClient,
     name: &str,
     value: String,
@@ -150,23 +151,24 @@ async fn change(
         10 | 11 => set_if(&value, Condition::Present),
         12 | 13 => set_if(&value, Condition::Absent),
         14..=16 => {
-            // As of what is there now: somebody may be quicker.
+            // Compare-and-set on the current version, which another client may change first.
             let Ok(now) = user.got(name, None).await else { return Vec::new() };
             set_if(&value, Condition::Version(now.version))
         }
         _ if deletes => return delete(user, name).await.into_iter().collect(),
         _ => set(&value),
     };
-    done(user, name, value, action).await
+    write_and_observe(user, name, value, action).await
 }
 
-pub(super) async fn done(
+pub(super) async fn write_and_observe(
     user: &CacheTestClient,
     name: &str,
     value: String,
     action: Action,
 ) -> Vec<Observed> {
-    // As the manual says of commands that time out: these would have replaced any old value.
+    // As the manual says, a write that times out may remove the old value if it would have replaced
+    // any value.
     let may_evict = matches!(action.edit().condition, Condition::Always | Condition::Present);
     match user.act(name, action).await {
         Ok(Changed { outcome: Outcome::Set, version }) => vec![Observed::Wrote(value, version)],
@@ -193,17 +195,17 @@ pub(super) async fn delete(user: &CacheTestClient, name: &str) -> Option<Observe
 }
 
 /// Makes sure that a counter exists as a lock.
-async fn pin(user: &CacheTestClient, name: &str) -> bool {
+async fn pin_counter(user: &CacheTestClient, name: &str) -> bool {
     let done = user.act(name, set_with("0", Condition::Absent, Some(3_600_000))).await;
     done.is_ok_and(|done| matches!(done.outcome, Outcome::Set | Outcome::Unmet(_)))
 }
 
-pub(super) async fn count(user: &CacheTestClient, name: &str) -> Option<Observed> {
+pub(super) async fn increment(user: &CacheTestClient, name: &str) -> Option<Observed> {
     match user.act(name, Action::Increment { by: 1 }).await {
         Ok(Changed { outcome: Outcome::Number(sum), version }) => {
             Some(Observed::Counted(sum, version))
         }
-        // A disk had no room, or nobody was there.
+        // The disk was full, or no node was reachable.
         Ok(Changed { outcome: Outcome::Full { .. }, .. })
         | Err(Fault { effect: Effect::None, .. }) => None,
         Ok(other) => panic!("{other:?}"),

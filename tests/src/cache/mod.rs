@@ -1,4 +1,5 @@
-//! The cache under test: both kinds of backing store side by side, and what clients of its nodes saw.
+//! Test support for the cache: differential tests of its two backing stores, workloads, and a
+//! linearizability checker.
 
 pub mod differential;
 mod impatient;

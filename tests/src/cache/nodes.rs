@@ -1,4 +1,4 @@
-//! Three cache nodes, their backing store in themselves or in a Redis.
+//! A cluster of three cache nodes whose backing store is Raft or Redis.
 
 use dsync_core::node::Role;
 
@@ -12,19 +12,19 @@ use crate::process::{Cluster, Plan, Redis, RedisPlan};
 pub struct Nodes {
     /// The nodes.
     pub cluster: Cluster,
-    /// The Redis.
+    /// The Redis server, or `None` if the store is Raft.
     pub redis: Option<Redis>,
 }
 
 impl Nodes {
-    /// Starts three nodes and waits until all of them serve. `lines`: more of their settings.
+    /// Starts three nodes and waits until all of them serve. `lines` is appended to their settings.
     pub async fn start(on_redis: bool, proxied: bool, lines: &str) -> Self {
         let plan = RedisPlan { append_only: true, ..RedisPlan::default() };
         let redis = if on_redis { Some(Redis::start(plan).await) } else { None };
         Self::start_on(redis, proxied, lines).await
     }
 
-    /// The same on that Redis, or without one.
+    /// Like `start`, but uses the given Redis server, or Raft if there is none.
     pub async fn start_on(redis: Option<Redis>, proxied: bool, lines: &str) -> Self {
         let store = match &redis {
             Some(redis) => format!("REDIS_HOST=127.0.0.1\nREDIS_PORT={}\n", redis.port()),
@@ -57,7 +57,7 @@ impl Nodes {
         self.cluster.wait_until("the node to lead", transfer).await;
     }
 
-    /// Waits until so many nodes are in one view, and serve.
+    /// Waits until `count` nodes serve in the same view.
     pub async fn all_serve(&self, count: usize) {
         wait_until_ready("the cache nodes to serve", async || {
             let mut epochs = Vec::new();
@@ -98,24 +98,24 @@ impl Nodes {
         self.cluster.wait_until("all nodes to have leases", have_leases).await;
     }
 
-    /// A hand at one node.
+    /// Returns a test client that is connected only to this node.
     pub fn at(&self, node: usize) -> CacheTestClient {
         let listen = self.cluster.nodes.get(node).expect("a node of that place").listen.clone();
         CacheTestClient::new(client_of(vec![listen], "hand").fail_fast())
     }
 
-    /// The client of the library, at one node.
+    /// Returns the library's cache client, connected only to this node.
     pub fn client(&self, node: usize) -> dsync::cache::CacheClient {
         let listen = self.cluster.nodes.get(node).expect("a node of that place").listen.clone();
         dsync::cache::CacheClient::new(&client_of(vec![listen], "library"))
     }
 
-    /// A hand at any node.
+    /// Returns a test client that may use any node.
     pub fn any(&self) -> CacheTestClient {
         CacheTestClient::new(self.cluster.client("hand"))
     }
 
-    /// The place of the home of a key.
+    /// Returns the index of the key's home node.
     pub async fn home_of(&self, name: &str) -> usize {
         let home = self.any().inspect(name).await.expect("it is inspected").home;
         let home = home.expect("there is a view");

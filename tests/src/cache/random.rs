@@ -1,5 +1,5 @@
-//! Random questions to the backing store: few keys, few nodes, few epochs, so that everything meets
-//! everything.
+//! Random requests to the backing store. They use few keys, nodes and epochs, so that they often
+//! conflict.
 
 use dsync_core::cache::backing::SKIP;
 use dsync_core::cache::command::{
@@ -16,11 +16,11 @@ use dsync_core::cache::view::{Member, View, partition_of};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-/// Keys there are, none in the order of names.
+/// The keys that requests use, deliberately unsorted.
 const KEYS: [&str; 7] = ["b", "a", "a:1", "ü", "a:2", "a:10", "\u{10ffff} {x}"];
 const NODES: [&str; 2] = ["n1", "n 2"];
 const TAGS: [&str; 3] = ["red", "blå", "red:1"];
-/// What is a number and what is none.
+/// Values that do and do not parse as integers, including edge cases.
 const TEXTS: [&str; 14] = [
     "",
     "x",
@@ -37,19 +37,19 @@ const TEXTS: [&str; 14] = [
     "9223372036854775808",
     "9007199254740993",
 ];
-const ADDED: [i64; 9] =
+const INCREMENTS: [i64; 9] =
     [0, 1, -1, 5, i64::MAX, i64::MIN, i64::MIN + 1, 9_007_199_254_740_992, -9_007_199_254_740_992];
 
-/// What the backing store has, for commands that mean something to it.
+/// The current epochs of the backing store, which are needed to generate commands that it accepts.
 #[derive(Debug, Clone, Copy)]
 pub struct Now {
     /// Epoch of the cache view.
     pub epoch: u64,
-    /// The epoch that writes are taken of.
+    /// The epoch whose writes the store accepts.
     pub serving: u64,
 }
 
-/// A source of questions; one seed, one sequence.
+/// A generator of requests. The same seed always gives the same sequence.
 #[derive(Debug)]
 pub struct Random {
     rng: StdRng,
@@ -64,7 +64,7 @@ fn name<T: TryFrom<String, Error = dsync_core::Fault>>(text: &str) -> T {
 }
 
 impl Random {
-    /// The questions of a seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         Self {
             rng: StdRng::seed_from_u64(seed),
@@ -74,36 +74,36 @@ impl Random {
         }
     }
 
-    /// True so many times of a hundred.
+    /// Returns true with a probability of `percent` percent.
     pub fn chance(&mut self, percent: u32) -> bool {
         self.rng.random_range(0..100) < percent
     }
 
-    /// A number below this one.
+    /// Returns a random number below `end`.
     pub fn below(&mut self, end: u64) -> u64 {
         self.rng.random_range(0..end)
     }
 
-    fn one<T: Copy>(&mut self, of: &[T]) -> T {
+    fn pick<T: Copy>(&mut self, of: &[T]) -> T {
         let at = self.rng.random_range(0..of.len());
         *of.get(at).expect("below the length")
     }
 
-    /// One of the keys.
+    /// Returns a random key.
     pub fn key(&mut self) -> Key {
-        name(self.one(&KEYS))
+        name(self.pick(&KEYS))
     }
 
-    /// A question. `version` is that of a key that is asked about.
+    /// Returns a random request. `version` looks up the current version of a key.
     pub fn ask(&mut self, now: Now, version: impl Fn(&Key) -> u64) -> StoreRequest {
         match self.below(100) {
             0..=11 => StoreRequest::Look(self.query()),
-            12..=14 => StoreRequest::Live(self.sign()),
+            12..=14 => StoreRequest::Live(self.heartbeat()),
             _ => StoreRequest::Do(self.command(now, version)),
         }
     }
 
-    /// Takes note of the answer to a question.
+    /// Records the reply to a request, so that later requests can use the ticket of a claimed load.
     pub fn hear(&mut self, asked: &StoreRequest, reply: &StoreReply) {
         if let StoreRequest::Do(Command::Claim { key, .. }) = asked
             && let StoreReply::Done(CommandResult::Claimed(ticket)) = reply
@@ -112,7 +112,7 @@ impl Random {
         }
     }
 
-    /// A question of format 3.
+    /// Returns a random request of the kinds that format 3 added.
     pub fn ask_later(&mut self, now: Now, version: impl Fn(&Key) -> u64) -> StoreRequest {
         let key = self.key();
         let (loading, ticket) = self.load.clone().unwrap_or_else(|| (key.clone(), 1));
@@ -122,7 +122,7 @@ impl Random {
             1 => return StoreRequest::Look(Query::Sample(vec![(0, 2), (self.below(4) + 2, 3)])),
             2 => return StoreRequest::Look(Query::Loading(loading)),
             3 => {
-                let policy = self.one(&[Policy::Evict, Policy::Evict, Policy::Refuse]);
+                let policy = self.pick(&[Policy::Evict, Policy::Evict, Policy::Refuse]);
                 Command::SetPolicy { policy, if_none: policy == Policy::Evict && self.chance(50) }
             }
             4 | 5 => {
@@ -130,7 +130,7 @@ impl Random {
                     [key, self.key()].map(|key| (key.clone(), version(&key) + self.below(2)));
                 let mut keys = keys.to_vec();
                 keys.dedup_by(|a, b| a.0 == b.0);
-                Command::Evict { by: self.by(now.serving), keys }
+                Command::Evict { by: self.writer(now.serving), keys }
             }
             6..=9 => Command::Claim { key, id: u128::from(self.below(3)), lease_ms },
             10 => Command::RenewLoad { key: loading, ticket, lease_ms: lease_ms * self.below(2) },
@@ -146,7 +146,7 @@ impl Random {
                     0 => EditKind::Set(self.value()),
                     1 => EditKind::Store(self.value()),
                     2 => EditKind::Delete,
-                    3 => EditKind::Increment(self.one(&ADDED)),
+                    3 => EditKind::Increment(self.pick(&INCREMENTS)),
                     _ => EditKind::Touch,
                 };
                 self.edit(key, kind, now)
@@ -156,7 +156,7 @@ impl Random {
         StoreRequest::Do(command)
     }
 
-    /// A question of format 4. `wall_ms`: the time since 1970.
+    /// Returns a random request of the kinds that format 4 added. `wall_ms` is the Unix time.
     pub fn ask_latest(
         &mut self,
         now: Now,
@@ -170,7 +170,7 @@ impl Random {
                     Scope::new(vec![self.selector()], self.chance(30).then(|| "a".to_owned()));
                 Command::BeginRemoval {
                     id: u64::MAX - self.below(2),
-                    by: name(self.one(&NODES)),
+                    by: name(self.pick(&NODES)),
                     scope,
                 }
             }
@@ -178,7 +178,7 @@ impl Random {
             3 => {
                 let edit =
                     Edit { expiry: Expiry::At(wall_ms + 7_200_000), ..Edit::new(EditKind::Touch) };
-                let by = self.by(now.serving);
+                let by = self.writer(now.serving);
                 let id = self.id();
                 Command::Write {
                     key,
@@ -200,13 +200,13 @@ impl Random {
         let expiries =
             [Expiry::Kept, Expiry::Never, Expiry::After(hours), Expiry::AfterIfNone(hours)];
         let always = Condition::Always;
-        let condition = self.one(&[always, always, always, Condition::Absent, Condition::Present]);
-        let fence = self.chance(40).then(|| self.one(&[9, 10, u64::MAX - 1, u64::MAX]));
-        let action = Edit { kind, condition, expiry: self.one(&expiries), fence }.into();
-        let by = self.by(now.serving);
+        let condition = self.pick(&[always, always, always, Condition::Absent, Condition::Present]);
+        let fence = self.chance(40).then(|| self.pick(&[9, 10, u64::MAX - 1, u64::MAX]));
+        let action = Edit { kind, condition, expiry: self.pick(&expiries), fence }.into();
+        let by = self.writer(now.serving);
         let id = self.id();
         let earlier =
-            if can_merge(&action) && !is_set_if_absent(&action) { self.one(&[0, 3]) } else { 0 };
+            if can_merge(&action) && !is_set_if_absent(&action) { self.pick(&[0, 3]) } else { 0 };
         Command::Write {
             key,
             by,
@@ -217,12 +217,12 @@ impl Random {
 
     fn selector(&mut self) -> Selector {
         match self.below(5) {
-            0 | 1 => Selector::Tag(name(self.one(&TAGS))),
-            _ => Selector::Prefix(self.one(&["", "a", "a:", "ü", "z"]).to_owned()),
+            0 | 1 => Selector::Tag(name(self.pick(&TAGS))),
+            _ => Selector::Prefix(self.pick(&["", "a", "a:", "ü", "z"]).to_owned()),
         }
     }
 
-    fn near(&mut self, epoch: u64) -> u64 {
+    fn epoch_near(&mut self, epoch: u64) -> u64 {
         match self.below(20) {
             0 => epoch + 1,
             1 => epoch.saturating_sub(1),
@@ -238,20 +238,20 @@ impl Random {
         }
         let command = match self.below(30) {
             0 => {
-                let epoch = self.near(now.epoch);
+                let epoch = self.epoch_near(now.epoch);
                 let next = now.epoch + self.below(3);
                 Command::Replace { epoch, view: self.view(next) }
             }
-            1 | 2 => Command::TakeOver { epoch: self.near(now.epoch), skip: self.skip() },
+            1 | 2 => Command::TakeOver { epoch: self.epoch_near(now.epoch), skip: self.version_skip() },
             3 => Command::Fence {
                 partition: partition_of(&self.key()),
-                node: name(self.one(&NODES)),
+                node: name(self.pick(&NODES)),
                 session: self.session(now.serving),
-                skip: self.skip(),
+                skip: self.version_skip(),
             },
             _ => {
                 let key = self.key();
-                let by = self.by(now.serving);
+                let by = self.writer(now.serving);
                 let id = self.id();
                 let version = version(&key);
                 Command::Write { key, by, id, write: self.write(version) }
@@ -261,7 +261,7 @@ impl Random {
         command
     }
 
-    fn skip(&mut self) -> u64 {
+    fn version_skip(&mut self) -> u64 {
         *[0, 0, 1, SKIP].get(self.rng.random_range(0..4)).expect("one of them")
     }
 
@@ -271,14 +271,14 @@ impl Random {
     }
 
     fn session(&mut self, serving: u64) -> Session {
-        Session { epoch: self.near(serving), generation: 1 + self.below(4) }
+        Session { epoch: self.epoch_near(serving), generation: 1 + self.below(4) }
     }
 
-    fn by(&mut self, serving: u64) -> Writer {
+    fn writer(&mut self, serving: u64) -> Writer {
         if self.chance(50) {
-            return Writer::Home(self.near(serving));
+            return Writer::Home(self.epoch_near(serving));
         }
-        Writer::Holder(name(self.one(&NODES)), self.session(serving))
+        Writer::Holder(name(self.pick(&NODES)), self.session(serving))
     }
 
     fn write(&mut self, version: u64) -> WritePayload {
@@ -293,7 +293,7 @@ impl Random {
         let action = match self.below(20) {
             0..=8 => Action::Set { value: self.value(), condition, ttl_ms },
             9..=13 => Action::Delete { condition },
-            14..=18 => Action::Increment { by: self.one(&ADDED) },
+            14..=18 => Action::Increment { by: self.pick(&INCREMENTS) },
             _ => {
                 return WritePayload::Put { value: self.value(), version: version + self.below(4) };
             }
@@ -305,16 +305,16 @@ impl Random {
         let bytes = match self.below(10) {
             0 => vec![0, 255, 10, 13, 0],
             1 => vec![b'1'; 200],
-            _ => self.one(&TEXTS).as_bytes().to_vec(),
+            _ => self.pick(&TEXTS).as_bytes().to_vec(),
         };
         let count = self.below(3);
-        let tags = (0..count).map(|_| name(self.one(&TAGS))).collect();
+        let tags = (0..count).map(|_| name(self.pick(&TAGS))).collect();
         Value { bytes: Bytes::from(bytes), tags: tags_of(tags) }
     }
 
     fn member(&mut self) -> Member {
         Member {
-            node: name(self.one(&NODES)),
+            node: name(self.pick(&NODES)),
             incarnation: u64::MAX - self.below(3),
             address: "127.0.0.1:7".to_owned(),
             lease_ms: self.below(5_000),
@@ -328,7 +328,7 @@ impl Random {
         View { epoch, run: "r".to_owned(), members, silent, back: self.chance(50) }
     }
 
-    fn sign(&mut self) -> HeartbeatRequest {
+    fn heartbeat(&mut self) -> HeartbeatRequest {
         HeartbeatRequest { member: self.member(), count: self.below(100), leaves: self.chance(20) }
     }
 

@@ -1,4 +1,4 @@
-//! Clients of the Redis protocol, at work on the keys of [`super::load`].
+//! Redis protocol clients that work on the keys of [`super::load`].
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use super::journal::{Content, Observed};
 use super::load::{Mix, Work};
 
-/// How their names begin in the journal.
+/// The prefix of these clients' names in the journal.
 pub const NAME: &str = "resp";
 
 /// Why a command has no result.
@@ -23,7 +23,7 @@ enum Failure {
     Unknown,
 }
 
-/// A client of one node. It repeats nothing, and connects anew after a failure.
+/// A client of one node. It never retries a command, and reconnects after a failure.
 #[derive(Debug)]
 pub struct RespClient {
     client: redis::Client,
@@ -32,13 +32,15 @@ pub struct RespClient {
 }
 
 impl RespClient {
-    /// It speaks that version of the protocol, and waits so long for each answer.
+    /// Creates a client that uses RESP version `protocol`, and waits up to `patience` for each
+    /// reply.
     pub fn new(address: &str, protocol: u32, patience: Duration) -> Self {
         let client = redis::Client::open(format!("redis://{address}/?protocol=resp{protocol}"));
         Self { client: client.expect("the address is good"), patience, connection: None }
     }
 
-    /// Sends commands at once, and gives the reply to the last. Their words have no spaces.
+    /// Pipelines the commands, and returns the reply to the last one. Arguments must not contain
+    /// spaces.
     async fn send<T: FromRedisValue>(&mut self, commands: &[&str]) -> Result<T, Failure> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
@@ -54,7 +56,7 @@ impl RespClient {
             Failure::Unknown
         })?;
         let reply = replies.pop().expect("each command has a reply");
-        failure(&reply).map_or(Ok(()), Err)?;
+        classify_error(&reply).map_or(Ok(()), Err)?;
         self.connection = Some(connection);
         Ok(redis::from_redis_value(reply).unwrap_or_else(|error| panic!("{commands:?}: {error}")))
     }
@@ -68,10 +70,11 @@ impl RespClient {
     }
 }
 
-/// What an error says of the outcome. A transaction on one key fails as a whole.
-fn failure(reply: &Value) -> Option<Failure> {
+/// Classifies an error reply by whether the command may have taken effect. A transaction on one key
+/// fails as a whole.
+fn classify_error(reply: &Value) -> Option<Failure> {
     if let Value::Array(items) = reply {
-        return items.iter().find_map(failure);
+        return items.iter().find_map(classify_error);
     }
     let Value::ServerError(error) = reply else { return None };
     match (error.code(), error.details().unwrap_or_default()) {
@@ -81,14 +84,14 @@ fn failure(reply: &Value) -> Option<Failure> {
     }
 }
 
-/// Works until it is told to stop, as [`super::load::work`] does.
-pub async fn work(number: u32, seed: u64, mix: Mix, mut hands: Vec<RespClient>, work: Arc<Work>) {
+/// Sends random commands until `work.stop` is set, as [`super::load::work`] does.
+pub async fn work(number: u32, seed: u64, mix: Mix, mut connections: Vec<RespClient>, work: Arc<Work>) {
     let mut rng = StdRng::seed_from_u64(seed ^ u64::from(number) << 16);
     let client = format!("{NAME}-{number}");
     let mut pinned = Vec::new();
     for serial in (0_u64..).take_while(|_| !work.stop.load(Ordering::Relaxed)) {
-        let at = rng.random_range(0..hands.len());
-        let user = hands.get_mut(at).expect("below the length");
+        let at = rng.random_range(0..connections.len());
+        let user = connections.get_mut(at).expect("below the length");
         let [which, second, third] = [(); 3].map(|()| rng.random_range(0..mix.keys + mix.counters));
         let name = mix.name(which);
         let begun = work.journal.now();
@@ -103,11 +106,11 @@ pub async fn work(number: u32, seed: u64, mix: Mix, mut hands: Vec<RespClient>, 
             let value = format!("{client}:{serial}");
             let ttl_ms = (mix.ttl_ms > 0).then(|| rng.random_range(1..=mix.ttl_ms));
             let change = Change::choose(&mut rng, ttl_ms, mix.deletes);
-            change.make(user, &name, value).await.into_iter().for_each(|seen| note(&name, seen));
+            change.execute(user, &name, value).await.into_iter().for_each(|seen| note(&name, seen));
         } else if !mix.evicts || pinned.contains(&which) {
-            count(user, &name, rng.random()).await.into_iter().for_each(|seen| note(&name, seen));
+            increment(user, &name, rng.random()).await.into_iter().for_each(|seen| note(&name, seen));
         } else if user.send::<Value>(&[&format!("SET {name} 0 NX EX 3600")]).await.is_ok() {
-            // It is a lock now, and is not evicted.
+            // The counter now looks like a lock, so it is not evicted.
             pinned.push(which);
         }
         let pause = rng.random_range(0..mix.pause_ms);
@@ -119,7 +122,7 @@ fn content(value: Option<String>) -> Content {
     value.map_or(Content::Nothing, Content::Value)
 }
 
-/// The values of these keys; none if the read fails.
+/// Reads the values of these keys. Returns an empty list if the read fails.
 async fn read(user: &mut RespClient, names: &[String]) -> Vec<Option<String>> {
     let values = match names {
         [name] => user.send(&[&format!("GET {name}")]).await.map(|value| vec![value]),
@@ -130,15 +133,15 @@ async fn read(user: &mut RespClient, names: &[String]) -> Vec<Option<String>> {
 
 #[derive(Debug, Clone, Copy)]
 enum Change {
-    /// With the time to live in milliseconds.
-    Set(Only, Option<u64>),
+    /// `SET` with a condition and an optional TTL in milliseconds.
+    Set(SetCondition, Option<u64>),
     GetSet,
     Transaction,
     Delete,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Only {
+enum SetCondition {
     Always,
     IfAbsent,
     IfPresent,
@@ -148,16 +151,16 @@ impl Change {
     fn choose(rng: &mut StdRng, ttl_ms: Option<u64>, deletes: bool) -> Self {
         let ttl_ms = ttl_ms.filter(|_| rng.random_ratio(1, 3));
         match rng.random_range(0..10) {
-            0 | 1 => Self::Set(Only::IfAbsent, ttl_ms),
-            2 => Self::Set(Only::IfPresent, ttl_ms),
+            0 | 1 => Self::Set(SetCondition::IfAbsent, ttl_ms),
+            2 => Self::Set(SetCondition::IfPresent, ttl_ms),
             3 => Self::GetSet,
             4 => Self::Transaction,
             5 | 6 if deletes => Self::Delete,
-            _ => Self::Set(Only::Always, ttl_ms),
+            _ => Self::Set(SetCondition::Always, ttl_ms),
         }
     }
 
-    async fn make(self, user: &mut RespClient, name: &str, value: String) -> Vec<Observed> {
+    async fn execute(self, user: &mut RespClient, name: &str, value: String) -> Vec<Observed> {
         let mut seen = Vec::new();
         let refused = Observed::Refused(value.clone());
         let stored = |before| vec![Observed::Stored(value.clone(), before)];
@@ -166,9 +169,9 @@ impl Change {
                 let ends = |ttl_ms| Observed::Ends(value.clone(), Duration::from_millis(ttl_ms));
                 seen.extend(ttl_ms.map(ends));
                 let (flag, if_met, if_not) = match only {
-                    Only::Always => ("", None, None),
-                    Only::IfAbsent => (" NX", Some(Content::Nothing), Some(Content::Something)),
-                    Only::IfPresent => (" XX", Some(Content::Something), Some(Content::Nothing)),
+                    SetCondition::Always => ("", None, None),
+                    SetCondition::IfAbsent => (" NX", Some(Content::Nothing), Some(Content::Something)),
+                    SetCondition::IfPresent => (" XX", Some(Content::Something), Some(Content::Nothing)),
                 };
                 let ttl = ttl_ms.map(|ttl_ms| format!(" PX {ttl_ms}")).unwrap_or_default();
                 user.send(&[&format!("SET {name} {value}{flag}{ttl}")]).await.map(|is_met| {
@@ -193,7 +196,7 @@ impl Change {
         };
         seen.extend(result.unwrap_or_else(|failure| match failure {
             Failure::NotDone => vec![refused],
-            Failure::Unknown if matches!(self, Self::Set(Only::Always, _)) => {
+            Failure::Unknown if matches!(self, Self::Set(SetCondition::Always, _)) => {
                 vec![Observed::Perhaps(value), Observed::PerhapsDeleted]
             }
             Failure::Unknown => vec![Observed::Perhaps(value)],
@@ -211,8 +214,8 @@ async fn delete(user: &mut RespClient, name: &str) -> Option<Observed> {
     }
 }
 
-/// Adds one, or does so twice in a transaction.
-async fn count(user: &mut RespClient, name: &str, twice: bool) -> Vec<Observed> {
+/// Increments a counter once, or twice in a transaction.
+async fn increment(user: &mut RespClient, name: &str, twice: bool) -> Vec<Observed> {
     let add = format!("INCR {name}");
     let sums = if twice {
         user.send(&["MULTI", &add, &add, "EXEC"]).await.map(|(first, second): (i64, i64)| {

@@ -1,4 +1,4 @@
-//! Requests of the cache service by hand, at one node or at any.
+//! A low-level cache client for tests, which sends raw requests to the cache service.
 
 use std::time::Duration;
 
@@ -7,72 +7,72 @@ use dsync::{CallOptions, Client, Fault};
 use dsync_core::cache::command::Selector;
 use dsync_core::cache::op::{Action, Bytes, Condition, Outcome, Value, tags_of};
 
-/// Time of one request.
+/// The default timeout of a request.
 const LIMIT: Duration = Duration::from_secs(8);
 
-/// A client that says what it means.
+/// A client that sends raw cache requests.
 #[derive(Debug, Clone)]
 pub struct CacheTestClient {
     client: Client,
     limit: Duration,
 }
 
-/// A key, as a name or as a long one.
+/// Parses `text` into any of the key types.
 pub fn key<K: TryFrom<String, Error = Fault>>(text: &str) -> K {
     text.to_owned().try_into().expect("a key")
 }
 
-/// Sets a key to a text.
+/// Returns an action that sets a key to `text`.
 pub fn set(text: &str) -> Action {
     set_if(text, Condition::Always)
 }
 
-/// The same, on a condition.
+/// Returns an action that sets a key to `text` if `condition` holds.
 pub fn set_if(text: &str, condition: Condition) -> Action {
     set_with(text, condition, None)
 }
 
-/// Sets a key to a text for so many milliseconds.
+/// Returns an action that sets a key to `text` with a TTL.
 pub fn set_for(text: &str, ttl_ms: u64) -> Action {
     set_with(text, Condition::Always, Some(ttl_ms))
 }
 
-/// Sets a key to a text on a condition, perhaps for so many milliseconds.
+/// Returns an action that sets a key to `text` if `condition` holds, with an optional TTL.
 pub fn set_with(text: &str, condition: Condition, ttl_ms: Option<u64>) -> Action {
     let value = Value { bytes: Bytes::from(text.as_bytes()), tags: tags_of(Vec::new()) };
     Action::Set { value, condition, ttl_ms }
 }
 
-/// The text that a value is.
+/// Returns the bytes of a value as text.
 pub fn text(value: &Value) -> String {
     String::from_utf8_lossy(value.bytes.as_slice()).into_owned()
 }
 
 impl CacheTestClient {
-    /// By that client.
+    /// Wraps `client`, with the default timeout.
     pub fn new(client: Client) -> Self {
         Self { client, limit: LIMIT }
     }
 
-    /// Waits so long for each answer.
+    /// Sets the timeout of each request.
     #[must_use]
     pub fn within(self, limit: Duration) -> Self {
         Self { limit, ..self }
     }
 
-    /// Any request.
+    /// Sends any cache request.
     ///
     /// # Errors
-    /// What the node, or the way to it, said.
+    /// If the node refuses the request or cannot be reached.
     pub async fn ask(&self, request: CacheRequest) -> Result<CacheReply, Fault> {
         let options = CallOptions { timeout: self.limit, ..CallOptions::default() };
         self.client.cache(request, options).await?.result
     }
 
-    /// Reads a key.
+    /// Reads a key, and returns its value together with its version and source.
     ///
     /// # Errors
-    /// As of [`Self::ask`].
+    /// See [`Self::ask`].
     pub async fn got(&self, name: &str, max_stale_ms: Option<u64>) -> Result<GetResult, Fault> {
         let request = KeyRequest::Get { keys: vec![key(name)], max_stale_ms }.into();
         match self.ask(request).await? {
@@ -81,18 +81,18 @@ impl CacheTestClient {
         }
     }
 
-    /// The text that a key holds.
+    /// Reads the value of a key as text.
     ///
     /// # Errors
-    /// As of [`Self::ask`].
+    /// See [`Self::ask`].
     pub async fn get(&self, name: &str) -> Result<Option<String>, Fault> {
         Ok(self.got(name, None).await?.value.as_ref().map(text))
     }
 
-    /// Changes a key.
+    /// Applies an action to a key.
     ///
     /// # Errors
-    /// As of [`Self::ask`].
+    /// See [`Self::ask`].
     pub async fn act(&self, name: &str, action: Action) -> Result<Changed, Fault> {
         let request = KeyRequest::Do { changes: vec![(key(name), action)] }.into();
         match self.ask(request).await? {
@@ -101,20 +101,20 @@ impl CacheTestClient {
         }
     }
 
-    /// Sets a key to a text; its version.
+    /// Sets a key to `text`, and returns the new version.
     ///
     /// # Errors
-    /// As of [`Self::ask`].
+    /// See [`Self::ask`].
     pub async fn set(&self, name: &str, text: &str) -> Result<u64, Fault> {
         let changed = self.act(name, set(text)).await?;
         assert_eq!(changed.outcome, Outcome::Set);
         Ok(changed.version)
     }
 
-    /// Deletes what a selector names.
+    /// Deletes the keys that match a selector, and returns their number.
     ///
     /// # Errors
-    /// As of [`Self::ask`].
+    /// See [`Self::ask`].
     pub async fn invalidate(&self, of: Selector) -> Result<u64, Fault> {
         match self.ask(CacheRequest::Invalidate { of }).await? {
             CacheReply::Invalidated(count) => Ok(count),
@@ -122,10 +122,10 @@ impl CacheTestClient {
         }
     }
 
-    /// A key, looked at everywhere.
+    /// Returns the state of a key on every node.
     ///
     /// # Errors
-    /// As of [`Self::ask`].
+    /// See [`Self::ask`].
     pub async fn inspect(&self, name: &str) -> Result<Inspected, Fault> {
         match self.ask(CacheRequest::Inspect { key: key(name) }).await? {
             CacheReply::Inspected(seen) => Ok(seen),
@@ -133,10 +133,10 @@ impl CacheTestClient {
         }
     }
 
-    /// How full the backing store is.
+    /// Returns the memory usage of the backing store.
     ///
     /// # Errors
-    /// As of [`Self::ask`].
+    /// See [`Self::ask`].
     pub async fn usage(&self) -> Result<dsync::cache::Usage, Fault> {
         match self.ask(CacheRequest::Usage).await? {
             CacheReply::Usage(usage) => Ok(usage),
@@ -144,10 +144,10 @@ impl CacheTestClient {
         }
     }
 
-    /// Who takes part.
+    /// Returns the cache view, which lists the participating nodes.
     ///
     /// # Errors
-    /// As of [`Self::ask`].
+    /// See [`Self::ask`].
     pub async fn view(&self) -> Result<ViewReport, Fault> {
         match self.ask(CacheRequest::View).await? {
             CacheReply::View(view) => Ok(view),

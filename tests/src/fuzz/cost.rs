@@ -1,7 +1,7 @@
-//! Holds the time and the memory of an input against its size.
+//! Checks that the time and memory spent on a fuzz input are proportional to its size.
 //!
-//! A cost that grows faster than the input shows only in long ones, which a fuzzer would not find. So `«N:text»` in an
-//! input stands for N times that text, and a `§` there for its number.
+//! Superlinear costs show only with long inputs, which a fuzzer would not find. So `«N:text»` in an
+//! input expands to N copies of the text, and a `§` in the text to the number of the copy.
 
 use std::time::Duration;
 
@@ -11,26 +11,27 @@ use rustix::time::{ClockId, clock_gettime};
 use super::Target;
 
 const MIB: usize = 1024 * 1024;
-/// Maximum length of what an input stands for.
-const STRETCHED_MAX: usize = MIB / 4;
+/// Maximum length of an input after expansion.
+const EXPANDED_MAX: usize = MIB / 4;
 
-/// What an input has taken.
+/// The time and memory used to process one input.
 #[derive(Debug, Clone, Copy)]
 pub struct Cost {
     length: usize,
     memory: usize,
-    /// The memory that its reader may take for any input.
+    /// The memory that the target may use regardless of the input's length.
     granted: usize,
     time: Duration,
 }
 
 impl Target {
-    /// Reads an input. Memory is counted only in a program whose allocator is the [`Meter`].
+    /// Runs the target on an input, and returns the cost. Memory is counted only in a program whose
+    /// allocator is the [`Meter`].
     pub fn run(&self, bytes: &[u8]) -> Cost {
         let processor_time = || {
             Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).expect("it is not negative")
         };
-        let input = stretched(bytes);
+        let input = expand_repeats(bytes);
         Meter.reset_peak_usage();
         let memory = Meter.current_usage();
         let time = processor_time();
@@ -46,12 +47,13 @@ impl Target {
 }
 
 impl Cost {
-    /// Whether its memory is in proportion to its length.
+    /// Returns whether the memory used is proportional to the input's length.
     pub const fn has_fair_memory(&self) -> bool {
         self.memory <= self.granted + 100 * self.length
     }
 
-    /// The same for its time, in a program that is built for fuzzing, and ten times slower.
+    /// Returns whether the CPU time is proportional to the input's length. The limit allows for a
+    /// fuzzing build, which is ten times slower.
     pub fn has_fair_time(&self) -> bool {
         self.time.as_micros() <= 500_000 + 40 * u128::try_from(self.length).unwrap_or(0)
     }
@@ -62,7 +64,7 @@ fn split<'a>(bytes: &'a [u8], mark: &str) -> Option<(&'a [u8], &'a [u8])> {
     Some((bytes.get(..at)?, bytes.get(at + mark.len()..)?))
 }
 
-fn stretched(mut rest: &[u8]) -> Vec<u8> {
+fn expand_repeats(mut rest: &[u8]) -> Vec<u8> {
     let mut all = Vec::new();
     while let Some((before, after)) = split(rest, "«")
         && let Some((inside, after)) = split(after, "»")
@@ -72,7 +74,7 @@ fn stretched(mut rest: &[u8]) -> Vec<u8> {
         let numbered = split(text, "§");
         let times = String::from_utf8_lossy(times).parse();
         for number in 0..times.unwrap_or(1_usize) {
-            if text.is_empty() || all.len() > STRETCHED_MAX {
+            if text.is_empty() || all.len() > EXPANDED_MAX {
                 break;
             }
             match numbered {
@@ -93,8 +95,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_marked_text_is_repeated() {
-        assert_eq!(stretched("a«3:k§,»b«2:x»«".as_bytes()), "ak0,k1,k2,bxx«".as_bytes());
-        assert!(stretched("«99999999999:ab»".as_bytes()).len() <= STRETCHED_MAX + 2);
+    fn repeat_markers_expand_up_to_the_size_limit() {
+        assert_eq!(expand_repeats("a«3:k§,»b«2:x»«".as_bytes()), "ak0,k1,k2,bxx«".as_bytes());
+        assert!(expand_repeats("«99999999999:ab»".as_bytes()).len() <= EXPANDED_MAX + 2);
     }
 }

@@ -1,4 +1,4 @@
-//! What is read from a node's own disk, whatever became of it there.
+//! Fuzz targets for the files that a node reads from its own disk, which may be corrupt.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use tokio::runtime::{Builder, Runtime};
 
 const DIR: &str = "/data/log";
 
-/// Segments of the log. The bytes are steps, see `segments`. What opens is the same when it is opened
-/// again.
+/// Fuzzes the segments of the Raft log, which `segments` builds from the input. A log that opens
+/// must have the same contents when it is reopened.
 pub fn log_segments(bytes: &[u8]) {
     let fs = SimFs::new();
     for (sequence, segment) in (1..).zip(segments(bytes)) {
@@ -22,15 +22,15 @@ pub fn log_segments(bytes: &[u8]) {
     }
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
     let runtime = runtime.expect("a runtime");
-    if let Ok(found) = open(&fs, &runtime) {
-        let again = open(&fs, &runtime).expect("what opened once opens again");
+    if let Ok(found) = open_and_close_log(&fs, &runtime) {
+        let again = open_and_close_log(&fs, &runtime).expect("what opened once opens again");
         let held = |log: &LogStatus| (log.vote, log.purged, log.last, log.entries);
         assert_eq!(held(&again), held(&found));
     }
 }
 
 /// Opens the log and closes it.
-fn open(fs: &SimFs, runtime: &Runtime) -> Result<LogStatus, LogError> {
+fn open_and_close_log(fs: &SimFs, runtime: &Runtime) -> Result<LogStatus, LogError> {
     let inside = runtime.enter();
     let writer = WriterKind::Task { sync_takes: Duration::ZERO };
     let options = LogOptions { writer, segment_bytes: 4_096, step_bytes: 64, tail_bytes: 256 };
@@ -44,10 +44,11 @@ fn open(fs: &SimFs, runtime: &Runtime) -> Result<LogStatus, LogError> {
     Ok(status)
 }
 
-/// Files of the log: a byte for what comes next, one for its length, and its bytes.
+/// Builds log files from steps, each of which is an opcode byte, a length byte and a payload.
 ///
-/// 0 begins the next file, 1 to 6 are records of that kind with the right checksum, anything else is bytes
-/// as they are. A record whose kind has 8 added says that everything before it was on disk.
+/// Opcode 0 starts the next file, 1 to 6 append a record of that kind with a valid checksum, and
+/// any other opcode appends the raw payload. Adding 8 to a record's kind marks everything before it
+/// as synced.
 fn segments(mut steps: &[u8]) -> Vec<Vec<u8>> {
     let mut files = vec![b"DSYNCLOG".to_vec()];
     while let [what, length, rest @ ..] = steps {
@@ -56,7 +57,7 @@ fn segments(mut steps: &[u8]) -> Vec<Vec<u8>> {
         let Some(file) = files.last_mut() else { break };
         match what & 0xf7 {
             0 => files.push(b"DSYNCLOG".to_vec()),
-            kind @ 1..=6 => record(file, sequence, kind, what & 8 != 0, bytes),
+            kind @ 1..=6 => append_record(file, sequence, kind, what & 8 != 0, bytes),
             _ => file.extend_from_slice(bytes),
         }
         steps = after;
@@ -64,8 +65,8 @@ fn segments(mut steps: &[u8]) -> Vec<Vec<u8>> {
     files
 }
 
-/// As the documentation of `dsd::raft::storage::log` has it.
-fn record(file: &mut Vec<u8>, sequence: u64, kind: u8, synced: bool, payload: &[u8]) {
+/// Appends a record in the format documented in `dsd::raft::storage::log`.
+fn append_record(file: &mut Vec<u8>, sequence: u64, kind: u8, synced: bool, payload: &[u8]) {
     let offset = u32::try_from(file.len()).expect("a small file");
     let synced = if synced { offset } else { 0 };
     let length = u32::try_from(payload.len()).expect("a small record").to_le_bytes();
@@ -75,12 +76,14 @@ fn record(file: &mut Vec<u8>, sequence: u64, kind: u8, synced: bool, payload: &[
     file.extend([&length[..], &checksum.to_le_bytes(), &rest].concat());
 }
 
-/// The newest snapshot. After a 0 come header and data, which get what belongs around them; after anything
-/// else the file as it is. What is read can be kept and is read again.
+/// Fuzzes the snapshot file. A snapshot that can be read must survive being saved and read again.
+///
+/// If the first byte is 0, the rest is a header and data, which get a valid prefix and checksum.
+/// Otherwise the rest is the raw file.
 pub fn snapshots(bytes: &[u8]) {
     let (name, file) = match bytes.split_first() {
-        Some((0, content)) => sealed(content),
-        Some((_, file)) => (name(None), file.to_vec()),
+        Some((0, content)) => build_snapshot_file(content),
+        Some((_, file)) => (snapshot_file_name(None), file.to_vec()),
         None => return,
     };
     let read = |name: &str, file: &[u8]| {
@@ -96,12 +99,12 @@ pub fn snapshots(bytes: &[u8]) {
     }
 }
 
-fn name(last: Option<LogId>) -> String {
+fn snapshot_file_name(last: Option<LogId>) -> String {
     let (next, term) = last.map_or((0, 0), |last| (last.index.saturating_add(1), last.term));
     format!("snap-{next:016x}-{term:016x}.snap")
 }
 
-fn sealed(content: &[u8]) -> (String, Vec<u8>) {
+fn build_snapshot_file(content: &[u8]) -> (String, Vec<u8>) {
     type Header = (Option<LogId>, Option<LogId>, Membership);
     let (last, data) = match postcard::take_from_bytes::<Header>(content) {
         Ok(((last, ..), data)) => (last, data.len()),
@@ -110,5 +113,5 @@ fn sealed(content: &[u8]) -> (String, Vec<u8>) {
     let length = u32::try_from(content.len() - data).expect("a small header").to_le_bytes();
     let mut file = [b"DSYNCSNP\x01", &length[..], content].concat();
     file.extend(xxhash_rust::xxh3::xxh3_64(&file).to_le_bytes());
-    (name(last), file)
+    (snapshot_file_name(last), file)
 }

@@ -1,5 +1,5 @@
-//! Requests by HTTP, SQS and the Redis protocol, to the real server. Behind it are the machines of locks and queues,
-//! without a log, and a cache that has every key.
+//! Fuzz targets that send HTTP, SQS and Redis requests to the real server. It is backed by the lock
+//! and queue state machines without a log, and by a fake cache in which every key exists.
 
 use std::io;
 use std::net::SocketAddr;
@@ -45,7 +45,7 @@ fn refusal<T>() -> Result<T, CausedFault> {
     Err(CausedFault::new(Code::NotFound, "not in this test"))
 }
 
-fn next(index: &mut u64) -> LogPosition {
+fn next_position(index: &mut u64) -> LogPosition {
     *index += 1;
     LogPosition { index: *index, term: 1, t_ms: *index }
 }
@@ -55,7 +55,7 @@ impl NodeHandler for Machines {
         let LockRequest::Do(request) = request else { return answer(refusal()) };
         let (locks, _, index) = &mut *self.0.lock();
         let batch = lock::Batch { requests: vec![request], ..lock::Batch::default() };
-        let outcome = locks.apply(next(index), &batch).outcomes.pop();
+        let outcome = locks.apply(next_position(index), &batch).outcomes.pop();
         answer(outcome.map(LockReply::Outcome).map_or_else(refusal, Ok))
     }
 
@@ -74,7 +74,7 @@ impl NodeHandler for Machines {
             QueueRequest::Do { queue, command, .. } => {
                 queue::check(&command).map_err(Into::into).and_then(|()| {
                     let batch = queue::Batch { requests: vec![queue::Request { queue, command }] };
-                    let outcome = queues.apply(next(index), &batch).outcomes.pop();
+                    let outcome = queues.apply(next_position(index), &batch).outcomes.pop();
                     outcome.map_or_else(refusal, |outcome| {
                         Ok(QueueReply::Outcome { outcome, durability: Durability::Quorum })
                     })
@@ -114,7 +114,7 @@ impl NodeHandler for Machines {
     }
 }
 
-/// Connections without sockets.
+/// A listener that accepts in-memory pipes instead of sockets.
 struct Pipes(tokio::sync::Mutex<mpsc::Receiver<DuplexStream>>);
 
 #[async_trait]
@@ -129,8 +129,9 @@ impl Listener for Pipes {
     }
 }
 
-/// Sends each message on a connection of its own to one node, and checks the beginning of what comes back.
-pub(super) fn talk(messages: impl Iterator<Item = Vec<u8>>, check: fn(&[u8])) {
+/// Sends each message to one node on a separate connection, and passes the start of each reply to
+/// `check`.
+pub(super) fn send_to_server(messages: impl Iterator<Item = Vec<u8>>, check: fn(&[u8])) {
     const KEPT: u64 = 64 * 1024;
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_time().start_paused(true).build().expect("a runtime").block_on(async {
@@ -155,8 +156,9 @@ pub(super) fn talk(messages: impl Iterator<Item = Vec<u8>>, check: fn(&[u8])) {
     });
 }
 
-/// The requests of an input are separated by NUL. Each is its lines, an empty line, and its body.
-fn by_http(bytes: &[u8], head: fn(&str) -> String) {
+/// Sends the NUL-separated HTTP requests in `bytes`. Each consists of its head lines, an empty line
+/// and a body.
+fn send_http_requests(bytes: &[u8], head: fn(&str) -> String) {
     let request = |bytes: &[u8]| {
         let end = bytes.windows(2).position(|two| two == b"\n\n").unwrap_or(bytes.len());
         let lines = bytes.get(..end).unwrap_or_default();
@@ -168,18 +170,18 @@ fn by_http(bytes: &[u8], head: fn(&str) -> String) {
         let all: Vec<_> = [&*first].into_iter().chain(lines).chain([&*last]).collect();
         [all.join("\r\n").as_bytes(), body].concat()
     };
-    talk(bytes.split(|byte| *byte == 0).take(16).map(request), |reply| {
+    send_to_server(bytes.split(|byte| *byte == 0).take(16).map(request), |reply| {
         let text = String::from_utf8_lossy(reply);
         assert!(!text.contains("failed while answering"), "{text}");
     });
 }
 
-/// Requests of HTTP. The first line of each is its method and its path.
+/// Fuzzes the HTTP gateway. The first line of each request is its method and path.
 pub fn http_requests(bytes: &[u8]) {
-    by_http(bytes, |line| format!("{line} HTTP/1.1"));
+    send_http_requests(bytes, |line| format!("{line} HTTP/1.1"));
 }
 
-/// Requests of SQS. The first line of each is its action.
+/// Fuzzes the SQS gateway. The first line of each request is its action.
 pub fn sqs_requests(bytes: &[u8]) {
-    by_http(bytes, |action| format!("POST / HTTP/1.1\r\nX-Amz-Target: AmazonSQS.{action}"));
+    send_http_requests(bytes, |action| format!("POST / HTTP/1.1\r\nX-Amz-Target: AmazonSQS.{action}"));
 }

@@ -1,4 +1,4 @@
-//! Exports of queues, and schedules.
+//! Fuzz targets for queue exports and schedules.
 
 use dsd::roles::queue::Times;
 use dsync_core::queue::JobId;
@@ -8,12 +8,14 @@ use dsync_ops::queue::{blank, read_job};
 
 use self::format::{Line, for_earlier_nodes, job_line};
 
-/// The format of `dsctl`, which is no library: it builds on nothing else of that crate.
+/// The export format of `dsctl`, included by path because `dsctl` is not a library. The file
+/// depends on nothing else in that crate.
 #[path = "../../../cli/src/queue/export/format.rs"]
 #[expect(dead_code, reason = "what only an export needs")]
 mod format;
 
-/// The lines of an export: a job that is read is written as a line that is read as the same.
+/// Fuzzes the lines of a queue export. A job that parses must survive being written and parsed
+/// again.
 pub fn exports(bytes: &[u8]) {
     for line in String::from_utf8_lossy(bytes).lines() {
         for_earlier_nodes(line.as_bytes());
@@ -34,8 +36,11 @@ pub fn exports(bytes: &[u8]) {
     }
 }
 
-/// An expression, its zone, a time and the time since then in minutes, each on a line: the times of a schedule rise,
-/// and one that is behind finds the next.
+/// Fuzzes cron schedules. Their times must increase, and a schedule that is behind must find its
+/// next time.
+///
+/// The input has four lines: the expression, the time zone, the start time, and the minutes since
+/// then.
 pub fn schedules(bytes: &[u8]) {
     const YEAR_2020_MS: u64 = 1_577_836_800_000;
     let text = String::from_utf8_lossy(bytes);

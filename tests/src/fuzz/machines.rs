@@ -1,4 +1,4 @@
-//! What the state machines are told: commands of clients, and backups of administrators.
+//! Fuzz targets for the input of the state machines: client commands and restored backups.
 
 use std::fmt::Debug;
 
@@ -10,16 +10,16 @@ use dsync_core::{Fault, cache, queue};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// A machine as its role drives it.
+/// The interface through which the fuzz targets drive a role's state machine.
 trait Machine: Default + PartialEq + Debug {
     type Command: DeserializeOwned;
     type Snapshot: DeserializeOwned;
     fn apply(&mut self, at: LogPosition, commands: Vec<Self::Command>);
-    /// Checks what can be checked of a state that commands led to.
-    fn assert_sound(&self) {}
-    fn bytes(&self) -> Vec<u8>;
+    /// Checks the invariants of a state that was reached by applying commands.
+    fn assert_invariants(&self) {}
+    fn snapshot_bytes(&self) -> Vec<u8>;
     fn restore(snapshot: Self::Snapshot) -> Result<Self, Fault>;
-    /// The state of a backup in place of this one.
+    /// Returns the machine that results from restoring `backup` over this one.
     fn restore_backup(&self, backup: Self::Snapshot) -> Result<Self, Fault>;
 }
 
@@ -37,7 +37,7 @@ impl Machine for LockMachine {
         assert_eq!(applied.outcomes.len(), count);
     }
 
-    fn bytes(&self) -> Vec<u8> {
+    fn snapshot_bytes(&self) -> Vec<u8> {
         encoded(&self.frozen())
     }
 
@@ -59,7 +59,7 @@ impl Machine for QueueMachine {
         assert_eq!(self.apply(at, &QueueBatch { requests }).outcomes.len(), count);
     }
 
-    fn assert_sound(&self) {
+    fn assert_invariants(&self) {
         let all = Query::Queues { prefix: String::new(), after: None, limit: 100 };
         let QueryResult::Queues { items, .. } = self.query(0, &all) else { panic!("no list") };
         for stats in items {
@@ -68,7 +68,7 @@ impl Machine for QueueMachine {
         }
     }
 
-    fn bytes(&self) -> Vec<u8> {
+    fn snapshot_bytes(&self) -> Vec<u8> {
         encoded(&self.frozen())
     }
 
@@ -90,7 +90,7 @@ impl Machine for BackingMachine {
         assert_eq!(self.apply(at, &CacheBatch { commands, limit: 1 << 16 }).len(), count);
     }
 
-    fn bytes(&self) -> Vec<u8> {
+    fn snapshot_bytes(&self) -> Vec<u8> {
         encoded(&self.frozen())
     }
 
@@ -103,25 +103,27 @@ impl Machine for BackingMachine {
     }
 }
 
-/// Log entries, each after the milliseconds since the one before; the first byte names the role. Whatever
-/// was asked, the state is one that can be written and read.
+/// Fuzzes log entries. The resulting state must survive a round trip through a snapshot.
+///
+/// The first byte selects the role. Each entry is preceded by the milliseconds since the previous
+/// one.
 pub fn commands(bytes: &[u8]) {
     match bytes.split_first() {
-        Some((0, entries)) => execute_command::<LockMachine>(entries),
-        Some((1, entries)) => execute_command::<QueueMachine>(entries),
-        Some((2, entries)) => execute_command::<BackingMachine>(entries),
+        Some((0, entries)) => check_entries::<LockMachine>(entries),
+        Some((1, entries)) => check_entries::<QueueMachine>(entries),
+        Some((2, entries)) => check_entries::<BackingMachine>(entries),
         _ => {}
     }
 }
 
-fn execute_command<M: Machine>(entries: &[u8]) {
-    let machine = go_on(M::default(), entries);
-    machine.assert_sound();
-    let snapshot = postcard::from_bytes(&machine.bytes()).expect("a snapshot can be read");
+fn check_entries<M: Machine>(entries: &[u8]) {
+    let machine = apply_entries(M::default(), entries);
+    machine.assert_invariants();
+    let snapshot = postcard::from_bytes(&machine.snapshot_bytes()).expect("a snapshot can be read");
     assert_eq!(M::restore(snapshot), Ok(machine));
 }
 
-fn go_on<M: Machine>(mut machine: M, mut entries: &[u8]) -> M {
+fn apply_entries<M: Machine>(mut machine: M, mut entries: &[u8]) -> M {
     let mut at = LogPosition { index: 0, term: 1, t_ms: 0 };
     while let Ok(((after_ms, commands), rest)) =
         postcard::take_from_bytes::<(u32, Vec<M::Command>)>(entries)
@@ -133,18 +135,20 @@ fn go_on<M: Machine>(mut machine: M, mut entries: &[u8]) -> M {
     machine
 }
 
-/// The state that such entries lead to, as a snapshot has it.
+/// Applies log entries in the input format of `commands`, and returns the resulting snapshot.
 pub fn state_after(bytes: &[u8]) -> Vec<u8> {
     match bytes {
-        [0, entries @ ..] => go_on(LockMachine::default(), entries).bytes(),
-        [1, entries @ ..] => go_on(QueueMachine::default(), entries).bytes(),
-        [_, entries @ ..] => go_on(BackingMachine::default(), entries).bytes(),
+        [0, entries @ ..] => apply_entries(LockMachine::default(), entries).snapshot_bytes(),
+        [1, entries @ ..] => apply_entries(QueueMachine::default(), entries).snapshot_bytes(),
+        [_, entries @ ..] => apply_entries(BackingMachine::default(), entries).snapshot_bytes(),
         [] => Vec::new(),
     }
 }
 
-/// The state in a backup, restored over an empty one, and log entries after it as [`commands`] has them; the
-/// first byte names the role. It is refused, or a state that goes on and that can be written and read.
+/// Fuzzes restoring a backup over an empty machine. The backup must either be refused, or give a
+/// state that accepts more entries and whose snapshot can be restored.
+///
+/// The first byte selects the role. The backup is followed by log entries, as in [`commands`].
 pub fn backups(bytes: &[u8]) {
     match bytes.split_first() {
         Some((0, backup)) => restore::<LockMachine>(backup),
@@ -157,10 +161,10 @@ pub fn backups(bytes: &[u8]) {
 fn restore<M: Machine>(bytes: &[u8]) {
     let Ok((backup, entries)) = postcard::take_from_bytes(bytes) else { return };
     let Ok(machine) = M::default().restore_backup(backup) else { return };
-    let mut machine = go_on(machine, entries);
+    let mut machine = apply_entries(machine, entries);
     for (index, t_ms) in [(1 << 20, 1 << 40), (1 << 21, 1 << 48)] {
         machine.apply(LogPosition { index, term: 1, t_ms }, Vec::new());
     }
-    let snapshot = postcard::from_bytes(&machine.bytes()).expect("a snapshot can be read");
+    let snapshot = postcard::from_bytes(&machine.snapshot_bytes()).expect("a snapshot can be read");
     assert!(M::restore(snapshot).is_ok(), "a state that came out of a backup is refused");
 }

@@ -1,5 +1,5 @@
-//! Everything that reads bytes from outside, each as a function of any bytes that panics when what it
-//! promises does not hold.
+//! Fuzz targets for all code that parses external input. Each target takes arbitrary bytes, and
+//! panics if a guarantee is violated.
 //!
 //! `tests/suites/fuzz/run` drives them with cargo-fuzz; `tests/tests/fuzz` replays `tests/suites/fuzz/corpus` with every run of
 //! the suite.
@@ -24,28 +24,28 @@ pub use resp::redis_commands;
 pub use texts::{compose_files, credentials, dockerfiles, env_files};
 pub use wire::{first_bytes, frames, greetings, peer_requests, requests};
 
-/// A reader.
+/// A fuzz target.
 #[derive(Debug, Clone, Copy)]
 pub struct Target {
-    /// Of the function, and of its folder in the corpus.
+    /// The name of the target's function, and of its folder in the corpus.
     pub name: &'static str,
-    /// Reads the bytes.
+    /// The function that processes one input.
     read: fn(&[u8]),
 }
 
-/// Makes the list, so that no name can differ from its function's.
+/// Builds the list of targets, so that each name always matches its function.
 macro_rules! targets {
     ($($name:ident)+) => { &[$(Target { name: stringify!($name), read: $name }),+] };
 }
 
-/// All readers.
+/// All fuzz targets.
 pub const TARGETS: &[Target] = targets![
     greetings first_bytes frames requests peer_requests commands backups log_segments snapshots
     env_files credentials dockerfiles compose_files redis_commands http_requests sqs_requests exports
     schedules
 ];
 
-/// The folder of inputs that are worth trying again, one folder for each reader.
+/// Returns the corpus folder, which has a subfolder of saved inputs for each target.
 pub fn corpus() -> PathBuf {
     crate::source::root().join("tests/suites/fuzz/corpus")
 }

@@ -1,4 +1,4 @@
-//! What a Redis client sends.
+//! The fuzz target for input from Redis clients.
 
 use dsync_core::cache::op::{VALUE_MAX, Value, check_stored};
 use dsync_core::resp::frame::{COMMAND_MAX, Decoder, Frame};
@@ -22,7 +22,8 @@ impl LoadedScripts for NoScripts {
     fn flush(&self) {}
 }
 
-/// The commands and the refusals in a stream that arrives in pieces of this length.
+/// Decodes a stream that arrives in chunks of `piece` bytes, and returns its commands and error
+/// replies.
 fn commands(stream: &[u8], piece: usize) -> Vec<Result<Vec<Vec<u8>>, Reply>> {
     let mut decoder = Decoder::default();
     let mut input = Vec::new();
@@ -56,17 +57,20 @@ fn commands(stream: &[u8], piece: usize) -> Vec<Result<Vec<Vec<u8>>, Reply>> {
     }
 }
 
-/// A stream of commands: how it is split makes no difference, every key comes back from its name in the cache, no
-/// value grows beyond the limit, no error has a second line, and the server answers. The first byte says how long a piece is.
+/// Fuzzes a stream of Redis commands. The first byte sets the chunk size.
+///
+/// Checks that chunking makes no difference, that every key can be recovered from its name in the
+/// cache, that no value grows beyond the limit, that errors are single lines, and that the server
+/// answers.
 pub fn redis_commands(bytes: &[u8]) {
     let Some((first, stream)) = bytes.split_first() else { return };
     let found = commands(stream, usize::from(*first) + 1);
     assert_eq!(found, commands(stream, usize::MAX));
-    super::gateways::talk(std::iter::once([b"PING\r\n", stream].concat()), |reply| {
+    super::gateways::send_to_server(std::iter::once([b"PING\r\n", stream].concat()), |reply| {
         assert!(reply.starts_with(b"+PONG\r\n"));
     });
     for command in found {
-        let reply = command.and_then(|words| carry_out(&words, first % keys::DATABASES));
+        let reply = command.and_then(|words| parse_and_plan_command(&words, first % keys::DATABASES));
         if let Err(error @ Reply::Error(_)) = reply {
             let mut line = Vec::new();
             error.write(Version::Resp2, &mut line);
@@ -75,7 +79,7 @@ pub fn redis_commands(bytes: &[u8]) {
     }
 }
 
-fn carry_out(words: &[Vec<u8>], db: u8) -> Result<(), Reply> {
+fn parse_and_plan_command(words: &[Vec<u8>], db: u8) -> Result<(), Reply> {
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     let last = words.last().copied().unwrap_or_default();
     for word in words.iter().take(8) {

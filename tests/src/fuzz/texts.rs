@@ -1,4 +1,4 @@
-//! Files that people write.
+//! Fuzz targets for text files that users write.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,17 @@ use dsync_core::doctor::{
 };
 use rustls_pki_types::CertificateDer;
 
-/// The reader of `dsctl`, which is no library: it builds on nothing else of that crate.
+/// The Compose parser of `dsctl`, included by path because `dsctl` is not a library. The file
+/// depends on nothing else in that crate.
 #[path = "../../../cli/src/doctor/compose.rs"]
 mod compose;
 
-/// A `.env` file: a configuration that holds together, or what is wrong with it in plain text.
+/// Fuzzes `.env` files. The result must be a consistent configuration, or an error without control
+/// characters.
 pub fn env_files(bytes: &[u8]) {
     let (file, problems) = dsd::app::config::parse_file("x.env", bytes);
-    // Those of the first 20 bad lines, and bad escapes of as many assignments as there may be.
+    // Problems are reported for the first 20 bad lines, and for bad escapes in up to the maximum
+    // number of assignments.
     assert!(problems.len() <= 21 + 1_024, "{} problems", problems.len());
     let host_name = "host".to_owned();
     let inputs = Inputs { files: vec![file], problems, host_name, ..Inputs::default() };
@@ -41,8 +44,8 @@ pub fn env_files(bytes: &[u8]) {
     }
 }
 
-/// The list of tokens, a token, a fingerprint, a secret, and the name in a certificate: what is read is
-/// written and read again as the same.
+/// Fuzzes token lists, tokens, fingerprints, secrets and certificate names. Whatever parses must
+/// survive being printed and parsed again.
 pub fn credentials(bytes: &[u8]) {
     if let Some(member) = member_in(&CertificateDer::from(bytes)) {
         assert_eq!(Member::parse(&member.to_string()), Some(member));
@@ -68,7 +71,7 @@ pub fn credentials(bytes: &[u8]) {
     }
 }
 
-/// A Dockerfile and, after a NUL, the `.dockerignore` beside it.
+/// Fuzzes a Dockerfile and its `.dockerignore`, which are separated by a NUL.
 pub fn dockerfiles(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let (text, ignore) = text.split_once('\0').unwrap_or((&text, ""));
@@ -86,18 +89,18 @@ pub fn dockerfiles(bytes: &[u8]) {
     let build = Build { context: ".".to_owned(), dockerfile: "Dockerfile".to_owned() };
     let service = Service { name: "a".to_owned(), build: Some(build), ..Service::default() };
     let compose = Compose { services: vec![service], ..Compose::default() };
-    decide_write(Ok(compose), BTreeMap::from([("a".to_owned(), file)]));
+    assert_doctor_reports(Ok(compose), BTreeMap::from([("a".to_owned(), file)]));
 }
 
-/// A compose file.
+/// Fuzzes the parser of Compose files.
 pub fn compose_files(bytes: &[u8]) {
     if let Ok(text) = std::str::from_utf8(bytes) {
-        decide_write(compose::parse(text, &|_| None), BTreeMap::new());
+        assert_doctor_reports(compose::parse(text, &|_| None), BTreeMap::new());
     }
 }
 
-/// The doctor has something to say of whatever was read.
-fn decide_write(
+/// Asserts that the doctor's Docker checks produce a report for the parsed files.
+fn assert_doctor_reports(
     compose: Result<Compose, String>,
     dockerfiles: BTreeMap<String, DockerfileObservation>,
 ) {

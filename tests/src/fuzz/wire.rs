@@ -1,4 +1,4 @@
-//! What comes over the network.
+//! Fuzz targets for input from the network.
 
 use std::io;
 
@@ -17,7 +17,8 @@ use tokio_util::codec::Decoder;
 
 use crate::wire::frame;
 
-/// The greeting lines of both sides: what is read can be written as one line, and is read from it again.
+/// Fuzzes the handshake lines of both sides. Whatever parses must encode to a single line that
+/// parses again.
 pub fn greetings(bytes: &[u8]) {
     if let Ok(hello) = ClientHello::parse(bytes)
         && let Ok(line) = hello.encode()
@@ -47,8 +48,8 @@ fn assert_one_line(line: &str) {
     assert!(!inside.chars().any(char::is_control), "{line:?}");
 }
 
-/// The first bytes of a connection, whoever it is that speaks: the answer is short, and whole in the
-/// protocol of the other side.
+/// Fuzzes protocol detection on the first bytes of a connection. The reply must be short, and well
+/// formed in the detected protocol.
 pub fn first_bytes(bytes: &[u8]) {
     server_protocol(bytes);
     let protocol = client_protocol(bytes);
@@ -71,12 +72,15 @@ pub fn first_bytes(bytes: &[u8]) {
     }
 }
 
-/// Largest frame here. The codec has no other limit, so a small one shows as much and costs less.
+/// The frame limit for fuzzing. The codec has no other limit, so a small one finds the same bugs at
+/// a lower cost.
 const FRAME_MAX: usize = 4_096;
 
-/// A stream of frames that arrives in pieces, read by both sides of both planes: no more than the limit
-/// is kept for a frame that is not whole. The first byte says how long a piece is, and whether the rest
-/// is frames as they are or bodies that get a sound frame each. After 255 it is one request of any length.
+/// Fuzzes the frame codecs of both sides of both planes. The buffer for an incomplete frame must
+/// stay within the limit.
+///
+/// The first byte sets the chunk size, and whether the rest is raw frames or bodies that each get a
+/// valid frame. If it is 255, the rest is one request of any length.
 pub fn frames(bytes: &[u8]) {
     let Some((first, rest)) = bytes.split_first() else { return };
     if *first == u8::MAX {
@@ -85,17 +89,17 @@ pub fn frames(bytes: &[u8]) {
         return drop(codec.decode(&mut frame(rest).as_slice().into()));
     }
     let piece = usize::from(first >> 1) * 8 + 1;
-    let stream = if first & 1 == 0 { rest.to_vec() } else { framed(rest) };
-    // The errors of a released peer are read by their texts.
+    let stream = if first & 1 == 0 { rest.to_vec() } else { frame_bodies(rest) };
+    // Also cover the first format, in which a peer's errors are recognized by their text.
     let format = if piece % 2 == 0 { Format::FIRST } else { Format::LATEST };
-    read(&mut ServerCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX, format), &stream, piece);
-    read(&mut ClientCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX, format), &stream, piece);
-    read(&mut ServerCodec::<PeerRequest, PeerResponse>::new(FRAME_MAX, format), &stream, piece);
-    read(&mut ClientCodec::<PeerRequest, PeerResponse>::new(FRAME_MAX, format), &stream, piece);
+    decode_in_chunks(&mut ServerCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX, format), &stream, piece);
+    decode_in_chunks(&mut ClientCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX, format), &stream, piece);
+    decode_in_chunks(&mut ServerCodec::<PeerRequest, PeerResponse>::new(FRAME_MAX, format), &stream, piece);
+    decode_in_chunks(&mut ClientCodec::<PeerRequest, PeerResponse>::new(FRAME_MAX, format), &stream, piece);
 }
 
-/// Bodies, each after a byte that is its length, with the right checksums.
-fn framed(mut bodies: &[u8]) -> Vec<u8> {
+/// Wraps length-prefixed bodies in frames with valid checksums.
+fn frame_bodies(mut bodies: &[u8]) -> Vec<u8> {
     let mut stream = Vec::new();
     while let Some((length, rest)) = bodies.split_first() {
         let (body, after) = rest.split_at(rest.len().min(usize::from(*length)));
@@ -105,7 +109,7 @@ fn framed(mut bodies: &[u8]) -> Vec<u8> {
     stream
 }
 
-fn read<D: Decoder<Error = io::Error>>(codec: &mut D, stream: &[u8], piece: usize) {
+fn decode_in_chunks<D: Decoder<Error = io::Error>>(codec: &mut D, stream: &[u8], piece: usize) {
     let mut buffer = BytesMut::new();
     for piece in stream.chunks(piece) {
         buffer.extend_from_slice(piece);
@@ -123,11 +127,11 @@ fn read<D: Decoder<Error = io::Error>>(codec: &mut D, stream: &[u8], piece: usiz
     }
 }
 
-/// What clients ask and nodes answer: what is read is written and read again as the same, and every
-/// request has a right that it needs.
+/// Fuzzes client requests and node responses. Whatever decodes must survive a round trip, and every
+/// request must have a required right.
 pub fn requests(bytes: &[u8]) {
-    read_twice::<NodeResponse>(bytes);
-    let Some(request) = read_twice::<NodeRequest>(bytes) else { return };
+    check_round_trip::<NodeResponse>(bytes);
+    let Some(request) = check_round_trip::<NodeRequest>(bytes) else { return };
     match request {
         NodeRequest::Lock { request, .. } => request.rules(),
         NodeRequest::Admin { request, .. } => request.rules(),
@@ -136,13 +140,13 @@ pub fn requests(bytes: &[u8]) {
     };
 }
 
-/// The same between nodes.
+/// Fuzzes requests and responses between nodes. Whatever decodes must survive a round trip.
 pub fn peer_requests(bytes: &[u8]) {
-    read_twice::<PeerRequest>(bytes);
-    read_twice::<PeerResponse>(bytes);
+    check_round_trip::<PeerRequest>(bytes);
+    check_round_trip::<PeerResponse>(bytes);
 }
 
-fn read_twice<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+fn check_round_trip<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let value: T = postcard::from_bytes(bytes).ok()?;
     let written = postcard::to_stdvec(&value).expect("what was read can be written");
     let again: T = postcard::from_bytes(&written).expect("what was written can be read");

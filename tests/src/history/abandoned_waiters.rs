@@ -1,4 +1,5 @@
-//! L6: whoever gave up, timed out or ended waits nowhere and gets nothing, and nothing is left.
+//! L6: a request that was cancelled or timed out is never queued or granted afterwards, and nothing
+//! remains once all clients are gone.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +9,11 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     let left = history.remains.iter().flatten();
     let left =
         left.map(|what| Violation::new("L6", format!("{what}, though all clients are gone")));
-    left.chain(granted_late(history)).chain(seen_waiting(history)).collect()
+    left.chain(grants_after_refusal(history)).chain(stale_waiters(history)).collect()
 }
 
-/// Requests that were told that they are over, and then were granted or waited.
-fn granted_late(history: &History) -> Vec<Violation> {
+/// Reports requests that were refused, but were granted or queued when they were repeated.
+fn grants_after_refusal(history: &History) -> Vec<Violation> {
     let refused = history.ops.iter().filter(|op| op.was_refused());
     refused
         .filter_map(|op| {
@@ -23,8 +24,8 @@ fn granted_late(history: &History) -> Vec<Violation> {
         .collect()
 }
 
-/// Readers that saw one wait whose request was over before they asked.
-fn seen_waiting(history: &History) -> Vec<Violation> {
+/// Reports reads that list a waiter whose request had ended before the read began.
+fn stale_waiters(history: &History) -> Vec<Violation> {
     let mut asked: BTreeMap<(&str, &str), Vec<&Op>> = BTreeMap::new();
     for op in &history.ops {
         for (lock, _) in op.wants() {
@@ -52,17 +53,17 @@ fn seen_waiting(history: &History) -> Vec<Violation> {
 mod tests {
     use dsync_core::lock::Mode;
 
-    use super::super::sample::{S, acquire, asked, broken, grants, history, op};
+    use super::super::sample::{S, acquire, asked, violated_invariants, grants, history, op};
     use super::*;
 
     #[test]
-    fn what_is_left_at_the_end_is_found() {
+    fn a_waiter_left_after_all_clients_ended_is_found() {
         let mut h = history();
         h.ops = vec![acquire(1, S, S + 1, 1)];
         h.remains = Some(Vec::new());
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
         h.remains = Some(vec!["c2/5 waits for a".to_owned()]);
-        assert_eq!(broken(&h), ["L6"]);
+        assert_eq!(violated_invariants(&h), ["L6"]);
     }
 
     #[test]
@@ -72,14 +73,14 @@ mod tests {
             let mut refused = asked(2, 2 * S, 3 * S, told.clone());
             refused.again = vec![told.clone()];
             h.ops = vec![acquire(1, S, S + 1, 1), refused];
-            assert!(!broken(&h).contains(&"L6"), "{told:?}");
+            assert!(!violated_invariants(&h).contains(&"L6"), "{told:?}");
             h.ops[1].again.push(grants(&[("a", Mode::Exclusive, 5)]));
-            assert!(broken(&h).contains(&"L6"), "{told:?}");
+            assert!(violated_invariants(&h).contains(&"L6"), "{told:?}");
         }
     }
 
     #[test]
-    fn one_who_waits_after_a_timeout_is_found() {
+    fn a_waiter_still_queued_after_its_timeout_is_found() {
         let mut h = history();
         let refused = asked(2, 2 * S, 3 * S, Answer::Timeout);
         let seen = super::super::ObservedHolder {
@@ -90,8 +91,8 @@ mod tests {
         let ghost = Answer::Holders(vec![seen], vec![refused.owner.clone()]);
         let look = |at| op(3, at, at + 1, Action::Get { lock: "a".to_owned() }, ghost.clone());
         h.ops = vec![acquire(1, S, S + 1, 1), refused, look(3 * S - 5)];
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
         h.ops[2] = look(3 * S + 5);
-        assert_eq!(broken(&h), ["L6"]);
+        assert_eq!(violated_invariants(&h), ["L6"]);
     }
 }

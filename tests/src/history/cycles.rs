@@ -5,30 +5,30 @@ use std::collections::BTreeMap;
 
 use dsync_core::lock::Mode;
 
-use super::{Answer, Edge, History, Hold, Op, Us, Violation, apart};
+use super::{Answer, Edge, History, Hold, Op, Us, Violation, modes_conflict};
 
-/// A cycle may stand so long.
-const IN_TIME: Us = 1_000_000;
-/// Longest cycle looked for; each client waits for one thing at a time.
-const LONGEST: usize = 16;
+/// How long a cycle may exist before it must be reported.
+const DETECTION_LIMIT: Us = 1_000_000;
+/// The longest cycle that is searched for. Each client has only one waiting request at a time.
+const CYCLE_LENGTH_MAX: usize = 16;
 
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let view = View::of(history);
     let mut found = Vec::new();
     for op in &history.ops {
         let Answer::Deadlock(edges) = &op.answer else { continue };
-        if let Err(why) = view.explains(op, edges) {
+        if let Err(why) = view.verify_reported_cycle(op, edges) {
             found.push(Violation::new("L9", format!("{op} was refused for {edges:?}: {why}")));
         }
     }
-    found.extend(view.unreported());
+    found.extend(view.unreported_cycles());
     found
 }
 
-/// A history by owner and by lock.
+/// A history, indexed for finding cycles.
 struct View<'a> {
     history: &'a History,
-    /// Requests that can wait, of each owner.
+    /// Each owner's requests that can wait.
     asks: BTreeMap<&'a str, Vec<&'a Op>>,
     chains: Vec<Vec<Hold>>,
 }
@@ -42,8 +42,9 @@ impl<'a> View<'a> {
         Self { history, asks, chains: history.chains() }
     }
 
-    /// Says why the cycle cannot have been one when `victim` was refused.
-    fn explains(&self, victim: &Op, edges: &[Edge]) -> Result<(), String> {
+    /// Checks that the reported cycle could have existed when `victim` was refused. The error says
+    /// why it could not.
+    fn verify_reported_cycle(&self, victim: &Op, edges: &[Edge]) -> Result<(), String> {
         if victim.queued.is_some() {
             return Err("it waited already, and nothing that waits is ended".to_owned());
         }
@@ -57,12 +58,12 @@ impl<'a> View<'a> {
         }
         for (at, edge) in edges.iter().enumerate() {
             let waits =
-                if at == 0 { vec![victim] } else { self.waiting(&edge.waiter, edge, victim) };
+                if at == 0 { vec![victim] } else { self.possible_waiters(&edge.waiter, edge, victim) };
             if waits.is_empty() {
                 return Err(format!("{} does not wait for {}", edge.waiter, edge.lock));
             }
             let own = edge.holder == victim.owner && victim.wants().any(|(l, _)| l == edge.lock);
-            let ahead = own || !self.waiting(&edge.holder, edge, victim).is_empty();
+            let ahead = own || !self.possible_waiters(&edge.holder, edge, victim).is_empty();
             if !ahead && !waits.iter().any(|op| self.may_hold(edge, op, victim)) {
                 return Err(format!("{} is not in the way at {}", edge.holder, edge.lock));
             }
@@ -70,9 +71,9 @@ impl<'a> View<'a> {
         Ok(())
     }
 
-    /// The requests of an owner that may have waited for the lock when the victim was refused. One
-    /// that was a victim itself never waited: so a cycle has one victim.
-    fn waiting(&self, owner: &str, edge: &Edge, victim: &Op) -> Vec<&'a Op> {
+    /// Returns the requests of `owner` that may have been waiting for the lock when the victim was
+    /// refused. Other victims never waited and are excluded, so a cycle has only one victim.
+    fn possible_waiters(&self, owner: &str, edge: &Edge, victim: &Op) -> Vec<&'a Op> {
         let asks = self.asks.get(owner).into_iter().flatten();
         let wants = asks.filter(|op| op.wants().any(|(lock, _)| lock == edge.lock));
         let waits = wants.filter(|op| {
@@ -83,8 +84,8 @@ impl<'a> View<'a> {
         waits.copied().collect()
     }
 
-    /// True when the edge's holder may have held the lock then in a way that does not go with what
-    /// `waiter` wants.
+    /// Returns whether the edge's holder may have held the lock when the victim was refused, in a
+    /// mode that conflicts with `waiter`.
     fn may_hold(&self, edge: &Edge, waiter: &Op, victim: &Op) -> bool {
         let clashes = |mode: Mode| {
             let mut wants = waiter.wants().filter(|(lock, _)| *lock == edge.lock);
@@ -92,7 +93,7 @@ impl<'a> View<'a> {
         };
         let told = self.chains.iter().any(|chain| {
             chain.first().is_some_and(|first| {
-                let free = first.freed.unwrap_or_else(|| self.history.lease_over(first.session));
+                let free = first.freed.unwrap_or_else(|| self.history.latest_expiry(first.session));
                 first.owner == edge.holder
                     && first.lock == edge.lock
                     && Some(first.called) <= victim.returned
@@ -107,15 +108,14 @@ impl<'a> View<'a> {
         })
     }
 
-    /// Cycles of requests that were all sure to wait, each for the next, for longer than a cycle may
-    /// stand.
-    fn unreported(&self) -> Vec<Violation> {
+    /// Reports cycles of requests that certainly waited for each other for longer than the limit.
+    fn unreported_cycles(&self) -> Vec<Violation> {
         let nodes: Vec<Node<'_>> = self.history.ops.iter().filter_map(Node::of).collect();
-        let edges: Vec<Vec<Wait>> = nodes.iter().map(|node| self.waits(node, &nodes)).collect();
+        let edges: Vec<Vec<Wait>> = nodes.iter().map(|node| self.edges_from(node, &nodes)).collect();
         let mut found = Vec::new();
         for start in 0..nodes.len() {
             let mut path = vec![start];
-            if let Some((from, until)) = self.close(&edges, &mut path, (0, Us::MAX)) {
+            if let Some((from, until)) = self.find_cycle(&edges, &mut path, (0, Us::MAX)) {
                 let names: Vec<_> =
                     path.iter().filter_map(|at| nodes.get(*at)).map(|n| n.op.to_string()).collect();
                 let text = format!("from {from} to {until} µs each waited for the next: {names:?}");
@@ -125,15 +125,15 @@ impl<'a> View<'a> {
         found
     }
 
-    fn waits(&self, node: &Node<'_>, nodes: &[Node<'_>]) -> Vec<Wait> {
+    fn edges_from(&self, node: &Node<'_>, nodes: &[Node<'_>]) -> Vec<Wait> {
         let mut found = Vec::new();
         for (lock, mode) in node.op.wants() {
             let clash =
-                |h: &&Hold| h.lock == lock && h.owner != node.op.owner && apart(h.mode, mode);
+                |h: &&Hold| h.lock == lock && h.owner != node.op.owner && modes_conflict(h.mode, mode);
             for hold in self.chains.iter().flatten().filter(clash) {
                 let from = node.from.max(hold.from);
                 let until = node.until.min(hold.until);
-                if until <= from + IN_TIME {
+                if until <= from + DETECTION_LIMIT {
                     continue;
                 }
                 for (to, next) in nodes.iter().enumerate().filter(|(_, n)| n.op.owner == hold.owner)
@@ -150,7 +150,7 @@ impl<'a> View<'a> {
                 next.from < node.op.called
                     && next.op.owner != node.op.owner
                     && !node.op.is_conversion()
-                    && wants.any(|(other, its)| other == lock && apart(its, mode))
+                    && wants.any(|(other, its)| other == lock && modes_conflict(its, mode))
             });
             found.extend(ahead.map(|(to, next)| Wait {
                 to,
@@ -158,13 +158,13 @@ impl<'a> View<'a> {
                 until: node.until.min(next.until),
             }));
         }
-        found.retain(|wait| wait.until > wait.from + IN_TIME);
+        found.retain(|wait| wait.until > wait.from + DETECTION_LIMIT);
         found
     }
 
-    /// Goes on from the end of the path until back at its beginning, over waits that all stood at
-    /// one time for long enough.
-    fn close(
+    /// Extends `path` depth-first until it returns to its start, using only waits that overlapped
+    /// for long enough. Returns the interval in which the cycle existed.
+    fn find_cycle(
         &self,
         edges: &[Vec<Wait>],
         path: &mut Vec<usize>,
@@ -177,15 +177,15 @@ impl<'a> View<'a> {
             let until = within.1.min(wait.until);
             // Each cycle is found once, from its first member.
             let new = wait.to > first && !path.contains(&wait.to);
-            let allowed = IN_TIME + self.history.outage_within(from, until.max(from));
-            if until <= from + allowed || (wait.to != first && (!new || path.len() == LONGEST)) {
+            let allowed = DETECTION_LIMIT + self.history.outage_within(from, until.max(from));
+            if until <= from + allowed || (wait.to != first && (!new || path.len() == CYCLE_LENGTH_MAX)) {
                 continue;
             }
             if wait.to == first {
                 return Some((from, until));
             }
             path.push(wait.to);
-            if let Some(found) = self.close(edges, path, (from, until)) {
+            if let Some(found) = self.find_cycle(edges, path, (from, until)) {
                 return Some(found);
             }
             path.pop();
@@ -194,7 +194,7 @@ impl<'a> View<'a> {
     }
 }
 
-/// A request while it was sure to wait, or to be decided without its client's knowledge.
+/// A request and the interval in which, as far as its client knew, it was waiting.
 struct Node<'a> {
     op: &'a Op,
     from: Us,
@@ -208,7 +208,7 @@ impl<'a> Node<'a> {
     }
 }
 
-/// From one request to another that is in its way.
+/// An edge from a waiting request to a request that blocks it.
 struct Wait {
     to: usize,
     from: Us,
@@ -217,13 +217,14 @@ struct Wait {
 
 #[cfg(test)]
 mod tests {
-    use super::super::sample::{S, broken, grants, history, op, wants};
+    use super::super::sample::{S, violated_invariants, grants, history, op, wants};
     use super::*;
 
     const E: Mode = Mode::Exclusive;
 
-    /// Clients 1 and 2 hold a and b, and ask for the other's: 2 first.
-    fn crossed() -> History {
+    /// Returns a deadlock: clients 1 and 2 hold a and b, and each asks for the other's lock, client
+    /// 2 first.
+    fn two_client_deadlock() -> History {
         let mut h = history();
         let taken = |client, lock, token| {
             let mut op = op(client, S, S + 1, wants(&[(lock, E)]), grants(&[(lock, E, token)]));
@@ -249,70 +250,70 @@ mod tests {
     }
 
     #[test]
-    fn a_cycle_with_one_victim_is_right() {
-        assert_eq!(broken(&crossed()), [""; 0]);
+    fn a_deadlock_with_one_victim_is_accepted() {
+        assert_eq!(violated_invariants(&two_client_deadlock()), [""; 0]);
     }
 
     #[test]
-    fn a_cycle_that_nobody_is_told_of_is_found() {
-        let mut h = crossed();
+    fn an_unreported_deadlock_is_found() {
+        let mut h = two_client_deadlock();
         h.ops[3].answer = Answer::Timeout;
         h.ops[3].queued = Some(3 * S + 5);
         h.ops[3].returned = Some(3 * S + 5 + S);
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
         h.ops[3].returned = Some(3 * S + 6 + S);
-        assert_eq!(broken(&h), ["L9"]);
+        assert_eq!(violated_invariants(&h), ["L9"]);
         h.outages = vec![(3 * S, 4 * S)];
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
     }
 
     #[test]
-    fn a_cycle_through_the_queue_is_found() {
-        let mut h = crossed();
+    fn an_unreported_deadlock_through_a_queued_waiter_is_found() {
+        let mut h = two_client_deadlock();
         h.ops[3].answer = Answer::Timeout;
         h.ops[3].queued = Some(3 * S + 5);
         h.ops[3].returned = Some(9 * S);
-        // 1 waits for c behind 3, which waits for a too.
+        // Client 1 waits for c behind client 3, which also waits for a.
         h.ops[3].action = wants(&[("c", E)]);
         let mut third = h.ops[2].clone();
         (third.client, third.session, third.owner) = (3, 3, "c3".to_owned());
         (third.called, third.queued) = (2 * S + 8, Some(2 * S + 9));
         third.action = wants(&[("a", E), ("c", E)]);
         h.ops.push(third);
-        assert_eq!(broken(&h), ["L9"]);
+        assert_eq!(violated_invariants(&h), ["L9"]);
     }
 
     #[test]
-    fn a_second_victim_is_found() {
-        let mut h = crossed();
+    fn a_second_victim_of_one_deadlock_is_found() {
+        let mut h = two_client_deadlock();
         let cycle = h.ops[3].answer.clone();
         h.ops[2].answer = cycle;
         h.ops[2].queued = None;
         if let Answer::Deadlock(edges) = &mut h.ops[2].answer {
             edges.rotate_left(1);
         }
-        assert_eq!(broken(&h), ["L9"]);
-        // Nor may one be ended that waits already.
-        let mut h = crossed();
+        assert_eq!(violated_invariants(&h), ["L9"]);
+        // A request that is already queued must not be the victim either.
+        let mut h = two_client_deadlock();
         h.ops[3].queued = Some(3 * S + 1);
-        assert_eq!(broken(&h), ["L9"]);
+        assert_eq!(violated_invariants(&h), ["L9"]);
     }
 
     #[test]
-    fn a_victim_without_a_cycle_is_found() {
+    fn a_deadlock_report_without_a_cycle_is_found() {
         // Nobody waits for a.
-        let mut h = crossed();
+        let mut h = two_client_deadlock();
         h.ops.remove(2);
-        assert_eq!(broken(&h), ["L9"]);
-        // The holder of b is another.
-        let mut h = crossed();
+        assert_eq!(violated_invariants(&h), ["L9"]);
+        // A different owner holds b.
+        let mut h = two_client_deadlock();
         h.ops[1].owner = "c3".to_owned();
-        assert_eq!(broken(&h), ["L9"]);
-        // The steps do not meet.
-        let mut h = crossed();
+        assert_eq!(violated_invariants(&h), ["L9"]);
+        // The reported edges do not form a cycle.
+        let mut h = two_client_deadlock();
         if let Answer::Deadlock(edges) = &mut h.ops[3].answer {
             edges.pop();
         }
-        assert_eq!(broken(&h), ["L9"]);
+        assert_eq!(violated_invariants(&h), ["L9"]);
     }
 }

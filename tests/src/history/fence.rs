@@ -1,4 +1,5 @@
-//! L3: a resource that remembers the largest token lets no older one in, and no sure holder out.
+//! L3: a resource that remembers the largest token rejects older tokens, and never rejects a client
+//! that certainly holds the lock.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ pub struct Fence {
 }
 
 impl Fence {
-    /// Tries to write; true when let in.
+    /// Attempts a write, and returns a record that says whether it was accepted.
     pub fn write(&mut self, at: Us, resource: u64, token: u64) -> Write {
         let largest = self.largest.entry(resource).or_insert(0);
         let accepted = token >= *largest;
@@ -49,30 +50,30 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::sample::{S, acquire, broken, history};
+    use super::super::sample::{S, acquire, violated_invariants, history};
     use super::*;
 
     #[test]
-    fn a_stale_write_that_is_let_in_is_found() {
+    fn an_accepted_write_with_a_stale_token_is_found() {
         let mut h = history();
         h.ops = vec![acquire(1, S, S + 1, 5)];
         let write = |at, token, accepted| Write { at, resource: 1, token, accepted };
         h.writes = vec![write(S, 5, true), write(2 * S, 4, false), write(3 * S, 6, true)];
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
         h.writes.push(write(4 * S, 5, true));
-        assert_eq!(broken(&h), ["L3"]);
+        assert_eq!(violated_invariants(&h), ["L3"]);
     }
 
     #[test]
-    fn a_sure_holder_that_is_refused_is_found() {
+    fn a_rejected_write_by_the_current_holder_is_found() {
         let mut h = history();
         h.ops = vec![acquire(1, S, S + 1, 5)];
         h.writes = vec![Write { at: 2 * S, resource: 1, token: 5, accepted: false }];
-        assert_eq!(broken(&h), ["L3"]);
+        assert_eq!(violated_invariants(&h), ["L3"]);
     }
 
     #[test]
-    fn the_fence_refuses_what_is_older() {
+    fn the_fence_rejects_older_tokens_per_resource() {
         let mut fence = Fence::default();
         assert!(fence.write(1, 1, 5).accepted);
         assert!(fence.write(2, 1, 5).accepted);

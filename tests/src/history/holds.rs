@@ -1,10 +1,10 @@
-//! L2: the intervals in which two clients are sure to hold exclude each other.
+//! L2: the intervals in which two clients certainly hold a lock in conflicting modes never overlap.
 
 use std::collections::BTreeMap;
 
 use dsync_core::lock::Mode;
 
-use super::{Action, Answer, Granted, History, Hold, Lease, Op, Us, Violation, apart};
+use super::{Action, Answer, Granted, History, Hold, Lease, Op, Us, Violation, modes_conflict};
 
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -18,14 +18,14 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
         let mut open: Vec<Hold> = Vec::new();
         for hold in holds {
             open.retain(|earlier| earlier.until > hold.from);
-            let clash = open.iter().find(|e| e.token != hold.token && apart(e.mode, hold.mode));
+            let clash = open.iter().find(|e| e.token != hold.token && modes_conflict(e.mode, hold.mode));
             if let Some(earlier) = clash {
-                let text = format!("{}, and {}", told(earlier), told(&hold));
+                let text = format!("{}, and {}", describe_hold(earlier), describe_hold(&hold));
                 found.push(Violation::new("L2", text));
             } else if let Mode::Permits { of, .. } = hold.mode
-                && permits(&open) + permits(std::slice::from_ref(&hold)) > of
+                && permits_taken(&open) + permits_taken(std::slice::from_ref(&hold)) > of
             {
-                let text = format!("with {} more than {of} permits are held", told(&hold));
+                let text = format!("with {} more than {of} permits are held", describe_hold(&hold));
                 found.push(Violation::new("L2", text));
             }
             open.push(hold);
@@ -34,23 +34,23 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     found
 }
 
-fn permits(holds: &[Hold]) -> u32 {
+fn permits_taken(holds: &[Hold]) -> u32 {
     let taken =
         holds.iter().map(|h| if let Mode::Permits { take, .. } = h.mode { take } else { 0 });
     taken.sum()
 }
 
-fn told(hold: &Hold) -> String {
+fn describe_hold(hold: &Hold) -> String {
     format!(
         "{} held {} {:?} with token {} from {} to {} µs",
         hold.owner, hold.lock, hold.mode, hold.token, hold.from, hold.until
     )
 }
 
-/// One grant from its beginning over its conversions to its end.
+/// The lifetime of one grant, including its conversions.
 struct Chain<'a> {
     lease: &'a Lease,
-    /// The last one is open while `over` is not set.
+    /// One hold for each mode of the grant. The last hold is still open unless `over` is set.
     holds: Vec<Hold>,
     over: bool,
 }
@@ -72,7 +72,7 @@ impl Chain<'_> {
         Chain { lease, holds: vec![hold], over: false }
     }
 
-    /// The client claims it no longer in the way it does now.
+    /// Ends the current hold at `at`, unless it has ended earlier.
     fn end(&mut self, at: Us) {
         if let Some(hold) = self.holds.last_mut() {
             hold.until = hold.until.min(at);
@@ -86,7 +86,8 @@ impl Chain<'_> {
                 self.end(op.called);
                 self.over = true;
             }
-            // From when it is sent on, one that goes down counts on no more than what it asked for.
+            // A client that downgrades relies only on the shared mode from the moment that it sends
+            // the request.
             (_, _) if to == Mode::Shared => {
                 self.end(op.called);
                 self.holds.push(Hold { mode: to, called: op.called, from: op.called, ..last });
@@ -119,12 +120,12 @@ impl Chain<'_> {
 }
 
 impl History {
-    /// Every grant, with the times in which its client could be sure of it, in one way or another.
+    /// Returns every interval in which a client could be sure to hold a lock.
     pub fn holds(&self) -> Vec<Hold> {
         self.chains().into_iter().flatten().collect()
     }
 
-    /// The same, one list per grant.
+    /// Returns the holds grouped by grant, with one hold for each mode that the grant had.
     pub fn chains(&self) -> Vec<Vec<Hold>> {
         let leases: BTreeMap<u64, &Lease> = self.leases.iter().map(|l| (l.session, l)).collect();
         let mut ops: Vec<&Op> = self.ops.iter().collect();
@@ -166,8 +167,10 @@ impl History {
 }
 
 impl Lease {
-    /// How long a client that is sure at `from` stays sure: each keep-alive counts from when it
-    /// was sent, less a margin of ttl/50 + 50 ms, and only if it was acknowledged in time.
+    /// Returns the time until which a client can rely on a lease that is valid at `from`.
+    ///
+    /// Each keep-alive counts from when it was sent, less a margin of ttl/50 + 50 ms, and only if
+    /// it was acknowledged in time.
     pub fn sure_until(&self, from: Us) -> Us {
         let margin = self.ttl / 50 + 50_000;
         let deadline = |sent: Us| (sent + self.ttl).saturating_sub(margin);
@@ -183,7 +186,7 @@ impl Lease {
 
 #[cfg(test)]
 mod tests {
-    use super::super::sample::{S, acquire, broken, convert, granted, history, release};
+    use super::super::sample::{S, acquire, violated_invariants, convert, granted, history, release};
     use super::*;
 
     #[test]
@@ -194,17 +197,17 @@ mod tests {
             acquire(2, 2 * S, 2 * S + 1, 2),
             release(1, 3 * S, 3 * S + 1, 1),
         ];
-        assert_eq!(broken(&h), ["L2", "L10"]);
+        assert_eq!(violated_invariants(&h), ["L2", "L10"]);
     }
 
     #[test]
-    fn sharers_are_not_an_exclusive_one_is() {
+    fn shared_holders_may_overlap_but_not_with_an_exclusive_one() {
         let mut h = history();
         let shared = |client, at, token| granted(client, at, at + 1, token, Mode::Shared);
         h.ops = vec![shared(1, S, 1), shared(2, 2 * S, 2)];
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
         h.ops.push(acquire(3, 3 * S, 3 * S + 1, 3));
-        assert_eq!(broken(&h), ["L2", "L10"]);
+        assert_eq!(violated_invariants(&h), ["L2", "L10"]);
     }
 
     #[test]
@@ -214,13 +217,13 @@ mod tests {
             granted(client, at, at + 1, token, Mode::Permits { take, of: 3 })
         };
         h.ops = vec![some(1, S, 1, 1), some(2, 2 * S, 2, 1), some(3, 3 * S, 3, 1)];
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
         h.ops[2] = some(3, 3 * S, 3, 2);
-        assert_eq!(broken(&h), ["L2", "L10"]);
+        assert_eq!(violated_invariants(&h), ["L2", "L10"]);
     }
 
     #[test]
-    fn a_conversion_changes_what_is_sure_and_when() {
+    fn a_downgrade_counts_when_sent_and_an_upgrade_when_granted() {
         let mut h = history();
         let shared = granted(2, 5 * S, 5 * S + 1, 2, Mode::Shared);
         h.ops = vec![
@@ -233,24 +236,24 @@ mod tests {
         for op in &mut h.ops {
             op.owner = format!("c{}", op.client);
         }
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
         let times: Vec<_> = h.chains()[0].iter().map(|h| (h.from, h.token, h.mode)).collect();
         let e = Mode::Exclusive;
         let s = Mode::Shared;
         assert_eq!(times, [(S + 1, 1, e), (3 * S, 1, s), (8 * S + 1, 3, e)]);
-        // Granted before the other even asked to go down.
+        // The shared lock is granted before the exclusive holder has asked to downgrade.
         h.ops[2].called = 2 * S;
         h.ops[2].returned = Some(2 * S + 1);
-        assert_eq!(broken(&h), ["L2", "L10"]);
-        // Made exclusive while another shares.
+        assert_eq!(violated_invariants(&h), ["L2", "L10"]);
+        // The upgrade is granted while another client still shares the lock.
         (h.ops[2].called, h.ops[2].returned) = (shared.called, shared.returned);
         h.ops[3].called = 9 * S;
         h.ops[3].returned = Some(9 * S + 1);
-        assert_eq!(broken(&h), ["L2", "L10"]);
+        assert_eq!(violated_invariants(&h), ["L2", "L10"]);
     }
 
     #[test]
-    fn a_grant_that_was_entered_twice_is_held_until_both_levels_are_given_up() {
+    fn a_reentered_lock_is_held_until_both_levels_are_released() {
         let mut h = history();
         let mut again = acquire(1, 2 * S, 2 * S + 1, 1);
         again.owner = format!("c1/{S}");
@@ -265,9 +268,9 @@ mod tests {
         };
         h.ops = vec![acquire(1, S, S + 1, 1), again, level(3 * S, 1), level(5 * S, 0)];
         h.ops.push(acquire(2, 6 * S, 6 * S + 1, 2));
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
         h.ops[4] = acquire(2, 4 * S, 4 * S + 1, 2);
-        assert_eq!(broken(&h), ["L2", "L10"]);
+        assert_eq!(violated_invariants(&h), ["L2", "L10"]);
     }
 
     #[test]
@@ -277,7 +280,8 @@ mod tests {
             renewals: vec![(0, 1), (5 * S, 5 * S + 1), (30 * S, 30 * S + 1)],
             ..Lease::default()
         };
-        // The third keep-alive came after the second one's deadline: it mends nothing.
+        // The third keep-alive was acknowledged after the second one's deadline, so it does not
+        // extend the hold.
         assert_eq!(lease.sure_until(2), 15 * S - 250_000);
         assert_eq!(lease.sure_until(31 * S), 40 * S - 250_000);
         let dead = Lease { ended: Some(7 * S), ..lease };

@@ -1,4 +1,4 @@
-//! L10: (acquire, convert, release, get) on each name behave as if one after the other.
+//! L10: acquire, convert, release and get are linearizable for each lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,9 +8,9 @@ use super::model::{Lock, Owner, Step};
 use super::search::{Operation, Verdict, search};
 use super::{Action, Answer, Granted, History, Hold, Op, Us, Violation};
 
-/// Most steps of a search per name; one that takes more has not shown what it should.
+/// The step limit of the search for each lock. Exceeding it counts as a violation.
 const SEARCH: u64 = 20_000_000;
-/// After all that happened.
+/// A time later than every event.
 const NEVER: i64 = i64::MAX;
 
 pub(super) fn check(history: &History) -> Vec<Violation> {
@@ -40,20 +40,20 @@ fn operations(history: &History) -> BTreeMap<&str, Vec<Operation<Step>>> {
         all.add(op);
     }
     for chain in history.chains() {
-        all.add_end(&chain);
+        all.add_implicit_release(&chain);
     }
     all.by_lock
 }
 
-/// What a history says, lock by lock, with numbers for owner labels.
+/// The operations of a history grouped by lock, with owner labels mapped to numbers.
 struct Operations<'a> {
     history: &'a History,
     owners: BTreeMap<&'a str, Owner>,
-    /// Who holds each (lock, token).
+    /// The owner of each (lock, token).
     of_token: BTreeMap<(&'a str, u64), &'a str>,
-    /// Tokens that were given up for good.
+    /// Tokens that were fully released.
     released: BTreeSet<(&'a str, u64)>,
-    /// (lock, owner) that someone saw holding.
+    /// The (lock, owner) pairs that some answer listed as holders.
     seen: BTreeSet<(&'a str, &'a str)>,
     by_lock: BTreeMap<&'a str, Vec<Operation<Step>>>,
 }
@@ -87,7 +87,7 @@ impl<'a> Operations<'a> {
         Self { history, owners, of_token, released, seen, by_lock: BTreeMap::new() }
     }
 
-    /// The number of a label; one that nobody asked under is like no other.
+    /// Returns the number of an owner label. A label that no request used matches no real owner.
     fn owner(&self, label: &str) -> Owner {
         self.owners.get(label).copied().unwrap_or(Owner::MAX)
     }
@@ -114,7 +114,7 @@ impl<'a> Operations<'a> {
         }
     }
 
-    /// Every lock of a group by itself: what they have to do with each other is L5.
+    /// Adds an acquire, treating each lock of a group separately. L5 checks that groups are atomic.
     fn add_acquire(&mut self, op: &'a Op) {
         let owner = self.owner(&op.owner);
         let whole = (op.called, op.returned);
@@ -129,7 +129,8 @@ impl<'a> Operations<'a> {
                 self.add_blocked(op, holders);
             }
             Answer::Unknown => {
-                // Its client knows of no grant, and can give none up: only the lease ends it.
+                // The client knows of no grant and cannot release it, so only the expiry of its
+                // lease ends it.
                 let lease = self.history.leases.iter().find(|l| l.session == op.session);
                 let sure = lease.map_or(op.called, |lease| lease.sure_until(op.called));
                 for (lock, mode) in op.wants() {
@@ -140,8 +141,9 @@ impl<'a> Operations<'a> {
                 }
             }
             Answer::Cancelled => {
-                // It may have been granted and given back in between. That counts only if someone
-                // saw it; if nobody did, without it everything else is as it was, or easier.
+                // The lock may have been granted and released again before the cancellation
+                // returned. That matters only if a read saw the grant, because leaving it out never
+                // makes the history harder to explain.
                 for (lock, mode) in op.wants() {
                     if !self.seen.contains(&(lock, op.owner.as_str())) {
                         continue;
@@ -153,7 +155,8 @@ impl<'a> Operations<'a> {
                     self.put(lock, gone, Step::NotHolder { owner });
                 }
             }
-            // Its session ended while it waited: it may have been granted shortly before.
+            // The session ended while the request waited, so the lock may have been granted just
+            // before.
             Answer::NotGranted => {
                 for (lock, mode) in op.wants() {
                     if self.seen.contains(&(lock, op.owner.as_str())) {
@@ -181,7 +184,8 @@ impl<'a> Operations<'a> {
             Answer::Granted(_) => self.put(lock, whole, Step::Converted { owner, to }),
             Answer::NotHolder => self.put(lock, whole, Step::NotHolder { owner }),
             Answer::WouldBlock(holders) if !holders.is_empty() => self.add_blocked(op, holders),
-            // Not granted: its session ended while it waited, and may have been converted shortly before.
+            // The session may have ended while the request waited, just after the conversion took
+            // effect.
             Answer::Unknown | Answer::NotGranted => {
                 let step = Step::MaybeConverted { owner, to };
                 self.put(lock, (op.called, None), step);
@@ -203,14 +207,14 @@ impl<'a> Operations<'a> {
             Answer::Unknown if all => {
                 self.put(lock, open, Step::MaybeReleased { owner });
             }
-            Answer::Unknown => self.put(lock, open, Step::MaybeLeft { owner }),
+            Answer::Unknown => self.put(lock, open, Step::MaybeReleasedLevel { owner }),
             _ => {}
         }
     }
 
-    /// The end of a grant that nobody gave up: its session was closed, or its lease ran out some
-    /// time after the client was sure of it.
-    fn add_end(&mut self, chain: &[Hold]) {
+    /// Adds the end of a grant that was never released. Either its session was closed, or its lease
+    /// expired some time after the client's own deadline.
+    fn add_implicit_release(&mut self, chain: &[Hold]) {
         let Some(last) = chain.last() else { return };
         let given_up = |hold: &Hold| self.released.contains(&(hold.lock.as_str(), hold.token));
         let Some((lock, _)) = self.by_lock.get_key_value(last.lock.as_str()) else { return };
@@ -226,13 +230,13 @@ impl<'a> Operations<'a> {
 mod tests {
     use super::super::ObservedHolder;
     use super::super::sample::{
-        S, acquire, asked, broken, convert, granted, history, op, release, wants,
+        S, acquire, asked, violated_invariants, convert, granted, history, op, release, wants,
     };
     use super::*;
 
     const E: Mode = Mode::Exclusive;
 
-    fn see(called: Us, seen: &[(&str, Mode, u32)]) -> Op {
+    fn read_holders(called: Us, seen: &[(&str, Mode, u32)]) -> Op {
         let one = |(owner, mode, count): &(&str, Mode, u32)| ObservedHolder {
             owner: (*owner).to_owned(),
             mode: *mode,
@@ -245,31 +249,31 @@ mod tests {
 
     fn get(called: Us, seen: &[&str]) -> Op {
         let seen: Vec<_> = seen.iter().map(|owner| (*owner, E, 1)).collect();
-        see(called, &seen)
+        read_holders(called, &seen)
     }
 
     #[test]
     fn a_stale_read_is_found() {
         let mut h = history();
         h.ops = vec![acquire(1, S, S + 1, 1), get(2 * S, &["c1/1000000"])];
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
         h.ops.push(get(3 * S, &[]));
-        assert_eq!(broken(&h), ["L10"]);
+        assert_eq!(violated_invariants(&h), ["L10"]);
     }
 
     #[test]
-    fn a_read_of_another_mode_or_depth_is_found() {
+    fn a_read_with_the_wrong_mode_or_reentry_depth_is_found() {
         let mut h = history();
         let name = "c1/1000000";
-        h.ops = vec![granted(1, S, S + 1, 1, Mode::Shared), see(2 * S, &[(name, Mode::Shared, 1)])];
+        h.ops = vec![granted(1, S, S + 1, 1, Mode::Shared), read_holders(2 * S, &[(name, Mode::Shared, 1)])];
         let mut up = convert(1, 3 * S, 3 * S + 1, (1, 2), E);
         up.owner = name.to_owned();
-        h.ops.extend([up, see(4 * S, &[(name, E, 1)])]);
-        assert_eq!(broken(&h), [""; 0]);
-        h.ops[3] = see(4 * S, &[(name, Mode::Shared, 1)]);
-        assert_eq!(broken(&h), ["L10"]);
-        h.ops[3] = see(4 * S, &[(name, E, 2)]);
-        assert_eq!(broken(&h), ["L10"]);
+        h.ops.extend([up, read_holders(4 * S, &[(name, E, 1)])]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
+        h.ops[3] = read_holders(4 * S, &[(name, Mode::Shared, 1)]);
+        assert_eq!(violated_invariants(&h), ["L10"]);
+        h.ops[3] = read_holders(4 * S, &[(name, E, 2)]);
+        assert_eq!(violated_invariants(&h), ["L10"]);
     }
 
     #[test]
@@ -282,12 +286,12 @@ mod tests {
             refused(2 * S, "c1/1000000"),
             release(1, 3 * S, 3 * S + 1, 1),
         ];
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
         h.ops.push(refused(4 * S, "c1/1000000"));
-        assert_eq!(broken(&h), ["L10"]);
+        assert_eq!(violated_invariants(&h), ["L10"]);
         h.ops.pop();
         h.ops[1] = refused(2 * S, "another");
-        assert_eq!(broken(&h), ["L10"]);
+        assert_eq!(violated_invariants(&h), ["L10"]);
     }
 
     #[test]
@@ -297,69 +301,69 @@ mod tests {
         let owner = lost.owner.clone();
         h.ops = vec![lost, get(2 * S, &[]), get(3 * S, &[&owner]), acquire(1, 40 * S, 50 * S, 9)];
         // Granted after the first read; then it must be gone before another is granted.
-        assert_eq!(broken(&h), ["L10"]);
+        assert_eq!(violated_invariants(&h), ["L10"]);
         // Once its lease may be over, it may be gone.
         h.leases[1].renewals.truncate(20);
         h.leases[1].last_sent = 19 * S;
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
         h = History { ops: h.ops, ..history() };
         h.ops.pop();
         h.ops.push(acquire(1, S / 2, S / 2 + 1, 1));
         h.ops.push(release(1, S / 2 + 5, S / 2 + 6, 1));
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
     }
 
     #[test]
-    fn a_grant_that_stays_after_it_was_withdrawn_is_found() {
+    fn a_grant_that_survives_its_cancellation_is_found() {
         let mut h = history();
         let gone = asked(2, S, 3 * S, Answer::Cancelled);
         let owner = gone.owner.clone();
         let first = acquire(1, S / 2, S / 2 + 1, 1);
         let free = release(1, S + 5, S + 6, 1);
         h.ops = vec![first, free, gone, get(2 * S, &[&owner]), get(4 * S, &[])];
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
         h.ops[4] = get(4 * S, &[&owner]);
-        assert_eq!(broken(&h), ["L10"]);
+        assert_eq!(violated_invariants(&h), ["L10"]);
     }
 
-    /// Its client hears only that the session is over.
+    /// The client learns only that its session has ended, and not whether it was granted the lock.
     #[test]
-    fn who_waits_while_his_session_ends_may_have_been_granted() {
+    fn a_waiter_whose_session_ends_may_have_been_granted() {
         let mut h = history();
         let first = granted(1, S, S + 1, 1, Mode::Shared);
         let name = first.owner.clone();
         let mut up = convert(1, 2 * S, 5 * S, (1, 2), E);
         (up.owner, up.answer) = (name.clone(), Answer::NotGranted);
-        h.ops = vec![first, up, see(3 * S, &[(&name, E, 1)])];
-        assert_eq!(broken(&h), [""; 0]);
+        h.ops = vec![first, up, read_holders(3 * S, &[(&name, E, 1)])];
+        assert_eq!(violated_invariants(&h), [""; 0]);
         let late = asked(2, S, 5 * S, Answer::NotGranted);
         let owner = late.owner.clone();
         let before = [acquire(1, S / 2, S / 2 + 1, 1), release(1, S / 2 + 5, S / 2 + 6, 1)];
         h.ops = before.to_vec();
         h.ops.extend([late, get(2 * S, &[]), get(3 * S, &[&owner])]);
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
         h.ops.push(get(4 * S, &["another"]));
-        assert_eq!(broken(&h), ["L10"]);
+        assert_eq!(violated_invariants(&h), ["L10"]);
     }
 
     #[test]
-    fn one_of_a_group_that_was_not_free_is_found() {
+    fn a_group_grant_that_includes_a_held_lock_is_found() {
         let mut h = history();
         let both = wants(&[("a", E), ("b", E)]);
         let got = super::super::sample::grants(&[("a", E, 2), ("b", E, 3)]);
         h.ops = vec![op(2, 2 * S, 2 * S + 1, both, got)];
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
         h.ops.push(acquire(1, S, S + 1, 1));
-        assert_eq!(broken(&h), ["L2", "L10"]);
+        assert_eq!(violated_invariants(&h), ["L2", "L10"]);
     }
 
     #[test]
-    fn a_lease_may_run_out_by_itself() {
+    fn an_expired_lease_frees_a_lock_without_a_release() {
         let mut h = history();
         h.leases[0].renewals.truncate(3);
         h.leases[0].last_sent = 2 * S;
         h.leases[0].ended = Some(3 * S);
         h.ops = vec![acquire(1, S, S + 1, 1), acquire(2, 2 * S, 14 * S, 2)];
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
     }
 }

@@ -1,8 +1,8 @@
-//! What clients saw, and the invariants that every such history keeps.
+//! Histories of lock clients, and checkers for the invariants that every history must satisfy.
 //!
-//! Each checker is named after the invariant it holds (L1-L10 of the lock service). "Unknown" is
-//! never taken for a yes: an answer that got lost may or may not have had its effect, and a
-//! checker that runs out of time has found a fault.
+//! Each checker names the invariant that it verifies (L1-L10 of the lock service). An unknown
+//! result never counts as a success: a request whose answer was lost may or may not have taken
+//! effect, and a checker that exceeds its limit reports a violation.
 
 mod abandoned_waiters;
 mod cycles;
@@ -22,9 +22,9 @@ mod violation;
 mod waits;
 
 pub use fence::Fence;
-pub use op::{Action, Answer, Edge, Granted, LockSpec, ObservedHolder, Op, apart};
+pub use op::{Action, Answer, Edge, Granted, LockSpec, ObservedHolder, Op, modes_conflict};
 pub use recorder::{Invocation, Pending, Recorder, SharedHistory};
-pub use tokens::rise_in_log_order;
+pub use tokens::check_log_order;
 pub use violation::{Report, Violation};
 
 use std::collections::BTreeMap;
@@ -34,41 +34,43 @@ use dsync_core::lock::Mode;
 /// Microseconds since the history began, on one clock for all clients.
 pub type Us = u64;
 
-/// A lease as its client counts it.
+/// A session's lease, as its client tracks it.
 #[derive(Debug, Clone, Default)]
 pub struct Lease {
     /// The session.
     pub session: u64,
     /// The client.
     pub client: u32,
-    /// The lease in force.
+    /// The TTL of the lease.
     pub ttl: Us,
-    /// Every keep-alive (and the opening) that was acknowledged: when sent, when acknowledged.
+    /// The send time and the acknowledgement time of every acknowledged keep-alive, and of the
+    /// request that opened the session.
     pub renewals: Vec<(Us, Us)>,
     /// When the last keep-alive was sent, acknowledged or not.
     pub last_sent: Us,
     /// When the client was told that the session is over.
     pub told_expired: Option<Us>,
-    /// When the client died, paused or closed the session: from here it claims nothing.
+    /// When the client died, paused or closed the session. It relies on no lock after that.
     pub ended: Option<Us>,
-    /// It ended by closing: its locks were free when the close was acknowledged.
+    /// When the close was acknowledged, if the client closed the session. Its locks were free by
+    /// then.
     pub closed: Option<Us>,
 }
 
 /// A write to a resource that remembers the largest token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Write {
-    /// When.
+    /// The time of the write.
     pub at: Us,
-    /// Resource, one per lock name: its number.
+    /// The number of the resource. Each lock guards one resource.
     pub resource: u64,
-    /// The token shown.
+    /// The fencing token that the writer presented.
     pub token: u64,
-    /// It was let in.
+    /// Whether the resource accepted the write.
     pub accepted: bool,
 }
 
-/// Everything that one run saw.
+/// Everything that the clients observed in one run.
 #[derive(Debug, Clone, Default)]
 pub struct History {
     /// Requests.
@@ -77,18 +79,18 @@ pub struct History {
     pub leases: Vec<Lease>,
     /// Writes to guarded resources.
     pub writes: Vec<Write>,
-    /// When a fault was in force: waiting is excused meanwhile.
+    /// The intervals in which a fault was active. They do not count toward the limits on waiting.
     pub outages: Vec<(Us, Us)>,
-    /// How often each fault that the run was to show really happened.
+    /// How often each expected fault actually happened.
     pub faults: BTreeMap<String, u64>,
-    /// What was still held or waited for after all clients were gone and all leases over; `None`:
-    /// nobody looked.
+    /// The holders and waiters that remained after all clients were gone and all leases had
+    /// expired. `None` if this was not checked.
     pub remains: Option<Vec<String>>,
     /// Longest delay between a lost lease and the next grant that the cluster is configured for.
     pub lock_delay: Us,
 }
 
-/// A grant as its client can be sure of it, from one change of its mode to the next.
+/// An interval in which a client can be sure to hold a lock in one mode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hold {
     /// The client.
@@ -99,28 +101,30 @@ pub struct Hold {
     pub owner: String,
     /// The lock.
     pub lock: String,
-    /// How.
+    /// The mode in which the lock is held.
     pub mode: Mode,
     /// The token.
     pub token: u64,
-    /// What gave it was sent.
+    /// When the request that produced this hold was sent.
     pub called: Us,
-    /// From here on the client was sure.
+    /// When the client became sure that it held the lock.
     pub from: Us,
-    /// Until here it was: it sent the release or conversion, died, or its own deadline passed.
+    /// When the client stopped being sure, because it sent a release or conversion, died, or passed
+    /// its own deadline.
     pub until: Us,
-    /// From here on the lock was surely free, if it was released or its session closed.
+    /// When the lock was certainly free, if it was released or its session was closed.
     pub freed: Option<Us>,
 }
 
 impl History {
-    /// Holds every invariant against the history.
+    /// Checks the history against every invariant.
     ///
     /// # Errors
-    /// Every violation found; a run without a grant, or whose faults did not happen, is one too.
+    /// Returns every violation found. A run without any grant, or in which an expected fault did
+    /// not happen, also fails.
     pub fn check(&self) -> Result<Report, Vec<Violation>> {
         let mut found = Vec::new();
-        found.extend(self.shows_something());
+        found.extend(self.check_not_vacuous());
         found.extend(tokens::check(self));
         found.extend(holds::check(self));
         found.extend(fence::check(self));
@@ -133,7 +137,7 @@ impl History {
         if found.is_empty() { Ok(Report::of(self)) } else { Err(found) }
     }
 
-    /// Like [`Self::check`], but ends the test.
+    /// Like [`Self::check`], but panics on a violation.
     pub fn assert(&self) -> Report {
         self.check().unwrap_or_else(|found| {
             let lines: Vec<String> = found.iter().take(20).map(ToString::to_string).collect();
@@ -141,7 +145,7 @@ impl History {
         })
     }
 
-    fn shows_something(&self) -> Vec<Violation> {
+    fn check_not_vacuous(&self) -> Vec<Violation> {
         let mut found = Vec::new();
         if !self.ops.iter().any(|op| matches!(op.answer, Answer::Granted(_))) {
             found.push(Violation::new("vacuous", "no lock was ever granted".to_owned()));

@@ -1,16 +1,16 @@
-//! A lock as one caller after the other sees it: what L10 holds a history against.
+//! The sequential model of a lock, against which L10 checks a history.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dsync_core::lock::Mode;
 
-use super::apart;
+use super::modes_conflict;
 use super::search::Model;
 
 /// An owner label as a number.
 pub(super) type Owner = usize;
 
-/// Who holds, how and how deep.
+/// The mode and re-entry depth of each holder.
 pub(super) type Holders = BTreeMap<Owner, (Mode, u32)>;
 
 #[derive(Debug, Clone)]
@@ -18,31 +18,31 @@ pub(super) struct Lock;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
-    /// A new grant, or one entered once more.
+    /// A new grant, or a re-entry.
     Granted { owner: Owner, mode: Mode, count: u32 },
-    /// Others were in the way: these.
+    /// The request was refused because these owners held the lock.
     Blocked { owner: Owner, by: BTreeSet<Owner> },
-    /// No answer: it has its effect at some time, or at the end of all times.
+    /// An acquire without an answer, which may take effect at any later time or never.
     MaybeGranted { owner: Owner, mode: Mode },
-    /// Held in another mode.
+    /// A successful conversion to another mode.
     Converted { owner: Owner, to: Mode },
     /// A conversion without an answer.
     MaybeConverted { owner: Owner, to: Mode },
-    /// Given up, `remaining` levels being left.
+    /// A release that left `remaining` re-entry levels.
     Released { owner: Owner, remaining: u32, all: bool },
-    /// Not held at that moment.
+    /// The owner did not hold the lock at that moment.
     NotHolder { owner: Owner },
     /// A release without an answer, or a lease that may have run out.
     MaybeReleased { owner: Owner },
     /// A release of one level without an answer.
-    MaybeLeft { owner: Owner },
-    /// These hold, and nobody else.
+    MaybeReleasedLevel { owner: Owner },
+    /// A read that saw exactly these holders.
     Holders(Holders),
 }
 
 fn admits(state: &Holders, mode: Mode) -> bool {
     let Mode::Permits { take, of } = mode else {
-        return state.values().all(|(held, _)| !apart(*held, mode));
+        return state.values().all(|(held, _)| !modes_conflict(*held, mode));
     };
     let mut taken = take;
     for (held, _) in state.values() {
@@ -54,8 +54,8 @@ fn admits(state: &Holders, mode: Mode) -> bool {
     taken <= of
 }
 
-/// The state after a grant, if there can be one.
-fn granted(state: &Holders, owner: Owner, mode: Mode, count: Option<u32>) -> Option<Holders> {
+/// Returns the state after a grant, or `None` if the grant is impossible.
+fn after_grant(state: &Holders, owner: Owner, mode: Mode, count: Option<u32>) -> Option<Holders> {
     let mut next = state.clone();
     let depth = match next.get_mut(&owner) {
         Some((held, _)) if count.is_some() && *held != mode => return None,
@@ -72,8 +72,8 @@ fn granted(state: &Holders, owner: Owner, mode: Mode, count: Option<u32>) -> Opt
     count.is_none_or(|count| count == depth).then_some(next)
 }
 
-/// The state after a conversion, if there can be one.
-fn converted(state: &Holders, owner: Owner, to: Mode) -> Option<Holders> {
+/// Returns the state after a conversion, or `None` if the conversion is impossible.
+fn after_conversion(state: &Holders, owner: Owner, to: Mode) -> Option<Holders> {
     let alone = state.len() == 1;
     let mut next = state.clone();
     let (mode, _) = next.get_mut(&owner)?;
@@ -84,7 +84,7 @@ fn converted(state: &Holders, owner: Owner, to: Mode) -> Option<Holders> {
     Some(next)
 }
 
-fn left(state: &Holders, owner: Owner, all: bool) -> Option<(Holders, u32)> {
+fn after_release(state: &Holders, owner: Owner, all: bool) -> Option<(Holders, u32)> {
     let mut next = state.clone();
     let (_, depth) = next.get_mut(&owner)?;
     *depth -= 1;
@@ -107,19 +107,19 @@ impl Model for Lock {
         let may = |next: Option<Holders>| next.or_else(|| Some(state.clone()));
         let sees = |seen: bool| seen.then(|| state.clone());
         match step {
-            Step::Granted { owner, mode, count } => granted(state, *owner, *mode, Some(*count)),
-            Step::MaybeGranted { owner, mode } => may(granted(state, *owner, *mode, None)),
-            Step::Converted { owner, to } => converted(state, *owner, *to),
-            Step::MaybeConverted { owner, to } => may(converted(state, *owner, *to)),
+            Step::Granted { owner, mode, count } => after_grant(state, *owner, *mode, Some(*count)),
+            Step::MaybeGranted { owner, mode } => may(after_grant(state, *owner, *mode, None)),
+            Step::Converted { owner, to } => after_conversion(state, *owner, *to),
+            Step::MaybeConverted { owner, to } => may(after_conversion(state, *owner, *to)),
             Step::Blocked { owner, by } => {
                 sees(state.keys().filter(|holder| *holder != owner).eq(by.iter()))
             }
             Step::Released { owner, remaining, all } => {
-                let next = left(state, *owner, *all).filter(|(_, depth)| depth == remaining);
+                let next = after_release(state, *owner, *all).filter(|(_, depth)| depth == remaining);
                 next.map(|(next, _)| next)
             }
-            Step::MaybeReleased { owner } => may(left(state, *owner, true).map(|(next, _)| next)),
-            Step::MaybeLeft { owner } => may(left(state, *owner, false).map(|(next, _)| next)),
+            Step::MaybeReleased { owner } => may(after_release(state, *owner, true).map(|(next, _)| next)),
+            Step::MaybeReleasedLevel { owner } => may(after_release(state, *owner, false).map(|(next, _)| next)),
             Step::NotHolder { owner } => sees(!state.contains_key(owner)),
             Step::Holders(seen) => sees(state == seen),
         }

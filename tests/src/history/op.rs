@@ -1,4 +1,4 @@
-//! What clients ask and what they are told, request by request.
+//! The requests of lock clients and their answers.
 
 use std::fmt;
 
@@ -9,36 +9,36 @@ use super::Us;
 /// One lock that was asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LockSpec {
-    /// Its name.
+    /// The name of the lock.
     pub lock: String,
-    /// How it is to be held.
+    /// The requested mode.
     pub mode: Mode,
 }
 
 /// What a client asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// To hold one lock, or several at once.
+    /// Acquires one lock, or several atomically.
     Acquire(Vec<LockSpec>),
-    /// To hold a grant in another mode.
+    /// Converts a grant to another mode.
     Convert {
         /// The lock.
         lock: String,
         /// The grant's token.
         token: u64,
-        /// The mode.
+        /// The new mode.
         to: Mode,
     },
-    /// To give a grant up.
+    /// Releases a grant.
     Release {
         /// The lock.
         lock: String,
-        /// Its token.
+        /// The grant's token.
         token: u64,
-        /// Every level of it, not one.
+        /// Whether to release all re-entry levels instead of one.
         all: bool,
     },
-    /// To see who holds and who waits.
+    /// Reads the holders and waiters of a lock.
     Get {
         /// The lock.
         lock: String,
@@ -50,11 +50,11 @@ pub enum Action {
 pub struct Granted {
     /// The lock.
     pub lock: String,
-    /// How it is held.
+    /// The granted mode.
     pub mode: Mode,
     /// The token.
     pub token: u64,
-    /// Times that the owner has entered.
+    /// The owner's re-entry depth.
     pub count: u32,
 }
 
@@ -63,48 +63,48 @@ pub struct Granted {
 pub struct ObservedHolder {
     /// Owner label.
     pub owner: String,
-    /// How it holds.
+    /// The mode in which the owner holds the lock.
     pub mode: Mode,
-    /// Times entered.
+    /// The re-entry depth.
     pub count: u32,
 }
 
-/// One step of a cycle as it was reported: `waiter` waits for `lock`, where `holder` is in the way.
+/// One edge of a reported cycle: `waiter` waits for `lock`, and is blocked by `holder`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Edge {
-    /// Owner label of who waits.
+    /// The owner label of the waiter.
     pub waiter: String,
-    /// For what.
+    /// The lock that is waited for.
     pub lock: String,
-    /// Owner label of who has it or is ahead.
+    /// The label of the owner that holds the lock or is ahead in its queue.
     pub holder: String,
 }
 
-/// What it was told.
+/// The answer that a client received.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// It holds, under these tokens. Of a conversion too.
+    /// The acquire or conversion was granted with these tokens.
     Granted(Vec<Granted>),
-    /// It does not hold: these were in the way at that moment.
+    /// The request was refused because these owners held the lock.
     WouldBlock(Vec<String>),
-    /// It does not hold: its wait was over.
+    /// The wait timed out.
     Timeout,
-    /// It does not hold, or no more: it was withdrawn.
+    /// The request was cancelled, and any grant was released.
     Cancelled,
-    /// It does not hold: this cycle would have closed.
+    /// The request was refused because it would have closed this cycle.
     Deadlock(Vec<Edge>),
-    /// It does not hold for another reason, or there is no answer yet.
+    /// The request failed for another reason, or has no answer yet.
     NotGranted,
-    /// It waits: only as the answer to a repetition.
+    /// The request is queued. Recorded only as the answer to a repeated request.
     Waits,
-    /// It holds no more, or less deep.
+    /// The lock, or one re-entry level of it, was released.
     Released {
-        /// Levels left.
+        /// The remaining re-entry levels.
         remaining: u32,
     },
-    /// It did not hold when it wanted to release or convert.
+    /// The client did not hold the lock that it tried to release or convert.
     NotHolder,
-    /// Who holds, and the owner labels of who waits.
+    /// The holders, and the owner labels of the waiters.
     Holders(Vec<ObservedHolder>, Vec<String>),
     /// The answer got lost, and repeating the request did not bring it back.
     Unknown,
@@ -117,9 +117,9 @@ pub struct Op {
     pub client: u32,
     /// Its session.
     pub session: u64,
-    /// Names the request; repetitions carry the same.
+    /// The request id, which retries reuse.
     pub request: u64,
-    /// Owner label, one per round of a client, so that whoever holds can be told by it.
+    /// The owner label. A client uses a new one in each round, so that it identifies the holder.
     pub owner: String,
     /// When it was first sent.
     pub called: Us,
@@ -127,33 +127,33 @@ pub struct Op {
     pub queued: Option<Us>,
     /// When the client first asked to withdraw it.
     pub withdrawn: Option<Us>,
-    /// When the answer was there; `None`: never.
+    /// When the answer arrived, or `None` if it never did.
     pub returned: Option<Us>,
     /// What was asked.
     pub action: Action,
     /// What was answered.
     pub answer: Answer,
-    /// What repetitions were told after the answer.
+    /// The answers to repetitions that were sent after the first answer.
     pub again: Vec<Answer>,
 }
 
 impl Op {
-    /// What it was granted.
+    /// Returns the grants in the answer.
     pub fn granted(&self) -> &[Granted] {
         if let Answer::Granted(grants) = &self.answer { grants } else { &[] }
     }
 
-    /// What it was granted that it did not hold before, so under tokens of its own.
+    /// Returns the grants that have a new token, which excludes re-entries and downgrades.
     pub fn fresh(&self) -> impl Iterator<Item = &Granted> {
         self.granted().iter().filter(|grant| match &self.action {
             Action::Acquire(_) => grant.count == 1,
-            // Up is a new grant, down is the old one.
+            // An upgrade gets a new token, while a downgrade keeps the old one.
             Action::Convert { to, .. } => *to == Mode::Exclusive,
             Action::Release { .. } | Action::Get { .. } => false,
         })
     }
 
-    /// What it waits for, with how.
+    /// Returns the requested locks with their modes.
     pub fn wants(&self) -> impl Iterator<Item = (&str, Mode)> {
         let (group, one) = match &self.action {
             Action::Acquire(wants) => (wants.as_slice(), None),
@@ -163,17 +163,17 @@ impl Op {
         group.iter().map(|want| (want.lock.as_str(), want.mode)).chain(one)
     }
 
-    /// True when it asks for several locks at once.
+    /// Returns whether the request asks for several locks at once.
     pub fn is_group(&self) -> bool {
         matches!(&self.action, Action::Acquire(wants) if wants.len() > 1)
     }
 
-    /// True when it changes how a grant is held.
+    /// Returns whether the request converts a grant to another mode.
     pub fn is_conversion(&self) -> bool {
         matches!(self.action, Action::Convert { .. })
     }
 
-    /// True when its client was told for good that it does not get what it asked for.
+    /// Returns whether the client received a final refusal.
     pub fn was_refused(&self) -> bool {
         matches!(
             self.answer,
@@ -181,7 +181,7 @@ impl Op {
         )
     }
 
-    /// When it was over; one whose end nobody knows is never over.
+    /// Returns when the request ended, or `Us::MAX` if its outcome is unknown.
     pub fn over(&self) -> Us {
         let known = self.returned.filter(|_| self.answer != Answer::Unknown);
         known.unwrap_or(Us::MAX)
@@ -194,8 +194,8 @@ impl fmt::Display for Op {
     }
 }
 
-/// True when the two can never be held together, or not in these numbers.
-pub fn apart(a: Mode, b: Mode) -> bool {
+/// Returns whether the two modes conflict, which includes permits that together exceed the limit.
+pub fn modes_conflict(a: Mode, b: Mode) -> bool {
     match (a, b) {
         (Mode::Shared, Mode::Shared) => false,
         (Mode::Permits { take: a, of }, Mode::Permits { take: b, .. }) => a + b > of,
@@ -208,10 +208,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_goes_together() {
+    fn only_shared_modes_and_permits_within_the_limit_are_compatible() {
         let permits = |take| Mode::Permits { take, of: 3 };
-        assert!(!apart(Mode::Shared, Mode::Shared) && !apart(permits(1), permits(2)));
-        assert!(apart(permits(2), permits(2)) && apart(permits(1), Mode::Shared));
-        assert!(apart(Mode::Exclusive, Mode::Shared) && apart(permits(1), Mode::Exclusive));
+        assert!(!modes_conflict(Mode::Shared, Mode::Shared) && !modes_conflict(permits(1), permits(2)));
+        assert!(modes_conflict(permits(2), permits(2)) && modes_conflict(permits(1), Mode::Shared));
+        assert!(modes_conflict(Mode::Exclusive, Mode::Shared) && modes_conflict(permits(1), Mode::Exclusive));
     }
 }

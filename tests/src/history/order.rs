@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Granted, History, Op, Violation, apart};
+use super::{Granted, History, Op, Violation, modes_conflict};
 
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let mut by_lock: BTreeMap<&str, Vec<(&Op, &Granted)>> = BTreeMap::new();
@@ -23,12 +23,13 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
             }));
         }
     }
-    found.extend(torn_groups(history));
+    found.extend(non_atomic_groups(history));
     found
 }
 
-/// Those who asked when `first` knew itself queued, and were granted before it although they had to
-/// wait for it. Conversions go to the head of the queue and overtake nobody.
+/// Returns the requests that were sent after `first` was known to be queued, and were granted
+/// before it although they had to wait for it. Conversions go to the head of the queue, so they are
+/// exempt.
 fn overtakers<'a>(
     first: &'a Op,
     grant: &'a Granted,
@@ -36,15 +37,17 @@ fn overtakers<'a>(
 ) -> impl Iterator<Item = &'a (&'a Op, &'a Granted)> {
     let queued = first.queued;
     others.iter().filter(move |(op, other)| {
-        // A group may wait for another lock; then those that go with it here need not wait.
-        let waits = !first.is_group() || apart(grant.mode, other.mode);
+        // A group may be waiting for another of its locks, so compatible requests for this lock
+        // need not wait.
+        let waits = !first.is_group() || modes_conflict(grant.mode, other.mode);
         let later = queued.is_some_and(|queued| op.called > queued);
         later && waits && !op.is_conversion() && other.token < grant.token
     })
 }
 
-/// Groups with a grant of another request between their own.
-fn torn_groups(history: &History) -> Vec<Violation> {
+/// Reports groups that were not granted atomically, because another request got a token between
+/// theirs.
+fn non_atomic_groups(history: &History) -> Vec<Violation> {
     let tokens: BTreeSet<u64> =
         history.ops.iter().flat_map(|op| op.fresh().map(|grant| grant.token)).collect();
     let mut found = Vec::new();
@@ -63,7 +66,7 @@ fn torn_groups(history: &History) -> Vec<Violation> {
 mod tests {
     use dsync_core::lock::Mode;
 
-    use super::super::sample::{S, acquire, broken, granted, grants, history, op, release, wants};
+    use super::super::sample::{S, acquire, violated_invariants, granted, grants, history, op, release, wants};
 
     #[test]
     fn a_waiter_that_is_overtaken_is_found() {
@@ -77,11 +80,11 @@ mod tests {
             release(1, 2 * S, 2 * S + 1, 1),
             release(3, 3 * S, 3 * S + 1, 2),
         ];
-        assert_eq!(broken(&h), ["L5"]);
+        assert_eq!(violated_invariants(&h), ["L5"]);
     }
 
     #[test]
-    fn a_sharer_that_passes_a_waiting_exclusive_one_is_found() {
+    fn a_shared_request_overtaking_an_exclusive_waiter_is_found() {
         let mut h = history();
         let mut first = acquire(2, S + 5, 4 * S, 3);
         first.queued = Some(S + 10);
@@ -92,11 +95,11 @@ mod tests {
             release(1, 2 * S, 2 * S + 1, 1),
             release(3, 3 * S, 3 * S + 1, 2),
         ];
-        assert_eq!(broken(&h), ["L5"]);
+        assert_eq!(violated_invariants(&h), ["L5"]);
     }
 
     #[test]
-    fn a_group_that_is_overtaken_or_torn_is_found() {
+    fn an_overtaken_or_non_atomic_group_grant_is_found() {
         let e = Mode::Exclusive;
         let s = Mode::Shared;
         let group = |first, second, mode| {
@@ -114,12 +117,12 @@ mod tests {
         h.ops = vec![one(1, S, 1, "b", e), free, group(3, 4, s)];
         // The group waits for b only: a sharer of a need not wait.
         h.ops.push(one(3, S + 20, 2, "a", s));
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
         h.ops[3] = one(3, S + 20, 2, "a", e);
         h.ops.push(release(3, 2 * S, 2 * S + 1, 2));
-        assert_eq!(broken(&h), ["L5"]);
+        assert_eq!(violated_invariants(&h), ["L5"]);
         h.ops.truncate(2);
         h.ops.extend([group(3, 5, e), one(3, 4 * S - 10, 4, "c", e)]);
-        assert_eq!(broken(&h), ["L5"]);
+        assert_eq!(violated_invariants(&h), ["L5"]);
     }
 }

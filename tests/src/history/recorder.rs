@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::{Action, Answer, Fence, History, Lease, Op, Us};
 
-/// A history under way; cheap to clone.
+/// A shared handle to a recorder, which is cheap to clone.
 pub type SharedHistory = Arc<Recorder>;
 
 /// Collects a history.
@@ -23,43 +23,43 @@ struct Inner {
     fence: Fence,
 }
 
-/// A request under way; gives its record when it is answered.
+/// A handle to a request in flight, used to record its answer.
 #[derive(Debug, Clone, Copy)]
 pub struct Pending(usize);
 
-/// Who asks for what.
+/// A request that a client is about to send.
 #[derive(Debug)]
 pub struct Invocation<'a> {
     /// The client.
     pub client: u32,
     /// Its session.
     pub session: u64,
-    /// Names the request.
+    /// The request id.
     pub request: u64,
     /// Owner label.
     pub owner: &'a str,
-    /// What.
+    /// The requested action.
     pub action: Action,
 }
 
 impl Recorder {
-    /// A history whose times come from `clock`, which never goes back.
+    /// Creates a recorder that takes its timestamps from `clock`, which must be monotonic.
     pub fn new(clock: impl Fn() -> Duration + Send + Sync + 'static) -> SharedHistory {
         Arc::new(Self { clock: Box::new(clock), inner: Mutex::default() })
     }
 
-    /// A history on this process's clock.
+    /// Creates a recorder that uses this process's clock.
     pub fn on_real_time() -> SharedHistory {
         let begin = tokio::time::Instant::now();
         Self::new(move || begin.elapsed())
     }
 
-    /// Now.
+    /// Returns the current time on the recorder's clock.
     pub fn now(&self) -> Us {
         u64::try_from((self.clock)().as_micros()).expect("a run shorter than 500 000 years")
     }
 
-    /// A request is about to be sent.
+    /// Records that a request is about to be sent.
     pub fn called(&self, asked: Invocation<'_>) -> Pending {
         let called = self.now();
         let ops = &mut self.inner.lock().history.ops;
@@ -79,7 +79,7 @@ impl Recorder {
         Pending(ops.len() - 1)
     }
 
-    /// The client learnt that its request waits in the queue.
+    /// Records that the client has learned that its request is queued.
     pub fn queued(&self, pending: Pending) {
         let now = self.now();
         if let Some(op) = self.inner.lock().history.ops.get_mut(pending.0) {
@@ -87,7 +87,7 @@ impl Recorder {
         }
     }
 
-    /// The client is about to withdraw its request.
+    /// Records that the client is about to cancel its request.
     pub fn withdrawing(&self, pending: Pending) {
         let now = self.now();
         if let Some(op) = self.inner.lock().history.ops.get_mut(pending.0) {
@@ -95,19 +95,19 @@ impl Recorder {
         }
     }
 
-    /// The request was sent again after its answer, and this was said.
-    pub fn told_again(&self, pending: Pending, answer: Answer) {
+    /// Records the answer to a request that was repeated after its first answer.
+    pub fn record_repeated_answer(&self, pending: Pending, answer: Answer) {
         if let Some(op) = self.inner.lock().history.ops.get_mut(pending.0) {
             op.again.push(answer);
         }
     }
 
-    /// What was left after all clients were gone and all leases over.
+    /// Records what remained after all clients were gone and all leases had expired.
     pub fn remains(&self, left: Vec<String>) {
         self.inner.lock().history.remains = Some(left);
     }
 
-    /// The request was answered, or given up as [`Answer::Unknown`].
+    /// Records the answer to a request, or [`Answer::Unknown`] if the client gave up.
     pub fn returned(&self, pending: Pending, answer: Answer) {
         let now = self.now();
         if let Some(op) = self.inner.lock().history.ops.get_mut(pending.0) {
@@ -116,7 +116,7 @@ impl Recorder {
         }
     }
 
-    /// A session was opened by a request sent at `sent`.
+    /// Records that a session was opened by a request sent at `sent`.
     pub fn opened(&self, client: u32, session: u64, ttl_ms: u64, sent: Us) {
         let lease = Lease {
             session,
@@ -129,7 +129,7 @@ impl Recorder {
         self.inner.lock().history.leases.push(lease);
     }
 
-    /// Changes what is known of a session's lease.
+    /// Updates the record of a session's lease. `change` also receives the current time.
     pub fn lease(&self, session: u64, change: impl FnOnce(&mut Lease, Us)) {
         let now = self.now();
         let leases = &mut self.inner.lock().history.leases;
@@ -138,7 +138,7 @@ impl Recorder {
         }
     }
 
-    /// A holder writes to the resource that the lock guards; true when let in.
+    /// Writes to the resource that a lock guards, and returns whether the token was accepted.
     pub fn write(&self, resource: u64, token: u64) -> bool {
         let mut inner = self.inner.lock();
         // Read under the lock, so that the order of writes is the order of their times.
@@ -147,38 +147,39 @@ impl Recorder {
         write.accepted
     }
 
-    /// A fault was in force from `begin` until now.
+    /// Records that a fault was active from `begin` until now.
     pub fn outage(&self, begin: Us) {
         let now = self.now();
         self.inner.lock().history.outages.push((begin, now));
     }
 
-    /// A fault was in force, or its recovery under way, for this time.
+    /// Records that a fault or the recovery from it lasted from `begin` to `end`.
     pub fn outage_until(&self, begin: Us, end: Us) {
         self.inner.lock().history.outages.push((begin, end));
     }
 
-    /// The run is to show this fault: it counts as not fired until it is [`Self::fired`].
+    /// Declares that this fault must happen. The check fails unless [`Self::fired`] is called for
+    /// it.
     pub fn wants(&self, fault: &str) {
         self.fired_times(fault, 0);
     }
 
-    /// The fault happened.
+    /// Records that a fault happened.
     pub fn fired(&self, fault: &str) {
         self.fired_times(fault, 1);
     }
 
-    /// The fault happened so many times.
+    /// Records that a fault happened `times` times.
     pub fn fired_times(&self, fault: &str, times: u64) {
         *self.inner.lock().history.faults.entry(fault.to_owned()).or_insert(0) += times;
     }
 
-    /// Longest delay between a lost lease and the next grant.
+    /// Sets the longest delay between a lost lease and the next grant.
     pub fn lock_delay_ms(&self, delay_ms: u64) {
         self.inner.lock().history.lock_delay = delay_ms * 1_000;
     }
 
-    /// What was collected so far.
+    /// Returns a copy of the history so far.
     pub fn history(&self) -> History {
         self.inner.lock().history.clone()
     }

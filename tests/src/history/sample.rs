@@ -7,7 +7,8 @@ use super::{Action, Answer, Granted, History, Lease, LockSpec, Op, Us};
 /// One second.
 pub(super) const S: Us = 1_000_000;
 
-/// Three clients, sessions 1 to 3, leases of 10 s that are renewed every second up to 60 s.
+/// Returns a history with three clients and sessions 1 to 3, whose 10 s leases are renewed every
+/// second for 60 s.
 pub(super) fn history() -> History {
     let leases = (1..=3_u32)
         .map(|client| Lease {
@@ -38,7 +39,7 @@ pub(super) fn op(client: u32, called: Us, returned: Us, action: Action, answer: 
     }
 }
 
-/// To hold these locks.
+/// Returns the action that acquires these locks.
 pub(super) fn wants(wants: &[(&str, Mode)]) -> Action {
     let want = |(lock, mode): &(&str, Mode)| LockSpec { lock: (*lock).to_owned(), mode: *mode };
     Action::Acquire(wants.iter().map(want).collect())
@@ -54,7 +55,7 @@ pub(super) fn grants(grants: &[(&str, Mode, u64)]) -> Answer {
     Answer::Granted(grants.iter().map(grant).collect())
 }
 
-/// An acquire of lock `a` alone that was granted.
+/// Returns a successful exclusive acquire of lock `a`.
 pub(super) fn acquire(client: u32, called: Us, returned: Us, token: u64) -> Op {
     granted(client, called, returned, token, Mode::Exclusive)
 }
@@ -63,7 +64,7 @@ pub(super) fn granted(client: u32, called: Us, returned: Us, token: u64, mode: M
     op(client, called, returned, wants(&[("a", mode)]), grants(&[("a", mode, token)]))
 }
 
-/// Lock `a` alone, asked for with that answer.
+/// Returns an exclusive acquire of lock `a` with the given answer.
 pub(super) fn asked(client: u32, called: Us, returned: Us, answer: Answer) -> Op {
     op(client, called, returned, wants(&[("a", Mode::Exclusive)]), answer)
 }
@@ -73,7 +74,7 @@ pub(super) fn release(client: u32, called: Us, returned: Us, token: u64) -> Op {
     op(client, called, returned, action, Answer::Released { remaining: 0 })
 }
 
-/// A conversion from one token to the other.
+/// Returns a successful conversion of lock `a`, whose token changes from `token` to `new`.
 pub(super) fn convert(
     client: u32,
     called: Us,
@@ -85,8 +86,8 @@ pub(super) fn convert(
     op(client, called, returned, action, grants(&[("a", to, new)]))
 }
 
-/// The invariants that the history breaks.
-pub(super) fn broken(history: &History) -> Vec<&'static str> {
+/// Returns the names of the invariants that the history violates.
+pub(super) fn violated_invariants(history: &History) -> Vec<&'static str> {
     let mut names: Vec<_> =
         history.check().err().unwrap_or_default().iter().map(|v| v.invariant).collect();
     names.dedup();
@@ -94,7 +95,7 @@ pub(super) fn broken(history: &History) -> Vec<&'static str> {
 }
 
 #[test]
-fn a_good_history_passes_and_an_empty_one_does_not() {
+fn a_valid_history_passes_and_a_vacuous_one_fails() {
     let mut good = history();
     good.ops = vec![
         acquire(1, S, S + 10, 1),
@@ -105,7 +106,7 @@ fn a_good_history_passes_and_an_empty_one_does_not() {
     good.faults.insert("kill".to_owned(), 1);
     let report = good.check().unwrap();
     assert_eq!((report.operations, report.grants), (4, 2));
-    assert_eq!(broken(&history()), ["vacuous"]);
+    assert_eq!(violated_invariants(&history()), ["vacuous"]);
     good.faults.insert("pause".to_owned(), 0);
-    assert_eq!(broken(&good), ["vacuous"]);
+    assert_eq!(violated_invariants(&good), ["vacuous"]);
 }

@@ -1,23 +1,23 @@
-//! Is there an order in which one caller after the other explains a history?
+//! A linearizability checker, which searches for a sequential order that explains a history.
 //!
 //! # Source
 //! J. Wing, C. Gong, "Testing and verifying concurrent objects" (1993); G. Lowe, "Testing for
-//! linearizability" (2017), whose memory of states that were tried keeps the search short.
+//! linearizability" (2017), whose memoization of visited states keeps the search short.
 #![expect(clippy::indexing_slicing, reason = "places are numbers of events, made in this file")]
 
 use std::collections::HashSet;
 use std::hash::Hash;
 
-/// What one caller after the other would see.
+/// The sequential specification of an object.
 pub(super) trait Model {
     /// The state of the object.
     type State: Clone + Eq + Hash;
-    /// What a caller did, and was answered.
+    /// An operation together with its result.
     type Step;
 
-    /// Before anybody called.
+    /// Returns the initial state.
     fn init() -> Self::State;
-    /// The state after that step, if it can have been answered so.
+    /// Returns the state after `step`, or `None` if its result is impossible in `state`.
     fn step(state: &Self::State, step: &Self::Step) -> Option<Self::State>;
 }
 
@@ -29,18 +29,18 @@ pub(super) struct Operation<S> {
     pub(super) step: S,
 }
 
-/// What a search found.
+/// The result of a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// There is such an order.
+    /// A sequential order explains the history.
     Explained,
-    /// There is none.
+    /// No sequential order explains the history.
     Impossible,
-    /// So many steps were tried without an answer.
+    /// The search reached its step limit.
     Unknown,
 }
 
-/// The events that are not in the order yet: a ring, with its head at 0.
+/// A circular doubly linked list of the events that are not ordered yet, with its head at index 0.
 struct Ring {
     next: Vec<usize>,
     before: Vec<usize>,
@@ -61,19 +61,19 @@ impl Ring {
         self.before[next] = before;
     }
 
-    /// Puts back what was taken last.
+    /// Reinserts the event that was removed most recently.
     fn put_back(&mut self, at: usize) {
         self.next[self.before[at]] = at;
         self.before[self.next[at]] = at;
     }
 }
 
-/// Looks for such an order, trying at most so many steps.
+/// Searches for a sequential order that explains the operations, in at most `most` steps.
 pub(super) fn search<M: Model>(operations: &[Operation<M::Step>], most: u64) -> Verdict {
     let call = |(at, op): (usize, &Operation<_>)| [(op.called, false, at), (op.returned, true, at)];
     let mut events: Vec<(i64, bool, usize)> =
         operations.iter().enumerate().flat_map(call).collect();
-    // Of two at one time the call comes first: they may have overlapped.
+    // At equal times, calls sort before returns, because the operations may have overlapped.
     events.sort_unstable();
     let mut returns = vec![0; operations.len()];
     for (place, (_, _, op)) in events.iter().enumerate().filter(|(_, event)| event.1) {
@@ -95,7 +95,8 @@ pub(super) fn search<M: Model>(operations: &[Operation<M::Step>], most: u64) -> 
         let word = op / 64;
         let bit = 1 << (op % 64);
         if is_return {
-            // It returned, and is not in the order: the step taken last was wrong.
+            // This operation returned before it was ordered, so the last choice was wrong.
+            // Backtrack.
             let Some((call, before)) = taken.pop() else { return Verdict::Impossible };
             let (_, _, op): (_, _, usize) = events[call - 1];
             state = before;
@@ -128,7 +129,7 @@ mod tests {
 
     use super::*;
 
-    /// A number that is written and read.
+    /// The model of a read-write register.
     struct Register;
 
     #[derive(Debug, Clone, Copy)]
@@ -153,20 +154,20 @@ mod tests {
         }
     }
 
-    /// Tries every order.
-    fn by_hand(left: &[Operation<Step>], state: u8) -> bool {
+    /// Checks linearizability by trying every order.
+    fn brute_force(left: &[Operation<Step>], state: u8) -> bool {
         let first_return = left.iter().map(|op| op.returned).min();
         left.is_empty()
             || (0..left.len()).any(|at| {
                 let mut rest = left.to_vec();
                 let op = rest.remove(at);
                 Some(op.called) <= first_return
-                    && Register::step(&state, &op.step).is_some_and(|after| by_hand(&rest, after))
+                    && Register::step(&state, &op.step).is_some_and(|after| brute_force(&rest, after))
             })
     }
 
     #[test]
-    fn it_finds_what_trying_every_order_finds() {
+    fn the_search_agrees_with_brute_force() {
         let mut rng = StdRng::seed_from_u64(7);
         let mut explained = 0;
         for _ in 0..4_000 {
@@ -178,7 +179,7 @@ mod tests {
                     Operation { called, returned: called + rng.random_range(0..6), step }
                 })
                 .collect();
-            let expected = by_hand(&operations, 0);
+            let expected = brute_force(&operations, 0);
             explained += u32::from(expected);
             let found = search::<Register>(&operations, u64::MAX);
             let wanted = if expected { Verdict::Explained } else { Verdict::Impossible };

@@ -21,7 +21,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
                 found.push(Violation::new("L1", text));
             }
         }
-        found.extend(not_kept(op, &by_token));
+        found.extend(changed_tokens(op, &by_token));
         let key = (op.session, op.request);
         if let Some(earlier) = by_request.insert(key, op.granted())
             && earlier != op.granted()
@@ -31,12 +31,12 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
         }
     }
     found.extend(changed_answers(history));
-    found.extend(rising(&history.ops));
+    found.extend(check_tokens_increase(&history.ops));
     found
 }
 
-/// A grant that is not new has the token that it had.
-fn not_kept(op: &Op, by_token: &BTreeMap<u64, (&Op, &str)>) -> Vec<Violation> {
+/// Reports re-entries and downgrades that did not keep their token.
+fn changed_tokens(op: &Op, by_token: &BTreeMap<u64, (&Op, &str)>) -> Vec<Violation> {
     let old = op.granted().iter().filter(|grant| !op.fresh().any(|fresh| fresh == *grant));
     let kept = |grant: &&Granted| match &op.action {
         Action::Convert { token, .. } => grant.token == *token,
@@ -47,7 +47,7 @@ fn not_kept(op: &Op, by_token: &BTreeMap<u64, (&Op, &str)>) -> Vec<Violation> {
         .collect()
 }
 
-/// Whoever asks again is told the same. That nobody is granted late is L6.
+/// Reports repeated requests that got a different answer. L6 covers late grants.
 fn changed_answers(history: &History) -> Vec<Violation> {
     let changed = history.ops.iter().flat_map(|op| op.again.iter().map(move |again| (op, again)));
     changed
@@ -58,8 +58,8 @@ fn changed_answers(history: &History) -> Vec<Violation> {
         .collect()
 }
 
-/// A grant that was known before another was asked for has the smaller token.
-fn rising(ops: &[Op]) -> Vec<Violation> {
+/// Checks that a grant that was known before another was requested has the smaller token.
+fn check_tokens_increase(ops: &[Op]) -> Vec<Violation> {
     let mut by_return: Vec<(&Op, u64)> =
         ops.iter().flat_map(|op| op.granted().iter().map(move |g| (op, g.token))).collect();
     by_return.sort_by_key(|(op, _)| op.returned);
@@ -87,11 +87,11 @@ fn rising(ops: &[Op]) -> Vec<Violation> {
     found
 }
 
-/// Tokens as the cluster's own event log tells of them must rise too.
+/// Checks that tokens increase in the order of the cluster's event log.
 ///
 /// # Errors
-/// The first token that does not.
-pub fn rise_in_log_order(tokens: impl IntoIterator<Item = u64>) -> Result<(), Violation> {
+/// Returns a violation for the first token that does not increase.
+pub fn check_log_order(tokens: impl IntoIterator<Item = u64>) -> Result<(), Violation> {
     let mut last = 0;
     for token in tokens {
         if token <= last {
@@ -108,7 +108,7 @@ mod tests {
     use dsync_core::lock::Mode;
 
     use super::super::Answer;
-    use super::super::sample::{S, acquire, broken, convert, granted, grants, history, release};
+    use super::super::sample::{S, acquire, violated_invariants, convert, granted, grants, history, release};
     use super::*;
 
     #[test]
@@ -119,20 +119,20 @@ mod tests {
             release(1, 2 * S, 2 * S + 1, 7),
             acquire(2, 2 * S, 2 * S + 5, 7),
         ];
-        assert!(broken(&h).contains(&"L1"));
+        assert!(violated_invariants(&h).contains(&"L1"));
     }
 
     #[test]
-    fn a_token_that_falls_is_found() {
+    fn a_decreasing_token_is_found() {
         let mut h = history();
         h.ops = vec![
             acquire(1, S, S + 1, 7),
             release(1, 2 * S, 2 * S + 1, 7),
             acquire(2, 3 * S, 3 * S + 5, 6),
         ];
-        assert_eq!(broken(&h), ["L1"]);
-        assert!(rise_in_log_order([1, 2, 2]).is_err());
-        assert!(rise_in_log_order([1, 2, 9]).is_ok());
+        assert_eq!(violated_invariants(&h), ["L1"]);
+        assert!(check_log_order([1, 2, 2]).is_err());
+        assert!(check_log_order([1, 2, 9]).is_ok());
     }
 
     #[test]
@@ -144,16 +144,16 @@ mod tests {
         let mut down = convert(1, 3 * S, 3 * S + 1, (8, 8), Mode::Shared);
         down.owner.clone_from(&shared.owner);
         h.ops = vec![shared, up, down];
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
         h.ops[2].answer = grants(&[("a", Mode::Shared, 9)]);
-        assert_eq!(broken(&h), ["L1"]);
+        assert_eq!(violated_invariants(&h), ["L1"]);
         h.ops[1].answer = grants(&[("a", Mode::Exclusive, 7)]);
         h.ops.pop();
-        assert_eq!(broken(&h), ["L1"]);
+        assert_eq!(violated_invariants(&h), ["L1"]);
     }
 
     #[test]
-    fn an_entry_under_another_token_is_found() {
+    fn a_reentry_with_a_different_token_is_found() {
         let mut h = history();
         let mut again = acquire(1, 2 * S, 2 * S + 1, 8);
         again.owner = format!("c1/{S}");
@@ -161,18 +161,18 @@ mod tests {
             grants[0].count = 2;
         }
         h.ops = vec![acquire(1, S, S + 1, 7), again];
-        assert_eq!(broken(&h), ["L1"]);
+        assert_eq!(violated_invariants(&h), ["L1"]);
     }
 
     #[test]
-    fn another_answer_to_the_same_request_is_found() {
+    fn a_different_answer_to_a_repeated_request_is_found() {
         let mut h = history();
         let mut first = acquire(1, S, S + 1, 7);
         first.again = vec![first.answer.clone()];
         h.ops = vec![first];
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
         h.ops[0].again.push(grants(&[("a", Mode::Exclusive, 8)]));
-        assert_eq!(broken(&h), ["L8"]);
+        assert_eq!(violated_invariants(&h), ["L8"]);
     }
 
     #[test]
@@ -181,6 +181,6 @@ mod tests {
         let mut again = acquire(1, 3 * S, 3 * S + 1, 8);
         again.request = S;
         h.ops = vec![acquire(1, S, S + 1, 7), release(1, 2 * S, 2 * S + 1, 7), again];
-        assert_eq!(broken(&h), ["L8"]);
+        assert_eq!(violated_invariants(&h), ["L8"]);
     }
 }

@@ -1,4 +1,4 @@
-//! What a check found, in words.
+//! The results of checking a history: violations, or a summary.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,14 +11,14 @@ use super::{Action, Answer, History, Op};
 /// An invariant that a history breaks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// Which one: `L1` to `L10`, or `vacuous`.
+    /// The name of the invariant: `L1` to `L10`, or `vacuous`.
     pub invariant: &'static str,
     /// What happened.
     pub text: String,
 }
 
 impl Violation {
-    /// Names the invariant and tells what happened.
+    /// Creates a violation of `invariant` with a description.
     pub fn new(invariant: &'static str, text: String) -> Self {
         Self { invariant, text }
     }
@@ -30,25 +30,25 @@ impl fmt::Display for Violation {
     }
 }
 
-/// What was checked and found right.
+/// A summary of the operations in a history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// Requests.
     pub operations: usize,
     /// Requests that were granted.
     pub grants: usize,
-    /// Requests whose answer got lost for good.
+    /// Requests whose outcome stayed unknown.
     pub unknown: usize,
     /// Writes to guarded resources.
     pub writes: usize,
-    /// How often each thing that a client can do was done to its end, by name.
+    /// The number of completed requests of each kind, such as `upgrade` or `timeout`.
     pub kinds: BTreeMap<String, usize>,
     /// Faults that fired, by name.
     pub faults: Vec<(String, u64)>,
 }
 
 impl Report {
-    /// What a history has so far, unchecked.
+    /// Summarizes a history without checking it.
     pub fn of(history: &History) -> Self {
         let mut kinds: BTreeMap<String, usize> = BTreeMap::new();
         for op in &history.ops {
@@ -68,7 +68,7 @@ impl Report {
     }
 }
 
-/// What a request shows, beside that it was answered.
+/// Returns the kinds under which a request is counted in the report.
 fn kinds_of(op: &Op) -> Vec<&'static str> {
     let mut kinds = Vec::new();
     match (&op.action, &op.answer) {

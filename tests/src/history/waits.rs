@@ -1,4 +1,4 @@
-//! L4: a waiter is granted within lease + 2 s after nothing is in its way any more.
+//! L4: a waiter is granted the lock within one lease plus 2 s after nothing blocks it any more.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use dsync_core::lock::Mode;
 
 use super::{Answer, History, Hold, Op, Us, Violation};
 
-/// What the invariant allows beyond the lease.
+/// The time that the invariant allows in addition to the lease.
 const PATIENCE: Us = 2_000_000;
 
 pub(super) fn check(history: &History) -> Vec<Violation> {
@@ -18,26 +18,26 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
         }
     }
     for tenures in by_lock.values_mut() {
-        // Of one token the first, which says how it began.
+        // Keep only the first hold of each token, which has the mode that was originally granted.
         tenures.sort_by_key(|t| t.token);
         tenures.dedup_by_key(|t| t.token);
     }
     let quitters: Vec<(&Op, Us)> =
-        history.ops.iter().filter_map(|op| Some((op, history.gave_up(op)?))).collect();
+        history.ops.iter().filter_map(|op| Some((op, history.left_queue_at(op)?))).collect();
     let waited = history.ops.iter().filter(|op| op.fresh().next().is_some());
-    let late = waited.filter_map(|op| late(history, op, &by_lock, &quitters));
-    late.chain(unanswered(history)).collect()
+    let late = waited.filter_map(|op| late_grant(history, op, &by_lock, &quitters));
+    late.chain(unanswered_requests(history)).collect()
 }
 
-/// One token's time.
+/// The period during which one token held a lock.
 struct Tenure<'a> {
     token: u64,
     owner: &'a str,
     session: u64,
     exclusive: bool,
-    /// By when sharers could join: it went down.
+    /// When the holder's downgrade was answered, after which shared requests could be granted.
     opened: Option<Us>,
-    /// By when the lock was free of it.
+    /// The time by which this token had certainly stopped holding the lock.
     free: Us,
 }
 
@@ -49,14 +49,15 @@ impl<'a> Tenure<'a> {
             owner: &hold.owner,
             session: hold.session,
             exclusive: hold.mode == Mode::Exclusive,
-            opened: down.filter(|h| h.mode == Mode::Shared).and_then(|h| history.told(h)),
-            free: hold.freed.unwrap_or_else(|| history.lease_over(hold.session)),
+            opened: down.filter(|h| h.mode == Mode::Shared).and_then(|h| history.conversion_answered_at(h)),
+            free: hold.freed.unwrap_or_else(|| history.latest_expiry(hold.session)),
         }
     }
 }
 
-/// The grant came in time after nothing was in its way any more.
-fn late(
+/// Returns a violation if the grant came too long after the last request or holder that blocked it
+/// was gone.
+fn late_grant(
     history: &History,
     op: &Op,
     by_lock: &BTreeMap<&str, Vec<Tenure<'_>>>,
@@ -69,7 +70,7 @@ fn late(
     for grant in op.fresh() {
         let shared = grant.mode == Mode::Shared;
         let earlier = by_lock.get(grant.lock.as_str())?.iter().rev();
-        // Whoever held before the last exclusive one was gone before that was granted.
+        // All holders before the last exclusive one were gone by the time that it was granted.
         for tenure in earlier.skip_while(|t| t.token >= grant.token) {
             let free = tenure.opened.filter(|_| shared).unwrap_or(tenure.free);
             if free > begin && tenure.owner != op.owner {
@@ -94,7 +95,8 @@ fn late(
     })
 }
 
-/// True when `op` may have waited for one who waited itself, and not just for the same holder.
+/// Returns whether `op` may have been blocked by the waiting request `quitter`, and not only by the
+/// same holder.
 fn held_up_by(op: &Op, quitter: &Op) -> bool {
     let exclusive = Mode::Exclusive;
     let group = quitter.is_group();
@@ -107,8 +109,8 @@ fn held_up_by(op: &Op, quitter: &Op) -> bool {
         })
 }
 
-/// Every acquire was answered one way or the other, unless its client died.
-fn unanswered(history: &History) -> Vec<Violation> {
+/// Reports requests that were never answered although their session stayed alive.
+fn unanswered_requests(history: &History) -> Vec<Violation> {
     let alive = |op: &&Op| {
         history
             .leases
@@ -125,17 +127,18 @@ fn unanswered(history: &History) -> Vec<Violation> {
 }
 
 impl History {
-    /// When a request that was not granted was surely out of every queue; `None`: it was granted.
-    fn gave_up(&self, op: &Op) -> Option<Us> {
+    /// Returns when an unsuccessful request had certainly left every queue, or `None` if it was
+    /// granted.
+    fn left_queue_at(&self, op: &Op) -> Option<Us> {
         match op.answer {
             Answer::Granted(_) => None,
-            Answer::Unknown => Some(self.lease_over(op.session)),
-            _ => Some(op.returned.unwrap_or_else(|| self.lease_over(op.session))),
+            Answer::Unknown => Some(self.latest_expiry(op.session)),
+            _ => Some(op.returned.unwrap_or_else(|| self.latest_expiry(op.session))),
         }
     }
 
-    /// When the conversion that began a hold was answered.
-    fn told(&self, hold: &Hold) -> Option<Us> {
+    /// Returns when the conversion that began a hold was answered.
+    fn conversion_answered_at(&self, hold: &Hold) -> Option<Us> {
         let of = |op: &&Op| op.session == hold.session && op.called == hold.called;
         self.ops.iter().find(|op| of(op) && op.is_conversion())?.returned
     }
@@ -144,9 +147,10 @@ impl History {
         self.leases.iter().find(|l| l.session == session).map_or(0, |l| l.ttl)
     }
 
-    /// By when a session that nobody closed must have run out: the last keep-alive may have been
-    /// committed although no answer came, at the latest when its client stopped trying.
-    pub(super) fn lease_over(&self, session: u64) -> Us {
+    /// Returns the time by which a session that was not closed must have expired. The last
+    /// keep-alive may have been committed without an answer, at the latest when its client stopped
+    /// trying.
+    pub(super) fn latest_expiry(&self, session: u64) -> Us {
         let lease = self.leases.iter().find(|l| l.session == session);
         lease.map_or(0, |l| {
             let acknowledged = l.renewals.iter().map(|(_, acked)| *acked).max().unwrap_or(0);
@@ -159,7 +163,7 @@ impl History {
 mod tests {
     use super::super::Action;
     use super::super::sample::{
-        S, acquire, asked, broken, granted, grants, history, op, release, wants,
+        S, acquire, asked, violated_invariants, granted, grants, history, op, release, wants,
     };
     use super::*;
 
@@ -171,9 +175,9 @@ mod tests {
             release(1, 2 * S, 2 * S + 1, 1),
             acquire(2, S + 5, 15 * S, 2),
         ];
-        assert_eq!(broken(&h), ["L4"]);
+        assert_eq!(violated_invariants(&h), ["L4"]);
         h.outages = vec![(3 * S, 6 * S)];
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
     }
 
     #[test]
@@ -182,13 +186,13 @@ mod tests {
         let mut lost = asked(2, S + 5, 0, Answer::NotGranted);
         lost.returned = None;
         h.ops = vec![acquire(1, S, S + 1, 1), lost];
-        assert_eq!(broken(&h), ["L4"]);
+        assert_eq!(violated_invariants(&h), ["L4"]);
         h.leases[1].ended = Some(5 * S);
-        assert_eq!(broken(&h), [""; 0]);
+        assert_eq!(violated_invariants(&h), [""; 0]);
     }
 
     #[test]
-    fn a_sharer_and_a_group_that_come_too_late_are_found() {
+    fn late_shared_and_group_grants_are_found() {
         let mut h = history();
         let taken = |client, at, lock, token| {
             let wants = wants(&[(lock, Mode::Exclusive)]);
@@ -198,16 +202,16 @@ mod tests {
         let mut free = release(1, 2 * S, 2 * S + 1, 1);
         free.session = 1;
         h.ops = vec![taken(1, S, "a", 1), free.clone(), late];
-        assert_eq!(broken(&h), ["L4"]);
+        assert_eq!(violated_invariants(&h), ["L4"]);
         let both = [("a", Mode::Exclusive), ("b", Mode::Exclusive)];
         let got = grants(&[("a", Mode::Exclusive, 3), ("b", Mode::Exclusive, 4)]);
         let mut other = release(3, 5 * S, 5 * S + 1, 2);
         other.action = Action::Release { lock: "b".to_owned(), token: 2, all: true };
         h.ops = vec![taken(1, S, "a", 1), free, taken(3, S, "b", 2), other];
         h.ops.push(op(2, S + 5, 16 * S, wants(&both), got));
-        // It counts from when the second of its locks was free.
-        assert_eq!(broken(&h), [""; 0]);
+        // The wait is measured from when the group's second lock became free.
+        assert_eq!(violated_invariants(&h), [""; 0]);
         h.ops[4].returned = Some(18 * S);
-        assert_eq!(broken(&h), ["L4"]);
+        assert_eq!(violated_invariants(&h), ["L4"]);
     }
 }

@@ -1,7 +1,8 @@
-//! What clients of a queue did and saw, and which promises that breaks.
+//! Records what the clients of a queue did and observed, and checks it against the queue's
+//! guarantees.
 //!
-//! Times are the client's: a lease that a pop asked for at `sent` began between then and its answer,
-//! so the job was certainly leased from the answer until `sent + lease`.
+//! All times are on the client's clock. A lease requested at `sent` began between then and the
+//! answer, so the job was certainly leased from the answer until `sent + lease`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,7 +11,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// The store's clock goes in whole milliseconds: what is over by it may lack up to one by a finer
+/// The resolution of the store's clock. A delay or lease may seem shorter by this much on a finer
 /// clock.
 const TICK: Duration = Duration::from_millis(1);
 
@@ -20,9 +21,9 @@ struct Delivered {
     token: u64,
     attempt: u32,
     received: Instant,
-    /// It was certainly leased until then, or until it was settled.
+    /// The job was certainly leased until this time, unless it was settled earlier.
     leased_until: Instant,
-    /// A command that may have ended the lease was sent then.
+    /// When the first command that may have ended the lease was sent.
     settled: Option<Instant>,
 }
 
@@ -30,26 +31,26 @@ struct Delivered {
 struct Job {
     payload: Vec<u8>,
     max_attempts: u32,
-    /// The push was acknowledged.
+    /// Whether the push was acknowledged.
     pushed: bool,
     not_before: Option<Instant>,
     delivered: Vec<Delivered>,
-    /// Acknowledgements that were answered `done`.
+    /// The tokens of the acknowledgements that were answered with `done`.
     acked: BTreeSet<u64>,
-    /// Acknowledgements whose answer got lost.
+    /// Whether the answer to an acknowledgement was lost.
     maybe_acked: bool,
-    /// Nacks and rejects answered `dead`.
+    /// Number of nacks and rejects that were answered with `dead`.
     died: u32,
 }
 
-/// Shared by all clients of one queue.
+/// The record of all jobs of one queue, shared by its clients.
 #[derive(Debug, Default)]
 pub struct Journal {
     jobs: Mutex<BTreeMap<String, Job>>,
     broken: Mutex<Vec<String>>,
 }
 
-/// What a run came to.
+/// The counts and violations of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Findings {
     /// Jobs whose push was acknowledged.
@@ -58,18 +59,18 @@ pub struct Findings {
     pub acked: usize,
     /// Deliveries.
     pub deliveries: usize,
-    /// Jobs delivered again.
+    /// Jobs that were delivered more than once.
     pub again: usize,
-    /// Promises that were broken, in words.
+    /// Descriptions of the guarantees that were violated.
     pub broken: Vec<String>,
 }
 
 impl Journal {
-    fn broke(&self, what: String) {
+    fn add_violation(&self, what: String) {
         self.broken.lock().push(what);
     }
 
-    /// A job is about to be pushed.
+    /// Records that a job is about to be pushed.
     pub fn pushing(&self, id: &str, payload: &[u8], max_attempts: u32, delay: Duration) {
         let job = Job {
             payload: payload.to_vec(),
@@ -78,18 +79,19 @@ impl Journal {
             ..Job::default()
         };
         if self.jobs.lock().insert(id.to_owned(), job).is_some() {
-            self.broke(format!("the test pushed {id} twice"));
+            self.add_violation(format!("the test pushed {id} twice"));
         }
     }
 
-    /// The push was acknowledged.
+    /// Records that the push of a job was acknowledged.
     pub fn pushed(&self, id: &str) {
         if let Some(job) = self.jobs.lock().get_mut(id) {
             job.pushed = true;
         }
     }
 
-    /// A job came; the pop was sent then and asked for that lease.
+    /// Records a delivery. `lease_from` is the time at which the pop was sent and the lease that it
+    /// requested.
     pub fn delivered(
         &self,
         id: &str,
@@ -103,22 +105,23 @@ impl Journal {
         let mut jobs = self.jobs.lock();
         let Some(job) = jobs.get_mut(id) else {
             drop(jobs);
-            return self.broke(format!("Q2: {id} was delivered and never pushed"));
+            return self.add_violation(format!("Q2: {id} was delivered and never pushed"));
         };
         if job.payload != payload {
-            self.broke(format!("Q2: the payload of {id} came back changed"));
+            self.add_violation(format!("Q2: the payload of {id} came back changed"));
         }
         if job.max_attempts > 0 && attempt > job.max_attempts {
-            self.broke(format!("Q6: {id} was delivered {attempt} times of {}", job.max_attempts));
+            self.add_violation(format!("Q6: {id} was delivered {attempt} times of {}", job.max_attempts));
         }
         let early = job.not_before.map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
         if early >= TICK {
-            self.broke(format!("Q7: {id} was delivered {early:?} too early"));
+            self.add_violation(format!("Q7: {id} was delivered {early:?} too early"));
         }
         if !job.acked.is_empty() {
-            self.broke(format!("Q5: {id} was delivered after it was acknowledged"));
+            self.add_violation(format!("Q5: {id} was delivered after it was acknowledged"));
         }
-        // The same delivery may be told twice: a pop's answer that was lost and asked for again.
+        // The same delivery is reported twice if the answer to a pop was lost and the pop was
+        // retried.
         if !job.delivered.iter().any(|one| one.token == token) {
             let leased_until = sent + lease.saturating_sub(TICK);
             let one = Delivered { token, attempt, received: now, leased_until, settled: None };
@@ -126,7 +129,7 @@ impl Journal {
         }
     }
 
-    /// A command that ends that lease is about to be sent.
+    /// Records that a command that ends this lease is about to be sent.
     pub fn settling(&self, id: &str, token: u64) {
         let now = Instant::now();
         if let Some(job) = self.jobs.lock().get_mut(id) {
@@ -136,7 +139,7 @@ impl Journal {
         }
     }
 
-    /// The lease was made longer by a command sent then.
+    /// Records that the lease was extended to at least `until`.
     pub fn extended(&self, id: &str, token: u64, until: Instant) {
         if let Some(job) = self.jobs.lock().get_mut(id) {
             for one in job.delivered.iter_mut().filter(|one| one.token == token) {
@@ -145,7 +148,8 @@ impl Journal {
         }
     }
 
-    /// An acknowledgement, sent then, was answered: done, or stale.
+    /// Records the answer to an acknowledgement sent at `sent`. `done` is false if the receipt was
+    /// stale.
     pub fn acked(&self, id: &str, token: u64, sent: Instant, done: bool) {
         let mut jobs = self.jobs.lock();
         let Some(job) = jobs.get_mut(id) else { return };
@@ -157,35 +161,35 @@ impl Journal {
         let twice = job.acked.len() > 1;
         drop(jobs);
         if newer {
-            self.broke(format!("Q4: an old receipt of {id} was accepted"));
+            self.add_violation(format!("Q4: an old receipt of {id} was accepted"));
         }
         if twice {
-            self.broke(format!("Q9: {id} was acknowledged under two receipts"));
+            self.add_violation(format!("Q9: {id} was acknowledged under two receipts"));
         }
     }
 
-    /// What became of an acknowledgement is not known.
+    /// Records that the outcome of an acknowledgement is unknown.
     pub fn maybe_acked(&self, id: &str) {
         if let Some(job) = self.jobs.lock().get_mut(id) {
             job.maybe_acked = true;
         }
     }
 
-    /// A failed delivery was answered: dead.
+    /// Records that a nack or reject turned the job into a dead letter.
     pub fn died(&self, id: &str) {
         if let Some(job) = self.jobs.lock().get_mut(id) {
             job.died += 1;
         }
     }
 
-    /// Jobs that were pushed and not yet acknowledged by anyone.
+    /// Returns the number of jobs that were pushed and not yet acknowledged.
     pub fn open(&self) -> usize {
         let jobs = self.jobs.lock();
         jobs.values().filter(|job| job.pushed && job.acked.is_empty() && !job.maybe_acked).count()
     }
 
-    /// Judges the whole, once the queue holds nothing but those dead letters. `faults`: something
-    /// was killed or cut off meanwhile.
+    /// Checks the whole run, once the queue holds only the dead letters in `dead`. `faults` says
+    /// whether anything was killed or partitioned during the run.
     pub fn judge(&self, dead: &BTreeSet<String>, faults: bool) -> Findings {
         let jobs = self.jobs.lock();
         let mut broken = self.broken.lock().clone();
@@ -206,7 +210,7 @@ impl Journal {
             if job.died > 1 {
                 broken.push(format!("Q6: {id} died {} times", job.died));
             }
-            broken.extend(overlap(id, &job.delivered));
+            broken.extend(overlapping_leases(id, &job.delivered));
             if !faults && job.delivered.iter().filter(|one| one.attempt == 1).count() > 1 {
                 broken.push(format!("Q8: {id} was delivered twice without a fault"));
             }
@@ -221,8 +225,8 @@ impl Journal {
     }
 }
 
-/// Two deliveries of one job that were certainly leased at one time.
-fn overlap(id: &str, delivered: &[Delivered]) -> Option<String> {
+/// Reports two deliveries of one job whose leases certainly overlapped.
+fn overlapping_leases(id: &str, delivered: &[Delivered]) -> Option<String> {
     let mut sorted: Vec<&Delivered> = delivered.iter().collect();
     sorted.sort_by_key(|one| one.token);
     sorted.windows(2).find_map(|pair| {

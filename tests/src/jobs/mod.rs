@@ -1,4 +1,4 @@
-//! Load on a job queue, and what must hold of it whatever is killed meanwhile.
+//! A workload for a job queue, and checks of the guarantees that must hold despite crashes.
 
 mod journal;
 pub mod test_client;

@@ -1,4 +1,4 @@
-//! One user of one queue: every command and look, as a test writes them.
+//! A test client for one queue, with a method for each command and query.
 
 use std::time::Duration;
 
@@ -11,17 +11,18 @@ use dsync_core::queue::{
     QueryResult, Receipt, Settled, State, Stats,
 };
 
-/// Time for one request beside its wait: an election, or a Redis that is started again, may be in it.
+/// The timeout of a request, in addition to its wait. It allows for an election or a restart of
+/// Redis.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A user of a queue. Everything that fails in a way that a test did not ask for ends the test.
+/// A client of one queue. Its methods panic on any failure that the test did not ask for.
 #[derive(Debug, Clone)]
 pub struct QueueTestClient {
     client: Client,
     queue: Name,
 }
 
-/// A job of that id, of priority 0, tried 5 times without pauses.
+/// Returns a job with priority 0, five attempts and no backoff.
 pub fn job(id: &str, payload: impl Into<Vec<u8>>) -> NewJob {
     NewJob {
         id: JobId::parse(id).expect("an id"),
@@ -35,42 +36,42 @@ pub fn job(id: &str, payload: impl Into<Vec<u8>>) -> NewJob {
     }
 }
 
-/// Ids of deliveries, in order.
+/// Returns the job ids of the deliveries, in order.
 pub fn ids(jobs: &[Delivery]) -> Vec<&str> {
     jobs.iter().map(|job| job.receipt.id.as_str()).collect()
 }
 
-/// Receipts of deliveries, in order.
+/// Returns the receipts of the deliveries, in order.
 pub fn receipts(jobs: &[Delivery]) -> Vec<Receipt> {
     jobs.iter().map(|job| job.receipt.clone()).collect()
 }
 
 impl QueueTestClient {
-    /// A user of that queue.
+    /// Creates a client of `queue`.
     pub fn new(client: Client, queue: &str) -> Self {
         Self { client, queue: Name::parse("queue", queue).expect("a queue's name") }
     }
 
-    /// The same user at another queue.
+    /// Returns a client of another queue that shares this one's connections.
     #[must_use]
     pub fn at(&self, queue: &str) -> Self {
         Self::new(self.client.clone(), queue)
     }
 
-    /// The queue.
+    /// Returns the name of the queue.
     pub fn queue(&self) -> &Name {
         &self.queue
     }
 
-    /// Its client.
+    /// Returns the underlying client.
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// Sends a command and gives what came.
+    /// Sends a command, and returns its outcome and durability.
     ///
     /// # Errors
-    /// The node's, or that of the way there.
+    /// If the node refuses the command or cannot be reached.
     pub async fn try_do(
         &self,
         command: Command,
@@ -86,12 +87,12 @@ impl QueueTestClient {
         }
     }
 
-    async fn act(&self, command: Command, wait: Duration) -> Outcome {
+    async fn execute(&self, command: Command, wait: Duration) -> Outcome {
         let done = self.try_do(command.clone(), wait, None).await;
         done.unwrap_or_else(|fault| panic!("{}: {command:?}: {fault:?}", self.queue)).0
     }
 
-    /// The fault that answers a command which must not be carried out.
+    /// Sends a command that must be refused, and returns the error.
     pub async fn refused(&self, command: Command) -> Fault {
         match self.try_do(command, Duration::ZERO, None).await {
             Err(fault) => fault,
@@ -102,60 +103,60 @@ impl QueueTestClient {
     /// Pushes jobs.
     pub async fn push(&self, jobs: impl IntoIterator<Item = NewJob>) -> Vec<Pushed> {
         let push = Command::Push { jobs: jobs.into_iter().collect() };
-        match self.act(push, Duration::ZERO).await {
+        match self.execute(push, Duration::ZERO).await {
             Outcome::Pushed(pushed) => pushed,
             other => panic!("a push was answered {other:?}"),
         }
     }
 
-    /// Pushes jobs that are new.
+    /// Pushes jobs, and asserts that all of them are newly created.
     pub async fn create(&self, jobs: impl IntoIterator<Item = NewJob>) {
         let pushed = self.push(jobs).await;
         assert!(pushed.iter().all(|one| *one == Pushed::Created), "{}: {pushed:?}", self.queue);
     }
 
-    /// The pop of that request.
+    /// Builds a pop command with the given request id.
     pub fn pop_command(request: u128, max: u32, lease: Duration, ack: bool) -> Command {
         let lease_ms = u64::try_from(lease.as_millis()).expect("not so long");
         let consumer = Name::parse("consumer", "tester").expect("a name");
         Command::Pop { request, max, lease_ms, ack, consumer }
     }
 
-    /// Carries a pop out.
+    /// Executes a pop command.
     pub async fn popped(&self, pop: Command, wait: Duration) -> Popped {
-        match self.act(pop, wait).await {
+        match self.execute(pop, wait).await {
             Outcome::Popped(popped) => popped,
             other => panic!("a pop was answered {other:?}"),
         }
     }
 
-    /// Takes up to `max` jobs on a lease, under a request of its own; waits up to `wait` for one.
+    /// Leases up to `max` jobs under a new request id, waiting up to `wait` for the first.
     pub async fn pop(&self, max: u32, lease: Duration, wait: Duration) -> Vec<Delivery> {
         let pop = Self::pop_command(rand::random(), max, lease, false);
         self.popped(pop, wait).await.jobs
     }
 
-    /// Takes the one job that is there or comes.
+    /// Leases one job, and panics if none is available within `wait`.
     pub async fn take(&self, lease: Duration, wait: Duration) -> Delivery {
         let mut jobs = self.pop(1, lease, wait).await;
         let job = jobs.pop();
         job.unwrap_or_else(|| panic!("{}: no job within {wait:?}", self.queue))
     }
 
-    /// Carries out a command about receipts.
+    /// Executes a command that takes receipts, such as an ack or a nack.
     pub async fn settle(&self, command: Command) -> Vec<Settled> {
-        match self.act(command, Duration::ZERO).await {
+        match self.execute(command, Duration::ZERO).await {
             Outcome::Settled(settled) => settled,
             other => panic!("receipts were answered {other:?}"),
         }
     }
 
-    /// Acknowledges.
+    /// Acknowledges deliveries.
     pub async fn ack(&self, receipts: Vec<Receipt>) -> Vec<Settled> {
         self.settle(Command::Ack { receipts }).await
     }
 
-    /// Says that one delivery failed.
+    /// Reports that one delivery failed.
     pub async fn nack(&self, receipt: &Receipt, delay: Option<u64>, error: &str) -> Settled {
         let receipts = vec![receipt.clone()];
         let error = error.to_owned();
@@ -163,7 +164,8 @@ impl QueueTestClient {
         *settled.first().expect("one answer")
     }
 
-    /// What all five commands about receipts say of one.
+    /// Sends an extend, nack, reject, release and ack for one receipt, and returns the five
+    /// results.
     pub async fn all_five(&self, receipt: &Receipt) -> Vec<Settled> {
         let receipts = || vec![receipt.clone()];
         let error = || "too late".to_owned();
@@ -180,9 +182,9 @@ impl QueueTestClient {
         settled
     }
 
-    /// Sets the limits, or pauses or resumes.
+    /// Executes a command that sets limits, or pauses or resumes the queue.
     pub async fn set(&self, command: Command) {
-        assert_eq!(self.act(command, Duration::ZERO).await, Outcome::Set);
+        assert_eq!(self.execute(command, Duration::ZERO).await, Outcome::Set);
     }
 
     /// Sets the limits.
@@ -190,15 +192,15 @@ impl QueueTestClient {
         self.set(Command::Limit { limits }).await;
     }
 
-    /// Purges, redrives or gives back: so many jobs.
+    /// Executes a command that purges, redrives or gives back jobs, and returns their number.
     pub async fn moved(&self, command: Command) -> u64 {
-        match self.act(command, Duration::ZERO).await {
+        match self.execute(command, Duration::ZERO).await {
             Outcome::Moved(count) => count,
             other => panic!("a move was answered {other:?}"),
         }
     }
 
-    /// Looks.
+    /// Executes a query.
     pub async fn see(&self, query: Query) -> QueryResult {
         let options = CallOptions { timeout: TIMEOUT, ..CallOptions::default() };
         let answer = self.client.queue(QueueRequest::Read(query), options).await;
@@ -209,7 +211,7 @@ impl QueueTestClient {
         }
     }
 
-    /// Counts; `None`: no such queue.
+    /// Returns the queue's statistics, or `None` if it does not exist.
     pub async fn try_stats(&self) -> Option<Stats> {
         match self.see(Query::Stats { queue: self.queue.clone() }).await {
             QueryResult::Stats(stats) => stats,
@@ -217,18 +219,18 @@ impl QueueTestClient {
         }
     }
 
-    /// Counts of a queue that exists.
+    /// Returns the statistics of the queue, which must exist.
     pub async fn stats(&self) -> Stats {
         self.try_stats().await.unwrap_or_else(|| panic!("there is no queue {}", self.queue))
     }
 
-    /// How many are ready, delayed, leased and dead.
+    /// Returns the numbers of ready, delayed, leased and dead jobs.
     pub async fn counts(&self) -> [u64; 4] {
         let stats = self.stats().await;
         [stats.ready, stats.delayed, stats.leased, stats.dead]
     }
 
-    /// One page of jobs of that state.
+    /// Returns one page of the jobs in `state`, and whether more follow.
     pub async fn peek(&self, state: State, skip: u32, limit: u32) -> (Vec<JobView>, bool) {
         match self.see(Query::Peek { queue: self.queue.clone(), state, skip, limit }).await {
             QueryResult::Jobs { items, more } => (items, more),
@@ -236,12 +238,12 @@ impl QueueTestClient {
         }
     }
 
-    /// Ids of the jobs of that state, in order.
+    /// Returns the ids of the first 100 jobs in `state`, in order.
     pub async fn ids(&self, state: State) -> Vec<String> {
         self.peek(state, 0, 100).await.0.into_iter().map(|job| job.id.to_string()).collect()
     }
 
-    /// One job; `None`: it is not there.
+    /// Returns a job, or `None` if it does not exist.
     pub async fn show(&self, id: &str) -> Option<JobView> {
         let id = JobId::parse(id).expect("an id");
         match self.see(Query::Job { queue: self.queue.clone(), id }).await {
@@ -250,7 +252,7 @@ impl QueueTestClient {
         }
     }
 
-    /// Ends the test unless the counts agree with the jobs.
+    /// Asserts that the queue's counters agree with its jobs.
     pub async fn audit(&self) {
         match self.see(Query::Audit { queue: self.queue.clone() }).await {
             QueryResult::Audit(found) => assert!(found.is_empty(), "{}: {found:#?}", self.queue),

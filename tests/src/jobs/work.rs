@@ -1,4 +1,4 @@
-//! Producers and consumers that do everything one may do to a queue.
+//! Producers and consumers that send a random mix of commands to a queue.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,28 +26,29 @@ use crate::process::node::{Node, http_get};
 
 /// Lease of every pop.
 const LEASE: Duration = Duration::from_secs(3);
-/// Time for one request.
+/// The timeout of one request.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
-/// What the clients do.
+/// The parameters of the queue workload.
 #[derive(Debug, Clone, Copy)]
 pub struct Mix {
-    /// Producers.
+    /// Number of producers.
     pub producers: usize,
-    /// Consumers.
+    /// Number of consumers.
     pub consumers: usize,
-    /// Jobs in all.
+    /// Total number of jobs to push.
     pub jobs: u64,
-    /// Consumers fail, give back, prolong and forget now and then.
+    /// Whether consumers sometimes fail, release, extend or abandon a job, and some jobs are
+    /// delayed.
     pub rough: bool,
     /// Pause of a producer after each push, to spread the load over the faults.
     pub pause: Duration,
 }
 
-/// Clients at work on one queue.
+/// The running producers and consumers of one queue.
 #[derive(Debug)]
 pub struct Load {
-    /// What they did and saw.
+    /// The record of what the clients did and observed.
     pub journal: Arc<Journal>,
     producers: Vec<JoinHandle<()>>,
     consumers: Vec<JoinHandle<()>>,
@@ -55,7 +56,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Starts the clients; `client` makes one by its name.
+    /// Starts the workload. `client` creates a client with a given name.
     pub fn start(client: impl Fn(&str) -> Client, queue: &Name, seed: u64, mix: Mix) -> Self {
         let journal = Arc::<Journal>::default();
         let stop = Arc::<AtomicBool>::default();
@@ -76,13 +77,13 @@ impl Load {
         Self { journal, producers, consumers, stop }
     }
 
-    /// True once every job was pushed.
+    /// Returns whether every job has been pushed.
     pub fn all_pushed(&self) -> bool {
         self.producers.iter().all(JoinHandle::is_finished)
     }
 
-    /// Waits until all is pushed, and until the consumers have emptied the queue or `within` is
-    /// over; then stops them.
+    /// Waits until all jobs are pushed and the queue is drained, and then stops the consumers.
+    /// Panics if draining takes longer than `within`.
     pub async fn finish(self, client: &Client, queue: &Name, within: Duration) -> Arc<Journal> {
         for producer in self.producers {
             producer.await.expect("a producer ends");
@@ -97,7 +98,7 @@ impl Load {
 }
 
 impl Load {
-    /// [Finishes](Self::finish) within two minutes, and ends the test if a promise was broken.
+    /// [Finishes](Self::finish) within two minutes, and panics if a guarantee was violated.
     pub async fn judge(self, client: &Client, queue: &Name, faults: bool) -> Findings {
         let journal = self.finish(client, queue, Duration::from_secs(120)).await;
         let found = journal.judge(&dead_ids(client, queue).await, faults);
@@ -156,7 +157,8 @@ impl Worker {
         }
     }
 
-    /// Pushes until it is known to be there: a job that was pushed before is a duplicate.
+    /// Retries a push until it is acknowledged. Jobs that an earlier attempt stored are reported as
+    /// duplicates.
     async fn push(&mut self, jobs: Vec<NewJob>) {
         for job in &jobs {
             let delay = Duration::from_millis(job.delay_ms);
@@ -174,7 +176,7 @@ impl Worker {
                 }
                 Ok(other) => panic!("a push was answered {other:?}"),
                 Err(fault) => {
-                    // Disks fill up, and get room again.
+                    // A full disk is a temporary fault in these tests.
                     let full = fault.code == dsync_core::Code::LimitReached;
                     assert!(fault.retryable || full, "{fault:?}");
                     sleep(Duration::from_millis(50)).await;
@@ -199,7 +201,8 @@ impl Worker {
                     for job in &popped.jobs {
                         let receipt = &job.receipt;
                         let lease = Duration::from_millis(job.lease_ms.min(lease_ms));
-                        // What was asked for again has its lease from before: counted from now back.
+                        // A retried pop returns only the rest of the original lease, so count that
+                        // from the earlier time.
                         let from = if job.lease_ms < lease_ms { Instant::now() } else { sent };
                         let id = receipt.id.as_str();
                         let of = (from.min(sent), lease);
@@ -224,7 +227,7 @@ impl Worker {
             6 => self.fail(&job, true).await,
             7..=9 => {
                 self.journal.settling(job.receipt.id.as_str(), job.receipt.token);
-                // Whatever became of it, the lease ends.
+                // The result does not matter, because the lease expires anyway.
                 drop(self.call(Command::Release { receipts }, Duration::ZERO).await);
             }
             10..=12 => {
@@ -259,7 +262,7 @@ impl Worker {
         }
     }
 
-    /// Acknowledges, and asks again while the answer is lost.
+    /// Acknowledges a delivery, and retries if the answer is lost.
     async fn ack(&self, receipt: &Receipt) {
         let id = receipt.id.as_str();
         let token = receipt.token;
@@ -273,7 +276,7 @@ impl Worker {
                 }
                 Ok(other) => panic!("an ack was answered {other:?}"),
                 Err(_) => {
-                    // It may have been done, and may still be.
+                    // The acknowledgement may have taken effect, or may still do so.
                     self.journal.maybe_acked(id);
                     sleep(Duration::from_millis(50)).await;
                     sent = Instant::now();
@@ -283,7 +286,7 @@ impl Worker {
     }
 }
 
-/// Counts of a queue; `None` while nobody answers or there is no such queue.
+/// Returns the statistics of a queue, or `None` if no node answers or the queue does not exist.
 pub async fn stats(client: &Client, queue: &Name) -> Option<Stats> {
     match read(client, Query::Stats { queue: queue.clone() }).await? {
         QueryResult::Stats(stats) => stats,
@@ -312,7 +315,7 @@ pub async fn drain(client: &Client, queue: &Name, within: Duration) {
     }
 }
 
-/// Ids of all dead letters.
+/// Returns the ids of all dead letters.
 pub async fn dead_ids(client: &Client, queue: &Name) -> BTreeSet<String> {
     let mut ids = BTreeSet::new();
     loop {
@@ -329,10 +332,10 @@ pub async fn dead_ids(client: &Client, queue: &Name) -> BTreeSet<String> {
     }
 }
 
-/// Has a command carried out, in at most that time.
+/// Executes a command with the timeout `within`.
 ///
 /// # Errors
-/// The node's, or that of the way there.
+/// If the node refuses the command or cannot be reached.
 pub async fn command(
     client: &Client,
     queue: &Name,
@@ -347,7 +350,7 @@ pub async fn command(
     }
 }
 
-/// The ring as a node of that client sees it.
+/// Returns the ring of queue nodes, as seen by the node that answers.
 pub async fn ring(client: &Client) -> Option<Ring> {
     let options = CallOptions { timeout: Duration::from_secs(2), ..CallOptions::default() };
     match client.queue(QueueRequest::Ring { queue: None }, options).await.ok()?.result.ok()? {
@@ -356,7 +359,7 @@ pub async fn ring(client: &Client) -> Option<Ring> {
     }
 }
 
-/// Waits until every node that runs sees so many in the ring.
+/// Waits until every running node sees `size` live members in the ring.
 pub async fn wait_for_ring(cluster: &Cluster, size: usize) {
     for node in cluster.nodes.iter().filter(|node| node.pid().is_some()) {
         let client = client_of(vec![node.listen.clone()], "ring");

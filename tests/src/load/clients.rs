@@ -1,4 +1,4 @@
-//! Clients at work on real lock nodes, with a history that is checked at the end.
+//! A workload for real lock nodes, whose history is checked at the end.
 #![expect(clippy::print_stdout, reason = "what a run checked belongs to its output")]
 
 use std::sync::Arc;
@@ -13,13 +13,14 @@ use crate::history::{Recorder, Report, SharedHistory, Us};
 use crate::process::Cluster;
 
 const CLIENTS: u32 = 8;
-/// Beyond the longest lease: when everything of clients that are gone must be gone too.
+/// Extra time after the longest lease, by which the locks and sessions of departed clients must be
+/// gone.
 const ALL_OVER: Duration = Duration::from_secs(4);
 
-/// Clients at work, and what they see.
+/// The running lock clients and their recorded history.
 #[derive(Debug)]
 pub struct Load {
-    /// What they see, and the faults.
+    /// Records the clients' observations and the injected faults.
     pub recorder: SharedHistory,
     stop: Arc<AtomicBool>,
     workers: Vec<JoinHandle<()>>,
@@ -27,7 +28,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Starts them. Each of `faults` must come before the end.
+    /// Starts the clients. Each of `faults` must happen before the run ends.
     pub fn start(cluster: &Cluster, seed: u64, mix: Mix, faults: &[&str]) -> Self {
         let recorder = Recorder::on_real_time();
         recorder.lock_delay_ms(1_000);
@@ -51,24 +52,24 @@ impl Load {
         Self { recorder, stop, workers, watcher }
     }
 
-    /// Grants so far.
+    /// Returns the number of grants so far.
     pub fn grants(&self) -> usize {
         Report::of(&self.recorder.history()).grants
     }
 
-    /// A fault begins.
+    /// Returns the current time, to mark the start of a fault.
     pub fn begin(&self) -> Us {
         self.recorder.now()
     }
 
-    /// The fault that began then is over once there is a leader again.
+    /// Waits for a leader, and then records the fault as an outage from `begin` until now.
     pub async fn recovered(&self, cluster: &Cluster, fault: &str, begin: Us) {
         cluster.wait_for_leader().await;
         self.recorder.fired(fault);
         self.recorder.outage(begin);
     }
 
-    /// Lets the workers end, waits for the nodes to agree, and checks everything.
+    /// Stops the workers, waits for the nodes to converge, and checks the history.
     pub async fn finish(self, cluster: &Cluster) -> Report {
         self.stop.store(true, Ordering::Relaxed);
         for worker in self.workers {

@@ -1,4 +1,4 @@
-//! Many locks held and waited for, and a picture of them that can be compared.
+//! Helpers to hold and wait for many locks, and to summarize the locks for comparison.
 
 use std::time::Duration;
 
@@ -10,20 +10,20 @@ use dsync_core::lock::{
 use dsync_core::protocol::name::Name;
 use futures::StreamExt;
 
-/// Requests under way at once.
+/// Number of concurrent requests.
 const AT_ONCE: usize = 64;
 
 /// One lock without its times: name, holders as (owner, session, token), waiters in order.
 pub type LockSummary = (String, Vec<(String, u64, u64)>, Vec<(String, u64)>);
 
-/// One call with a generous time limit; any failure ends the test.
+/// Sends one request with a generous timeout, and panics on any failure.
 pub async fn call(client: &Client, request: LockRequest) -> LockReply {
     let options = CallOptions { timeout: Duration::from_secs(60), ..CallOptions::default() };
     let answer = client.lock(request.clone(), options).await;
     answer.and_then(|a| a.result).unwrap_or_else(|fault| panic!("{request:?}: {fault:?}"))
 }
 
-/// A name.
+/// Parses a name that is known to be valid.
 pub fn name(text: &str) -> Name {
     Name::parse("name", text).expect("a test's own name")
 }
@@ -40,13 +40,13 @@ pub async fn open(client: &Client, owner: &str, ttl_ms: u64) -> SessionId {
     }
 }
 
-/// The request number `seq` of a session.
+/// Builds request number `seq` of a session.
 pub fn request(session: SessionId, seq: u64, command: Command) -> LockRequest {
     let key = RequestKey::Session { session, seq };
     LockRequest::Do(Request { key, first_outstanding: 1, command })
 }
 
-/// An exclusive acquire under its own owner label.
+/// Builds an exclusive acquire for the given owner label.
 pub fn acquire(lock: &str, owner: &str, wait_ms: u64) -> Command {
     Command::Acquire {
         wants: vec![LockSpec { lock: name(lock), mode: Mode::Exclusive }],
@@ -69,8 +69,8 @@ pub async fn hold(client: &Client, session: SessionId, prefix: &str, count: u64)
     futures::stream::iter(calls).buffer_unordered(AT_ONCE).collect::<()>().await;
 }
 
-/// Queues `count` owners on one lock; they wait for at most an hour. Gives their request keys in
-/// the order of the queue.
+/// Queues `count` owners on one lock, with a wait of one hour. Returns their request keys in queue
+/// order.
 pub async fn queue(client: &Client, session: SessionId, lock: &str, count: u64) -> Vec<RequestKey> {
     for i in 0..count {
         let command = acquire(lock, &format!("waiter-{i}"), 3_600_000);
@@ -80,7 +80,7 @@ pub async fn queue(client: &Client, session: SessionId, lock: &str, count: u64) 
     (1..=count).map(|seq| RequestKey::Session { session, seq }).collect()
 }
 
-/// Every lock, in order of name.
+/// Lists all locks, sorted by name.
 pub async fn list(client: &Client) -> Vec<LockView> {
     let mut all: Vec<LockView> = Vec::new();
     loop {
@@ -97,7 +97,7 @@ pub async fn list(client: &Client) -> Vec<LockView> {
     }
 }
 
-/// Who holds and who waits, without the times, which pass.
+/// Returns the holders and waiters of every lock, without the times, which keep changing.
 pub async fn picture(client: &Client) -> Vec<LockSummary> {
     list(client)
         .await

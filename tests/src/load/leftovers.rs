@@ -1,4 +1,4 @@
-//! What is left when all clients are gone.
+//! Finds locks and sessions that remain after all clients are gone.
 
 use std::time::Duration;
 
@@ -7,12 +7,12 @@ use dsync::{CallOptions, Client};
 use dsync_core::lock::SessionId;
 use tokio::time::{Instant, sleep};
 
-/// Looks until nothing is held, waited for or open any more, at most `patience`; gives what is
-/// still there then, in words.
+/// Polls for up to `patience` until no holder, waiter or session remains. Returns descriptions of
+/// those that still do.
 pub async fn left(client: &Client, patience: Duration) -> Vec<String> {
     let deadline = Instant::now() + patience;
     loop {
-        let found = look(client).await;
+        let found = list_leftovers(client).await;
         let over = Instant::now() >= deadline;
         match found {
             Some(left) if left.is_empty() || over => return left,
@@ -22,7 +22,7 @@ pub async fn left(client: &Client, patience: Duration) -> Vec<String> {
     }
 }
 
-async fn look(client: &Client) -> Option<Vec<String>> {
+async fn list_leftovers(client: &Client) -> Option<Vec<String>> {
     let ask = |request| async move {
         let options = CallOptions { timeout: Duration::from_secs(3), ..CallOptions::default() };
         client.lock(request, options).await.and_then(|a| a.result).ok()

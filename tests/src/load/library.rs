@@ -1,4 +1,5 @@
-//! Clients that use the library as programs do: guards, and futures that are dropped on the way.
+//! Clients that use the lock library as applications do, with guards and with futures that are
+//! dropped early.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,16 +13,17 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::{sleep, timeout};
 
-/// Locks that all workers share.
+/// Number of locks that the workers share.
 const LOCKS: u32 = 4;
 /// Pause after a session could not be opened, or a request failed.
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Who is inside of what, as the holders see it, and the largest token each lock has shown.
+/// Tracks the current holders of each lock as the clients see them, and the largest token of each
+/// lock.
 #[derive(Debug, Default)]
 pub struct Ledger {
     locks: Mutex<BTreeMap<String, Entry>>,
-    /// Holds that were entered.
+    /// Number of holds that were recorded.
     pub entered: AtomicU64,
     /// Requests that were dropped before they were decided.
     pub dropped: AtomicU64,
@@ -30,20 +32,21 @@ pub struct Ledger {
 #[derive(Debug, Default)]
 struct Entry {
     largest: u64,
-    inside: BTreeMap<u64, Inside>,
+    inside: BTreeMap<u64, Holder>,
 }
 
 #[derive(Debug)]
-struct Inside {
+struct Holder {
     exclusive: bool,
     session: Session,
 }
 
 impl Ledger {
-    /// A holder begins. One whose session is lost holds nothing, whatever it was granted.
+    /// Records a new holder. A guard whose session is lost holds nothing, and is ignored.
     ///
     /// # Panics
-    /// When another one is inside, or the token is not larger than those of the holds before.
+    /// If a conflicting holder exists, or the token of an exclusive hold is not larger than all
+    /// earlier ones.
     fn enter(&self, session: &Session, guard: &LockGuard) {
         if !guard.is_valid() {
             return;
@@ -62,11 +65,11 @@ impl Ledger {
             assert!(token > largest, "{}: token {token} after {largest}", guard.name());
         }
         entry.largest = entry.largest.max(token);
-        entry.inside.insert(token, Inside { exclusive, session: session.clone() });
+        entry.inside.insert(token, Holder { exclusive, session: session.clone() });
         self.entered.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// It is about to give the lock up.
+    /// Records that a holder is about to release its lock.
     fn leave(&self, guard: &LockGuard) {
         if let Some(entry) = self.locks.lock().get_mut(guard.name().as_str()) {
             entry.inside.remove(&guard.token().0);
@@ -74,8 +77,8 @@ impl Ledger {
     }
 }
 
-/// Works until `stop`. Gives the session back open, with nothing asked for any more: whatever it
-/// still holds then was forgotten by the library.
+/// Takes and releases locks until `stop` is set. Returns the session still open, so that the caller
+/// can detect locks that the library has leaked.
 pub async fn use_library(
     client: Client,
     ledger: Arc<Ledger>,
@@ -90,20 +93,20 @@ pub async fn use_library(
         let Some(session) = open.clone().filter(Session::is_valid) else {
             let options = SessionOptions::new(format!("library-{number}"));
             open = Session::open(&client, options).await.ok();
-            sleep(if open.is_some() { Duration::ZERO } else { AGAIN }).await;
+            sleep(if open.is_some() { Duration::ZERO } else { RETRY_PAUSE }).await;
             continue;
         };
         let owner = format!("library-{number}/{label}");
-        if !round(&session, &ledger, &owner, &mut random).await {
+        if !run_round(&session, &ledger, &owner, &mut random).await {
             label += 1;
         }
     }
     open
 }
 
-/// One request and what becomes of it. False when a grant is still being given up in the
-/// background: the same owner would enter it again.
-async fn round(session: &Session, ledger: &Ledger, owner: &str, random: &mut SmallRng) -> bool {
+/// Makes one request and releases what it gets. Returns false if a release may still be running in
+/// the background, in which case the same owner would re-enter the lock.
+async fn run_round(session: &Session, ledger: &Ledger, owner: &str, random: &mut SmallRng) -> bool {
     let lock = |random: &mut SmallRng| format!("library-{}", random.random_range(0..LOCKS));
     let (one, two) = (lock(random), lock(random));
     let shared = random.random_bool(0.2);
@@ -111,7 +114,8 @@ async fn round(session: &Session, ledger: &Ledger, owner: &str, random: &mut Sma
     let how = Acquire { owner: Some(owner.to_owned()), ..how };
     let patience = Duration::from_millis(random.random_range(0..40));
     let asked = match random.random_range(0..10) {
-        // Given up on at some moment: before it is sent, while it waits, or just when granted.
+        // Drop the future at a random moment: before it is sent, while it waits, or just as it is
+        // granted.
         0..=4 => {
             let Ok(asked) = timeout(patience, session.acquire(&one, &how)).await else {
                 ledger.dropped.fetch_add(1, Ordering::Relaxed);
@@ -134,25 +138,25 @@ async fn round(session: &Session, ledger: &Ledger, owner: &str, random: &mut Sma
     match asked {
         Ok(guards) => {
             for guard in guards {
-                free &= hold(session, ledger, guard, random).await;
+                free &= hold_and_release(session, ledger, guard, random).await;
             }
         }
         Err(LockError::SessionLost | LockError::Timeout | LockError::WouldBlock { .. }) => {}
-        Err(LockError::Fault(fault)) if fault.retryable => sleep(AGAIN).await,
+        Err(LockError::Fault(fault)) if fault.retryable => sleep(RETRY_PAUSE).await,
         Err(error) => panic!("{one}: {error}"),
     }
     free
 }
 
-/// Holds a lock for a moment and gives it up in one of the ways there are. True when it is known
-/// to be free.
-async fn hold(session: &Session, ledger: &Ledger, guard: LockGuard, random: &mut SmallRng) -> bool {
+/// Holds a lock briefly, and releases it in a randomly chosen way. Returns whether the release was
+/// confirmed.
+async fn hold_and_release(session: &Session, ledger: &Ledger, guard: LockGuard, random: &mut SmallRng) -> bool {
     ledger.enter(session, &guard);
     sleep(Duration::from_millis(random.random_range(0..8))).await;
     ledger.leave(&guard);
     match random.random_range(0..3) {
         0 => drop(guard),
-        // Dropped on its way: it goes on in the background.
+        // A release whose future is dropped continues in the background.
         1 => drop(timeout(Duration::from_millis(1), guard.release()).await),
         _ => match guard.release().await {
             Ok(()) => return true,

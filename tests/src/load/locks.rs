@@ -1,4 +1,4 @@
-//! What a recorded session does with locks.
+//! The lock operations of a recorded session.
 
 use std::time::Duration;
 
@@ -9,37 +9,38 @@ use tokio::time::Instant;
 use super::session::{GIVE_UP, Session, name};
 use crate::history::{Action, Answer, Edge, Granted, Invocation, ObservedHolder, Pending};
 
-/// Longest slice of a wait.
+/// The longest duration of a single long poll.
 const SLICE_MS: u64 = 2_000;
 
-/// How to wait.
+/// How a request waits for its lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WaitMode {
-    /// Longest wait; 0: do not wait.
+    /// The longest wait, or 0 to fail at once if the lock is taken.
     pub wait_ms: u64,
-    /// Withdraw the request when it has waited for so long.
+    /// If set, the request is cancelled after it has waited this long.
     pub cancel_after_ms: Option<u64>,
-    /// Ask again once it is answered, to see that the answer is the same.
+    /// Whether to repeat the request after its answer, to check that the answer stays the same.
     pub ask_again: bool,
 }
 
-/// The session is of no more use: it is over, or an outcome stayed unknown.
+/// The session can no longer be used, because it has ended or an outcome stayed unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionEnded;
 
-/// What became of a request that was decided.
+/// The grants of a completed request, or `None` if it was refused.
 type Decided = Result<Option<Vec<Granted>>, SessionEnded>;
 
 impl Session {
-    /// An owner label that nobody else has.
+    /// Returns a unique owner label.
     pub fn new_owner(&self) -> String {
         format!("client-{}/{}.{}", self.number, self.id.0, self.next_seq())
     }
 
-    /// Asks for locks, all at once, and waits for the outcome; `None`: not granted.
+    /// Acquires the locks atomically, and waits for the outcome. Returns `None` if they were not
+    /// granted.
     ///
     /// # Errors
-    /// When the session is of no more use.
+    /// If the session can no longer be used.
     pub async fn acquire(
         &self,
         owner: &str,
@@ -60,13 +61,13 @@ impl Session {
             mode: *mode,
         };
         let action = Action::Acquire(wants.iter().map(asked).collect());
-        self.ask(owner, action, command, way).await
+        self.send_and_record(owner, action, command, way).await
     }
 
-    /// Changes how a grant is held; `None`: it stays as it is.
+    /// Converts a grant to another mode. Returns `None` if the conversion was refused.
     ///
     /// # Errors
-    /// When the session is of no more use, or holds the lock no more.
+    /// If the session can no longer be used, or no longer holds the lock.
     pub async fn convert(
         &self,
         owner: &str,
@@ -77,14 +78,14 @@ impl Session {
         let lock = name(&held.lock);
         let command = Command::Convert { lock, token: Token(held.token), to, wait_ms: way.wait_ms };
         let action = Action::Convert { lock: held.lock.clone(), token: held.token, to };
-        let granted = self.ask(owner, action, command, way).await?;
+        let granted = self.send_and_record(owner, action, command, way).await?;
         Ok(granted.and_then(|grants| grants.into_iter().next()))
     }
 
-    /// Gives a lock up, or one level of it; gives the levels left.
+    /// Releases a lock, or one re-entry level of it. Returns the number of remaining levels.
     ///
     /// # Errors
-    /// When the session is of no more use.
+    /// If the session can no longer be used.
     pub async fn release(
         &self,
         owner: &str,
@@ -93,11 +94,11 @@ impl Session {
     ) -> Result<u32, SessionEnded> {
         let seq = self.next_seq();
         let action = Action::Release { lock: held.lock.clone(), token: held.token, all };
-        let pending = self.called(seq, owner, action);
+        let pending = self.record_call(seq, owner, action);
         let lock = name(&held.lock);
         let token = Some(Token(held.token));
         let command = Command::Release { lock, token, owner: None, all };
-        let reply = self.insist(&self.request(seq, seq, command), GIVE_UP).await;
+        let reply = self.send_with_retries(&self.request(seq, seq, command), GIVE_UP).await;
         let (answer, result) = match reply {
             Some(LockReply::Outcome(Outcome::Released { remaining, .. })) => {
                 (Answer::Released { remaining }, Ok(remaining))
@@ -106,7 +107,7 @@ impl Session {
                 (Answer::NotHolder, Err(SessionEnded))
             }
             Some(LockReply::Outcome(Outcome::SessionExpired)) => {
-                self.told_expired();
+                self.record_expiry();
                 (Answer::NotHolder, Err(SessionEnded))
             }
             None => (Answer::Unknown, Err(SessionEnded)),
@@ -116,11 +117,11 @@ impl Session {
         result
     }
 
-    /// Looks who holds a lock and who waits for it.
+    /// Reads the holders and waiters of a lock, and records them.
     pub async fn get(&self, lock: &str) {
         let action = Action::Get { lock: lock.to_owned() };
-        let pending = self.called(self.next_seq(), "reader", action);
-        let reply = self.insist(&LockRequest::Get { lock: name(lock) }, GIVE_UP).await;
+        let pending = self.record_call(self.next_seq(), "reader", action);
+        let reply = self.send_with_retries(&LockRequest::Get { lock: name(lock) }, GIVE_UP).await;
         let answer = match reply {
             Some(LockReply::Lock(view)) => {
                 let (holders, waiters) = view.map(|v| (v.holders, v.waiters)).unwrap_or_default();
@@ -138,29 +139,29 @@ impl Session {
         self.recorder.returned(pending, answer);
     }
 
-    /// A holder's write to the resource that the lock guards; true when let in.
+    /// Writes to the resource that the lock guards, and returns whether the token was accepted.
     pub fn write(&self, held: &Granted) -> bool {
         self.recorder.write(resource(&held.lock), held.token)
     }
 
-    fn called(&self, seq: u64, owner: &str, action: Action) -> Pending {
+    fn record_call(&self, seq: u64, owner: &str, action: Action) -> Pending {
         let client = self.number;
         let session = self.id.0;
         self.recorder.called(Invocation { client, session, request: seq, owner, action })
     }
 
-    /// Sends what may have to wait, sees it decided, and writes down what it was told.
-    async fn ask(&self, owner: &str, action: Action, command: Command, way: WaitMode) -> Decided {
+    /// Sends a command that may have to wait, waits for its outcome, and records the answer.
+    async fn send_and_record(&self, owner: &str, action: Action, command: Command, way: WaitMode) -> Decided {
         let seq = self.next_seq();
-        let pending = self.called(seq, owner, action);
+        let pending = self.record_call(seq, owner, action);
         let request = self.request(seq, seq, command);
-        let Some(outcome) = self.decide(pending, seq, &request, way).await else {
+        let Some(outcome) = self.wait_for_outcome(pending, seq, &request, way).await else {
             self.recorder.returned(pending, Answer::Unknown);
             return Err(SessionEnded);
         };
         let over = matches!(outcome, Outcome::SessionExpired);
         if over {
-            self.told_expired();
+            self.record_expiry();
         }
         let answer = answer_of(outcome);
         let granted =
@@ -171,16 +172,16 @@ impl Session {
             return Err(SessionEnded);
         }
         if way.ask_again
-            && let Some(LockReply::Outcome(again)) = self.insist(&request, GIVE_UP).await
+            && let Some(LockReply::Outcome(again)) = self.send_with_retries(&request, GIVE_UP).await
             && again != Outcome::SessionExpired
         {
-            self.recorder.told_again(pending, answer_of(again));
+            self.recorder.record_repeated_answer(pending, answer_of(again));
         }
         Ok(granted)
     }
 
-    /// Repeats and awaits until the request is decided; `None` when that stays unknown.
-    async fn decide(
+    /// Retries and polls until the request is decided. Returns `None` if the outcome stays unknown.
+    async fn wait_for_outcome(
         &self,
         pending: Pending,
         seq: u64,
@@ -202,7 +203,7 @@ impl Session {
             let wait_ms = way.wait_ms.min(slice).max(1);
             let await_it = LockRequest::Await { key: self.key(seq), wait_ms };
             let ask = if waits { &await_it } else { request };
-            match self.insist(ask, deadline - now).await? {
+            match self.send_with_retries(ask, deadline - now).await? {
                 LockReply::Outcome(Outcome::Queued { .. })
                 | LockReply::Lookup(Lookup::Pending { .. }) => {
                     self.recorder.queued(pending);
@@ -220,12 +221,12 @@ impl Session {
         }
     }
 
-    /// Withdraws the request `target`; gives what became of it.
+    /// Cancels the request `target`, and returns its outcome.
     async fn cancel(&self, pending: Pending, target: u64) -> Option<Outcome> {
         self.recorder.withdrawing(pending);
         let command = Command::Cancel { target: self.key(target) };
         let request = self.request(self.next_seq(), target, command);
-        match self.insist(&request, GIVE_UP).await? {
+        match self.send_with_retries(&request, GIVE_UP).await? {
             LockReply::Outcome(outcome) => Some(outcome),
             other => panic!("a withdrawal was answered by {other:?}"),
         }
@@ -236,7 +237,7 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The outcome of an acquire or a conversion as a history tells it.
+/// Converts the outcome of an acquire or a conversion into an answer for the history.
 fn answer_of(outcome: Outcome) -> Answer {
     let granted = |grant: dsync_core::lock::Grant| Granted {
         lock: grant.lock.to_string(),
@@ -274,7 +275,7 @@ fn sorted(mut names: Vec<String>) -> Vec<String> {
     names
 }
 
-/// The number of the resource that a lock guards.
+/// Returns the number of the resource that a lock guards.
 fn resource(lock: &str) -> u64 {
     lock.bytes().fold(0, |sum: u64, byte| sum.wrapping_mul(31).wrapping_add(u64::from(byte)))
 }

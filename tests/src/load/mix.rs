@@ -1,4 +1,4 @@
-//! What a worker does, and how often.
+//! The probabilities with which a lock worker chooses its operations.
 
 use dsync_core::lock::Mode;
 use rand::RngExt;
@@ -7,41 +7,41 @@ use rand::seq::IndexedRandom;
 
 use super::locks::WaitMode;
 
-/// Permits of a lock.
+/// Total number of permits of a lock that is used as a semaphore.
 const PERMITS: u32 = 3;
-/// Longest wait of the patient.
+/// The wait limit of an ordinary request.
 const PATIENT_MS: u64 = 30_000;
-/// Longest wait of the hasty.
+/// The upper bound on the wait limit of a request that waits only briefly.
 const HASTY_MS: u64 = 1_500;
 
-/// What a worker does. Chances are between 0 and 1.
+/// The parameters of the lock workload. Probabilities are between 0 and 1.
 #[derive(Debug, Clone, Copy)]
 pub struct Mix {
     /// Number of locks that all workers share.
     pub locks: u32,
-    /// Lease.
+    /// The TTL of each session.
     pub ttl_ms: u64,
-    /// Longest hold.
+    /// The longest time for which a worker pauses while it holds locks.
     pub hold_ms: u64,
-    /// Chance that a lock is asked for to be shared.
+    /// Chance that a lock is requested in shared mode.
     pub shared: f64,
-    /// Chance that permits of it are asked for.
+    /// Chance that a lock is requested as a semaphore.
     pub permits: f64,
     /// Chance that several locks are asked for at once.
     pub group: f64,
     /// Chance that an acquire does not wait.
     pub impatient: f64,
-    /// Chance that it waits for a short time only.
+    /// Chance that an acquire waits only briefly.
     pub hasty: f64,
-    /// Chance that it is withdrawn when it has waited for a moment.
+    /// Chance that a waiting request is cancelled after a short time.
     pub cancels: f64,
     /// Chance that a request is sent again after it was answered.
     pub ask_again: f64,
-    /// Chance that a holder enters again.
+    /// Chance that a holder re-enters its lock.
     pub reenter: f64,
-    /// Chance that a holder asks for another lock: what cycles are made of.
+    /// Chance that a holder requests another lock, which can cause deadlocks.
     pub nested: f64,
-    /// Chance that a holder changes how it holds.
+    /// Chance that a holder upgrades or downgrades its lock.
     pub convert: f64,
     /// Chance that a holder dies instead of releasing.
     pub dies: f64,
@@ -72,15 +72,15 @@ impl Default for Mix {
 }
 
 impl Mix {
-    /// The locks of one round, each named once.
-    pub(super) fn wants(self, random: &mut SmallRng) -> Vec<(String, Mode)> {
+    /// Picks the distinct locks of one round, with their modes.
+    pub(super) fn pick_locks(self, random: &mut SmallRng) -> Vec<(String, Mode)> {
         let count = if random.random_bool(self.group) { random.random_range(2..=3) } else { 1 };
         let all: Vec<u32> = (0..self.locks).collect();
         all.sample(random, count).map(|lock| (lock_name(*lock), self.mode(random))).collect()
     }
 
-    /// Any one lock, or `None` when it is among those held.
-    pub(super) fn another(
+    /// Picks a random lock and mode. Returns `None` if that lock is already held.
+    pub(super) fn unheld_lock(
         self,
         random: &mut SmallRng,
         held: impl Fn(&str) -> bool,
@@ -89,7 +89,7 @@ impl Mix {
         (!held(&want.0)).then_some(want)
     }
 
-    /// A lock to look at.
+    /// Picks the name of a random lock.
     pub(super) fn any_lock(self, random: &mut SmallRng) -> String {
         lock_name(random.random_range(0..self.locks))
     }
@@ -105,7 +105,7 @@ impl Mix {
         }
     }
 
-    pub(super) fn way(self, random: &mut SmallRng) -> WaitMode {
+    pub(super) fn wait_mode(self, random: &mut SmallRng) -> WaitMode {
         let drawn = random.random_range(0.0..1.0);
         let wait_ms = if drawn < self.impatient {
             0

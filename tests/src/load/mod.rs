@@ -1,4 +1,4 @@
-//! Clients that use locks and write down what they see, over any network.
+//! Lock clients that record what they observe, on a real or a simulated network.
 
 mod clients;
 pub mod holdings;

@@ -1,4 +1,5 @@
-//! One recorded session: every request is repeated under its own name until its outcome is known.
+//! A session whose requests are recorded. Each request is retried with the same key until its
+//! outcome is known.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,12 +18,12 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::history::{SharedHistory, Us};
 
-/// Longest time for one attempt.
-const ATTEMPT: Duration = Duration::from_secs(3);
-/// A request whose outcome is unknown for so long is given up, and its session with it.
+/// The timeout of one attempt.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a request with an unknown outcome is retried before it and its session are abandoned.
 pub(super) const GIVE_UP: Duration = Duration::from_secs(40);
 /// Longest time to open a session.
-const OPENING: Duration = Duration::from_secs(60);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A session with its keep-alives. Dropping it stops them, as a client that dies does.
 #[derive(Debug)]
@@ -32,13 +33,13 @@ pub struct Session {
     pub(super) number: u32,
     pub(super) id: SessionId,
     seq: AtomicU64,
-    /// Names requests: seeded, so that a simulated run can be repeated.
+    /// Generates request ids. It is seeded so that a simulated run is reproducible.
     random: Mutex<SmallRng>,
     keeping: JoinHandle<()>,
 }
 
 impl Session {
-    /// Opens a session, trying until it is open or a minute is over. `seed` names its requests.
+    /// Opens a session, retrying for up to a minute. Its request ids are derived from `seed`.
     pub async fn open(
         client: Client,
         recorder: SharedHistory,
@@ -53,7 +54,7 @@ impl Session {
         let command = Command::OpenSession { ttl_ms, owner, meta, ephemeral: false };
         let request = LockRequest::Do(Request { key, first_outstanding: 0, command });
         let sent = recorder.now();
-        let reply = insist(&client, &request, OPENING, random.random()).await?;
+        let reply = send_with_retries(&client, &request, OPEN_TIMEOUT, random.random()).await?;
         let LockReply::Outcome(Outcome::SessionOpened { session, ttl_ms }) = reply else {
             panic!("opening a session was answered by {reply:?}");
         };
@@ -65,12 +66,12 @@ impl Session {
         Some(Self { client, recorder, number, id: session, seq, random, keeping })
     }
 
-    /// Its id.
+    /// Returns the session id.
     pub fn id(&self) -> SessionId {
         self.id
     }
 
-    /// True once the client was told that the session is over.
+    /// Returns whether the client has learned that the session expired.
     pub fn is_over(&self) -> bool {
         self.keeping.is_finished()
     }
@@ -82,19 +83,19 @@ impl Session {
         self.recorder.lease(id, |lease, now| lease.ended = Some(now));
         let seq = self.next_seq();
         let request = self.request(seq, seq, Command::CloseSession);
-        if self.insist(&request, GIVE_UP).await.is_some() {
+        if self.send_with_retries(&request, GIVE_UP).await.is_some() {
             self.recorder.lease(id, |lease, now| lease.closed = Some(now));
         }
     }
 
-    /// Leaves without a word, as a process that is killed does.
+    /// Abandons the session without closing it, as a killed process does.
     pub fn die(self) {
         self.recorder.lease(self.id.0, |lease, now| {
             lease.ended.get_or_insert(now);
         });
     }
 
-    pub(super) fn told_expired(&self) {
+    pub(super) fn record_expiry(&self) {
         self.recorder.lease(self.id.0, |lease, now| {
             lease.told_expired.get_or_insert(now);
         });
@@ -104,7 +105,8 @@ impl Session {
         self.seq.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// The request `seq`, by a client that still awaits the answers from `outstanding` on.
+    /// Builds request number `seq`. `outstanding` is the first request whose answer the client
+    /// still awaits.
     pub(super) fn request(&self, seq: u64, outstanding: u64, command: Command) -> LockRequest {
         let key = self.key(seq);
         LockRequest::Do(Request { key, first_outstanding: outstanding, command })
@@ -114,13 +116,13 @@ impl Session {
         RequestKey::Session { session: self.id, seq }
     }
 
-    pub(super) async fn insist(
+    pub(super) async fn send_with_retries(
         &self,
         request: &LockRequest,
         patience: Duration,
     ) -> Option<LockReply> {
         let request_id = self.random.lock().random();
-        insist(&self.client, request, patience, request_id).await
+        send_with_retries(&self.client, request, patience, request_id).await
     }
 }
 
@@ -130,17 +132,17 @@ impl Drop for Session {
     }
 }
 
-/// Renews every third of the lease until told that the session is over.
+/// Sends a keep-alive three times per TTL, until the session is reported as expired.
 async fn keep_alive(client: Client, recorder: SharedHistory, session: SessionId, ttl_ms: u64) {
     let period = Duration::from_millis(ttl_ms / 3);
-    let attempt = period.min(ATTEMPT);
+    let attempt = period.min(ATTEMPT_TIMEOUT);
     loop {
         sleep(period).await;
         let sent: Us = recorder.now();
         recorder.lease(session.0, |lease, now| lease.last_sent = now);
         let options = CallOptions { timeout: attempt, ..CallOptions::default() };
         let answer = client.lock(LockRequest::KeepAlive { session }, options).await;
-        // The attempt may still be carried out until it is given up.
+        // The keep-alive may have been executed at any time until the call returned.
         recorder.lease(session.0, |lease, now| lease.last_sent = now);
         match answer.and_then(|a| a.result) {
             Ok(_) => recorder.lease(session.0, |lease, now| lease.renewals.push((sent, now))),
@@ -155,8 +157,8 @@ async fn keep_alive(client: Client, recorder: SharedHistory, session: SessionId,
     }
 }
 
-/// Sends the same request until there is an answer, at most `patience`.
-async fn insist(
+/// Retries a request until it is answered, for at most `patience`.
+async fn send_with_retries(
     client: &Client,
     request: &LockRequest,
     patience: Duration,
@@ -164,14 +166,14 @@ async fn insist(
 ) -> Option<LockReply> {
     let deadline = Instant::now() + patience;
     while Instant::now() < deadline {
-        let options = CallOptions { timeout: ATTEMPT, request_id, ..CallOptions::default() };
+        let options = CallOptions { timeout: ATTEMPT_TIMEOUT, request_id, ..CallOptions::default() };
         let call = timeout_at(deadline, client.lock(request.clone(), options)).await.ok()?;
         match call.and_then(|answer| answer.result) {
             Ok(reply) => return Some(reply),
             Err(Fault { code: dsync_core::Code::SessionExpired, .. }) => {
                 return Some(LockReply::Outcome(Outcome::SessionExpired));
             }
-            // Disks fill up, and get room again.
+            // A full disk is a temporary fault in these tests.
             Err(fault)
                 if fault.retryable
                     || fault.effect == Effect::Unknown

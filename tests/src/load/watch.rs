@@ -1,4 +1,4 @@
-//! Follows the cluster's own log of events and holds L1 against it.
+//! Follows the cluster's event log, and checks that its tokens increase (L1).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,9 +9,9 @@ use dsync::{CallOptions, Client};
 use dsync_core::lock::EventKind;
 use tokio::time::sleep;
 
-use crate::history::rise_in_log_order;
+use crate::history::check_log_order;
 
-/// Follows the events until `stop`; gives the number of grants seen.
+/// Follows the events until `stop` is set, and returns the number of grants seen.
 ///
 /// # Panics
 /// When a token is not larger than every one before it in the log.
@@ -33,7 +33,7 @@ pub async fn watch(client: Client, stop: Arc<AtomicBool>) -> usize {
             }
         }
     }
-    if let Err(violation) = rise_in_log_order(tokens.iter().copied()) {
+    if let Err(violation) = check_log_order(tokens.iter().copied()) {
         panic!("{violation}");
     }
     tokens.len()

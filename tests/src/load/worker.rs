@@ -15,7 +15,8 @@ use super::mix::Mix;
 use super::session::Session;
 use crate::history::{Granted, SharedHistory};
 
-/// Works until `stop`; a session that is of no more use is followed by a new one.
+/// Runs rounds until `stop` is set, and opens a new session whenever the current one becomes
+/// unusable.
 pub async fn work(
     client: Client,
     recorder: SharedHistory,
@@ -36,43 +37,43 @@ pub async fn work(
         let Some(session) = opened.await else { continue };
         let mut useful = true;
         while useful && !session.is_over() && !stop.load(Ordering::Relaxed) {
-            useful = round(&session, &mut random, mix).await.is_ok();
+            useful = run_round(&session, &mut random, mix).await.is_ok();
             sleep(Duration::from_millis(random.random_range(0..=mix.pause_ms))).await;
         }
         if useful && !session.is_over() { session.close().await } else { session.die() }
     }
 }
 
-/// One round under one owner label: some locks, some use of them, and all given back; now and then
-/// a look at who holds.
-async fn round(session: &Session, random: &mut SmallRng, mix: Mix) -> Result<(), SessionEnded> {
+/// Runs one round under a new owner label: acquires some locks, uses them and releases them.
+/// Sometimes it also reads the holders of a lock.
+async fn run_round(session: &Session, random: &mut SmallRng, mix: Mix) -> Result<(), SessionEnded> {
     if random.random_bool(0.2) {
         session.get(&mix.any_lock(random)).await;
     }
     let owner = session.new_owner();
-    let wants = mix.wants(random);
-    let way = mix.way(random);
+    let wants = mix.pick_locks(random);
+    let way = mix.wait_mode(random);
     let Some(mut held) = session.acquire(&owner, &wants, way).await? else { return Ok(()) };
-    use_them(session, random, mix, &held).await;
+    use_locks(session, random, mix, &held).await;
     if random.random_bool(mix.reenter) {
         enter_again(session, &owner, random, mix, &mut held).await?;
     }
     if random.random_bool(mix.nested)
-        && let Some(want) = mix.another(random, |lock| held.iter().any(|h| h.lock == lock))
+        && let Some(want) = mix.unheld_lock(random, |lock| held.iter().any(|h| h.lock == lock))
     {
-        let more = session.acquire(&owner, &[want], mix.way(random)).await?;
+        let more = session.acquire(&owner, &[want], mix.wait_mode(random)).await?;
         held.extend(more.into_iter().flatten());
     }
     if random.random_bool(mix.convert) {
         convert(session, &owner, random, mix, &mut held).await?;
     }
-    use_them(session, random, mix, &held).await;
+    use_locks(session, random, mix, &held).await;
     if random.random_bool(mix.dies) {
         return Err(SessionEnded);
     }
     while !held.is_empty() {
         let mut grant = held.swap_remove(random.random_range(0..held.len()));
-        // One level after the other, or all at once.
+        // Release either all re-entry levels or just one.
         let all = random.random_bool(0.7);
         grant.count = session.release(&owner, &grant, all).await?;
         if grant.count > 0 {
@@ -82,8 +83,8 @@ async fn round(session: &Session, random: &mut SmallRng, mix: Mix) -> Result<(),
     Ok(())
 }
 
-/// Some writes to what is held alone.
-async fn use_them(session: &Session, random: &mut SmallRng, mix: Mix, held: &[Granted]) {
+/// Writes to the resource of each exclusively held lock, and then pauses briefly.
+async fn use_locks(session: &Session, random: &mut SmallRng, mix: Mix, held: &[Granted]) {
     for grant in held.iter().filter(|grant| grant.mode == Mode::Exclusive) {
         session.write(grant);
     }
@@ -100,14 +101,15 @@ async fn enter_again(
     let at = random.random_range(0..held.len());
     let Some(grant) = held.get_mut(at) else { return Ok(()) };
     let want = (grant.lock.clone(), grant.mode);
-    let again = session.acquire(owner, &[want], mix.way(random)).await?;
+    let again = session.acquire(owner, &[want], mix.wait_mode(random)).await?;
     if let Some(again) = again.and_then(|grants| grants.into_iter().next()) {
         *grant = again;
     }
     Ok(())
 }
 
-/// Down if it is held alone, up if it is shared; permits stay as they are.
+/// Downgrades a random grant if it is exclusive, or upgrades it if it is shared. Permits are left
+/// unchanged.
 async fn convert(
     session: &Session,
     owner: &str,
@@ -122,7 +124,7 @@ async fn convert(
         Mode::Shared => Mode::Exclusive,
         Mode::Permits { .. } => return Ok(()),
     };
-    if let Some(converted) = session.convert(owner, grant, to, mix.way(random)).await? {
+    if let Some(converted) = session.convert(owner, grant, to, mix.wait_mode(random)).await? {
         *grant = converted;
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! What the harness itself shows to closed clusters.
+//! The credentials that the test harness presents to secured clusters.
 
 use std::sync::Arc;
 
@@ -8,28 +8,28 @@ use dsync_core::access::Right;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-/// A way into a closed cluster.
+/// Credentials for a secured cluster.
 #[derive(Debug, Clone)]
 pub struct Access {
-    /// Who signs the certificates of its nodes.
+    /// Fingerprints of the authorities that sign the nodes' certificates.
     pub authorities: Vec<Fingerprint>,
-    /// What the caller may do.
+    /// The token that grants the caller's rights.
     pub token: Token,
 }
 
 static USED: Mutex<Option<Access>> = Mutex::new(None);
 
 impl Access {
-    /// Of someone who knows the secrets: the token is that of the first.
+    /// Derives credentials that trust all of `secrets`, with a token from the first.
     ///
     /// # Panics
-    /// Without a secret.
+    /// If `secrets` is empty.
     pub fn of(secrets: &[ClusterSecret], right: Right) -> Self {
         let token = secrets.first().expect("a secret").token(right);
         Self { authorities: secrets.iter().map(ClusterSecret::authority).collect(), token }
     }
 
-    /// Of an exported context; `None`: it is none.
+    /// Parses the `access` object of an exported context. Returns `None` if it is malformed.
     pub fn read(access: &Value) -> Option<Self> {
         let authorities = access.get("authorities")?.as_array()?.iter();
         let authorities =
@@ -37,26 +37,26 @@ impl Access {
         Some(Self { authorities, token: Token::parse(access.get("token")?.as_str()?).ok()? })
     }
 
-    /// Has every client and every `dsctl` of this process show it from now on. A test is a process of
-    /// its own.
+    /// Makes every client and `dsctl` that this process starts from now on use these credentials.
+    /// Other tests are unaffected, because each runs in its own process.
     pub fn enter(&self) {
         *USED.lock() = Some(self.clone());
     }
 
-    /// The variables that give it to `dsctl`.
+    /// Returns the environment variables that pass these credentials to `dsctl`.
     pub fn variables(&self) -> [(&'static str, String); 2] {
         let all: Vec<String> = self.authorities.iter().map(ToString::to_string).collect();
         [("DSCTL_AUTHORITY", all.join(",")), ("DSCTL_TOKEN", self.token.expose().to_owned())]
     }
 
-    /// The machine's network as it is for whoever has it.
+    /// Returns a TLS network that uses these credentials.
     pub fn net(&self) -> Net {
         let trust = Trust { keys: self.authorities.clone(), ..Trust::default() };
         Arc::new(SecureNetwork::for_client(Arc::new(TcpNetwork), trust, self.token.clone()))
     }
 }
 
-/// What is shown now.
+/// Returns the credentials that this process currently uses.
 pub fn used() -> Option<Access> {
     USED.lock().clone()
 }

@@ -5,17 +5,17 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::SystemTime;
 
-/// `target/<profile>/dsd`, built from the sources as they are now.
+/// Returns the path of `target/<profile>/dsd`, which must be up to date.
 pub fn dsd() -> PathBuf {
     program("dsd")
 }
 
-/// `target/<profile>/dsctl`, built from the sources as they are now.
+/// Returns the path of `target/<profile>/dsctl`, which must be up to date.
 pub fn dsctl() -> PathBuf {
     program("dsctl")
 }
 
-/// A PATH that has the programs under test first, then the system's.
+/// Returns a PATH with the programs under test ahead of the system's.
 pub fn path() -> OsString {
     let folder = dsd().parent().expect("a program is in a folder").to_owned();
     assert_eq!(dsctl().parent(), Some(folder.as_path()));
@@ -36,7 +36,7 @@ pub fn installed_by(script: &str, name: &str) -> PathBuf {
 }
 
 fn program(name: &str) -> PathBuf {
-    // Those of a release, to see which tests they fail.
+    // This allows running the tests against the programs of a release, to see which ones fail.
     if let Some(folder) = std::env::var_os("DSYNC_TEST_PROGRAMS") {
         return Path::new(&folder).join(name);
     }
@@ -48,7 +48,7 @@ fn program(name: &str) -> PathBuf {
     // The dependency file that Cargo writes beside a program names every source it was built from.
     if let Ok(list) = std::fs::read_to_string(path.with_extension("d")) {
         let built = modified(&path);
-        // Those of git only name the commit: one may be made while tests run.
+        // Ignore git's files, which only supply the commit id and may change while tests run.
         let sources = list.split_whitespace().skip(1).filter(|file| !file.contains("/.git/"));
         for source in sources.map(Path::new) {
             let newer = built < modified(source);
@@ -59,7 +59,7 @@ fn program(name: &str) -> PathBuf {
     path
 }
 
-/// `target/<profile>`: the test runs from its `deps` folder.
+/// Returns `target/<profile>`, derived from the path of the running test.
 fn profile_folder() -> PathBuf {
     let exe = std::env::current_exe().expect("a test knows its own path");
     let folder = exe.parent().expect("a program is in a folder");

@@ -1,10 +1,10 @@
-//! Clocks that are wrong: libfaketime in front of one process.
+//! Fakes the clock of a process with libfaketime.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The environment of a process whose wall clock is shifted by what `file` says (`+3600`), read
-/// anew at every look at the clock. Its monotonic clocks are right.
+/// Returns environment variables that shift a process's wall clock by the offset in `file`, such as
+/// `+3600`. The file is reread on every clock access. Monotonic clocks are unaffected.
 pub fn environment(file: &Path) -> Vec<(String, String)> {
     let library = library();
     [
@@ -17,7 +17,7 @@ pub fn environment(file: &Path) -> Vec<(String, String)> {
     .to_vec()
 }
 
-/// The environment of a process whose clocks all stand still, at the beginning of that year.
+/// Returns environment variables that freeze all clocks of a process at the start of `year`.
 pub fn frozen(year: u32) -> [(&'static str, String); 3] {
     [
         ("LD_PRELOAD", library().display().to_string()),
@@ -26,7 +26,7 @@ pub fn frozen(year: u32) -> [(&'static str, String); 3] {
     ]
 }
 
-/// Seconds since 1970 that a process with this environment is told.
+/// Returns the Unix time, in seconds, that a process with this environment sees.
 pub fn told(environment: &[(String, String)]) -> i64 {
     let output = Command::new("date")
         .arg("+%s")

@@ -17,29 +17,29 @@ use super::panics::panics;
 use super::ports::Ports;
 use super::proxy::{Faults, Proxy};
 
-/// What a cluster shall be like.
+/// The configuration of a test cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Plan {
-    /// Nodes; 0 stands for 3.
+    /// The number of nodes. 0 means 3.
     pub size: usize,
-    /// What the nodes do.
+    /// The role of the nodes. The default is `lock`.
     pub role: Option<Role>,
-    /// More lines of every node's `.env` file.
+    /// Extra lines for every node's `.env` file.
     pub lines: String,
     /// The address of all nodes, if it is not 127.0.0.1.
     pub host: Option<&'static str>,
     /// Puts a fault proxy in front of every node.
     pub proxied: bool,
-    /// Decides which pieces the proxies' faults hit.
+    /// Seeds the choice of the chunks that the proxies' faults affect.
     pub seed: u64,
 }
 
-/// Nodes, their files and ports; everything ends when it is dropped.
+/// A cluster's nodes, files and ports. Dropping it kills the nodes.
 #[derive(Debug)]
 pub struct Cluster {
     /// The nodes, `node-lock-1` (or of its role) first.
     pub nodes: Vec<Node>,
-    /// The network between them, when it is proxied.
+    /// Controls the network faults between the nodes, if they are proxied.
     pub faults: Faults,
     plan: Plan,
     proxies: Vec<Proxy>,
@@ -50,9 +50,9 @@ pub struct Cluster {
 /// A leader whom a quorum acknowledges.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leader {
-    /// Its place in [`Cluster::nodes`].
+    /// The leader's index in [`Cluster::nodes`].
     pub at: usize,
-    /// Its term.
+    /// The leader's term.
     pub term: u64,
 }
 
@@ -98,7 +98,7 @@ impl Cluster {
         Self { nodes, faults, plan, proxies: Vec::new(), ports, folder: Some(folder) }
     }
 
-    /// Nodes that were prepared in that folder, whatever their addresses; starts nothing.
+    /// Builds a cluster from nodes that were already prepared in `folder`, without starting them.
     pub fn of(nodes: Vec<Node>, ports: Ports, folder: TempDir) -> Self {
         let faults = Faults::new(0);
         let plan = Plan::default();
@@ -120,7 +120,8 @@ impl Cluster {
         cluster
     }
 
-    /// Starts only the first node of a plan, without peers. The files of the others name that one.
+    /// Starts only the first node of a plan, without peers. The other nodes are configured with it
+    /// as their peer.
     pub async fn start_alone(plan: Plan) -> Self {
         let mut cluster = Self::prepare(plan);
         let first = cluster.node(0).advertise.clone();
@@ -142,7 +143,7 @@ impl Cluster {
         }
     }
 
-    /// Starts every node that does not run, behind its proxy if there shall be one.
+    /// Starts every node that is not running, behind a proxy if the plan asks for one.
     pub async fn spawn_all(&mut self) {
         self.start_proxies().await;
         for node in self.nodes.iter_mut().filter_map(|n| (!n.is_running()).then_some(n)) {
@@ -150,17 +151,17 @@ impl Cluster {
         }
     }
 
-    /// The folder that holds everything.
+    /// Returns the folder that holds the nodes' files and logs.
     pub fn folder(&self) -> &Path {
         self.folder.as_ref().expect("taken only on drop").path()
     }
 
-    /// A port that nothing uses.
+    /// Reserves an unused port.
     pub fn spare_port(&mut self) -> u16 {
         self.ports.take()
     }
 
-    /// Where clients dial, all nodes, as `DSCTL_ENDPOINTS` wants it.
+    /// Returns the addresses of all nodes, in the format of `DSCTL_ENDPOINTS`.
     pub fn endpoints(&self) -> String {
         self.nodes.iter().map(|n| n.listen.as_str()).collect::<Vec<_>>().join(",")
     }
@@ -170,12 +171,13 @@ impl Cluster {
         dsctl::run(&self.endpoints(), arguments).await
     }
 
-    /// A client of all nodes.
+    /// Returns a client that knows all nodes.
     pub fn client(&self, name: &str) -> Client {
         client_of(self.nodes.iter().map(|n| n.listen.clone()).collect(), name)
     }
 
-    /// What each running node says of its Raft; `None` for one that does not answer in a second.
+    /// Returns the Raft status of each node, or `None` for a node that is down or does not answer
+    /// within a second.
     pub async fn raft(&self) -> Vec<Option<RaftStatus>> {
         join_all(self.nodes.iter().map(|node| async move {
             node.pid()?;
@@ -192,7 +194,7 @@ impl Cluster {
         .await
     }
 
-    /// The leader, if a node leads in the highest term and a quorum acknowledged it lately.
+    /// Returns the leader of the highest term, if a quorum has acknowledged it recently.
     pub async fn leader(&self) -> Option<Leader> {
         let views = self.raft().await;
         let highest = views.iter().flatten().map(|v| v.term).max()?;
@@ -217,19 +219,20 @@ impl Cluster {
             let goal = views.get(leader.at)?.as_ref()?.committed;
             let running = self.nodes.iter().filter(|n| n.pid().is_some()).count();
             let there = views.iter().flatten().filter(|v| v.applied >= goal).count();
-            // Every leader commits an entry of its own: before that, the others may not have heard of it.
+            // Every leader commits an entry of its own. Until then, the other nodes may not know
+            // the leader.
             (goal > 0 && there == running).then_some(())
         })
         .await;
     }
 
-    /// Polls until there is a value; panics with every node's log after [`ELECTION_PATIENCE`].
+    /// Polls until `poll` returns a value, and panics after [`ELECTION_PATIENCE`].
     pub async fn wait_until<T>(&self, what: &str, poll: impl AsyncFnMut() -> Option<T>) -> T {
         local::wait_until(what, poll).await
     }
 
-    /// Waits until every node votes once, `wiped` under a raft id that is not `old`, and no former
-    /// self of any is left.
+    /// Waits until every node is a voter exactly once, and the node `wiped` has replaced its Raft
+    /// id `old` with a new one.
     pub async fn wait_for_rejoin(&self, wiped: &str, old: u64) {
         self.wait_until("the wiped node to vote again", async || {
             let leader = self.leader().await?;
@@ -244,7 +247,7 @@ impl Cluster {
         .await;
     }
 
-    /// Raft id of the node of that place, which must be running.
+    /// Returns the Raft id of the node at index `at`, which must be running.
     pub async fn raft_id(&self, at: usize) -> u64 {
         let id = async || Some(self.raft().await.get(at)?.as_ref()?.id);
         self.wait_until(&format!("node {at} to report its Raft id"), id).await
@@ -257,7 +260,7 @@ impl Cluster {
         }
     }
 
-    /// Asks every running node to stop and waits for it; gives the exit codes.
+    /// Sends SIGTERM to every running node, and returns the exit codes.
     pub async fn stop_all(&mut self) -> Vec<i32> {
         for node in self.nodes.iter().filter(|n| n.pid().is_some()) {
             node.signal(Signal::TERM);
@@ -269,7 +272,7 @@ impl Cluster {
         codes
     }
 
-    /// The node of that place.
+    /// Returns the node at index `at`.
     pub fn node(&mut self, at: usize) -> &mut Node {
         self.nodes.get_mut(at).expect("a node of that place")
     }
@@ -279,7 +282,7 @@ impl Cluster {
     }
 }
 
-/// A client of those endpoints.
+/// Returns a client for the given endpoints.
 pub fn client_of(endpoints: Vec<String>, name: &str) -> Client {
     let config =
         ClientConfig { endpoints, connect_timeout: Duration::from_secs(2), name: name.to_owned() };
@@ -303,6 +306,6 @@ impl Drop for Cluster {
         if let Some(folder) = self.keep_folder() {
             eprintln!("-- logs and data are kept in {}", folder.display());
         }
-        // Each node that panicked fails the test when it is dropped, which comes next.
+        // A node that panicked fails the test in its own `drop`, which runs next.
     }
 }

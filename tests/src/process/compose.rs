@@ -1,4 +1,4 @@
-//! The compose files, run as they are on the engine of this machine.
+//! Runs the shipped Compose files, unmodified, on the local Docker engine.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -13,30 +13,31 @@ use super::{Access, binaries};
 pub const IMAGE: &str = concat!("dsync-node:", env!("CARGO_PKG_VERSION"));
 
 /// Time for all services to become healthy before a test gives up.
-const HEALTHY: Duration = Duration::from_secs(120);
+const HEALTHY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A project of its own, of one compose file. Dropping it removes its containers, networks and
-/// volumes; the image stays for the next test.
+/// A Compose project that belongs to one test. Dropping it removes its containers, networks and
+/// volumes, but keeps the image for the next test.
 #[derive(Debug)]
 pub struct Compose {
     file: PathBuf,
     project: String,
 }
 
-/// Tests wait for healthy services again and again; but each check starts a process in each container.
+/// The health check interval. Tests often wait for healthy services, but each check starts a
+/// process in every container.
 const HEALTH: (&str, &str) = ("HEALTH_INTERVAL", "5s");
 
 impl Compose {
-    /// Of `docker/<file>`; starts nothing.
+    /// Creates a project for `docker/<file>`, without starting it.
     ///
     /// # Panics
-    /// Without an engine, or without the image.
+    /// If Docker is not running, or the image has not been built.
     pub fn of(file: &str) -> Self {
         let engine = docker(&["info"]);
         assert!(
             engine.status.success(),
             "no Docker engine answers: start dockerd\n{}",
-            shown(&engine)
+            format_output(&engine)
         );
         let image = docker(&["image", "inspect", IMAGE]);
         assert!(
@@ -48,20 +49,20 @@ impl Compose {
         Self { file, project }
     }
 
-    /// Runs compose with these arguments, and expects it to end well.
+    /// Runs Compose with these arguments, and returns its standard output.
     ///
     /// # Panics
-    /// If it does not.
+    /// If the command fails.
     pub fn run(&self, arguments: &[&str]) -> String {
         let output = self.output(arguments);
-        assert!(output.status.success(), "docker-compose {arguments:?}\n{}", shown(&output));
+        assert!(output.status.success(), "docker-compose {arguments:?}\n{}", format_output(&output));
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// Runs compose with these arguments, however that ends.
+    /// Runs Compose with these arguments, and returns its output whatever the exit code.
     ///
     /// # Panics
-    /// If there is none.
+    /// If Compose is not installed.
     pub fn output(&self, arguments: &[&str]) -> Output {
         let mut words = program().split(' ');
         let mut command = Command::new(words.next().expect("a program"));
@@ -69,10 +70,10 @@ impl Compose {
         command.env(HEALTH.0, HEALTH.1).args(arguments).output().expect("Compose can be started")
     }
 
-    /// Stops everything, with these arguments of `down`.
+    /// Runs `down` with these arguments.
     ///
     /// # Panics
-    /// If it fails, or a container had a volume without a name: `down` leaves those behind.
+    /// If the command fails, or a container had an anonymous volume, which `down` leaves behind.
     pub fn down(&self, arguments: &[&str]) {
         const NAMES: &str = "{{range .Mounts}}{{if eq .Type \"volume\"}}{{.Name}} {{end}}{{end}}";
         let mut nameless = Vec::new();
@@ -84,15 +85,15 @@ impl Compose {
             nameless.extend(names.split_whitespace().filter(drawn).map(str::to_owned));
         }
         let down = self.output(&[&["down"], arguments].concat());
-        assert!(down.status.success() || std::thread::panicking(), "down\n{}", shown(&down));
+        assert!(down.status.success() || std::thread::panicking(), "down\n{}", format_output(&down));
         for volume in &nameless {
             docker(&["volume", "rm", volume]);
         }
         assert!(nameless.is_empty() || std::thread::panicking(), "anonymous: {nameless:?}");
     }
 
-    /// A shell at the top of the repository, in which compose files mean this project. `dsctl` is the one under
-    /// test, and keeps its contexts in that folder.
+    /// Returns a shell command that runs in the repository's root, with Compose set up for this
+    /// project. It uses the `dsctl` under test, which keeps its contexts in `home`.
     pub fn shell(&self, home: &Path, commands: &str) -> Command {
         let mut shell = Command::new("sh");
         shell
@@ -109,7 +110,8 @@ impl Compose {
         shell
     }
 
-    /// Ids of the containers, of one service or of all. The engine is asked, as compose 1 takes a second to start.
+    /// Returns the container ids of one service or of all. Asks Docker directly, because Compose 1
+    /// takes a second to start.
     pub fn containers(&self, service: Option<&str>) -> Vec<String> {
         let project = format!("label=com.docker.compose.project={}", self.project);
         let service = service.map(|name| format!("label=com.docker.compose.service={name}"));
@@ -118,25 +120,26 @@ impl Compose {
         String::from_utf8_lossy(&docker(&arguments).stdout).lines().map(str::to_owned).collect()
     }
 
-    /// Id of the container of a service.
+    /// Returns the id of a service's container.
     ///
     /// # Panics
-    /// If it has none.
+    /// If the service has no container.
     pub fn container(&self, service: &str) -> String {
         self.containers(Some(service)).pop().unwrap_or_else(|| panic!("{service} has no container"))
     }
 
-    /// What a command prints in the container of a service.
+    /// Runs a command in a service's container, and returns its standard output.
     ///
     /// # Panics
-    /// If it fails.
+    /// If the command fails.
     pub fn exec(&self, service: &str, command: &[&str]) -> String {
         let output = docker(&[&["exec", &self.container(service)], command].concat());
-        assert!(output.status.success(), "{command:?} in {service}\n{}", shown(&output));
+        assert!(output.status.success(), "{command:?} in {service}\n{}", format_output(&output));
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// Takes what lets this machine's `dsctl` and clients in, as the README says.
+    /// Exports the cluster's credentials as the README describes, and uses them for this process's
+    /// clients and `dsctl`.
     ///
     /// # Panics
     /// If the cluster exports nothing that can be read.
@@ -147,7 +150,7 @@ impl Compose {
         Access::read(access).expect("authorities and a token").enter();
     }
 
-    /// Services and their health, without those that have done their work.
+    /// Returns each service with its status, except those that have exited successfully.
     pub fn health(&self) -> Vec<(String, String)> {
         let filter = format!("label=com.docker.compose.project={}", self.project);
         let format = "{{.Label \"com.docker.compose.service\"}} {{.Status}}";
@@ -158,10 +161,11 @@ impl Compose {
         lines.lines().filter_map(split).filter(stays).collect()
     }
 
-    /// Waits until so many containers are there and all of them healthy. Gives the time it took.
+    /// Waits until there are `count` containers and all are healthy. Returns the time that this
+    /// took.
     ///
     /// # Panics
-    /// If that takes too long.
+    /// If the containers do not become healthy in time.
     pub async fn wait_healthy(&self, count: usize) -> Duration {
         let begun = Instant::now();
         loop {
@@ -170,9 +174,9 @@ impl Compose {
             if healthy == count && all.len() == count {
                 return begun.elapsed();
             }
-            let late = begun.elapsed() > HEALTHY;
+            let late = begun.elapsed() > HEALTHY_TIMEOUT;
             assert!(!late, "not healthy: {all:?}\n{}", self.run(&["logs", "--tail", "20"]));
-            // Each look starts a program, and takes its time from the nodes.
+            // Poll slowly, because each poll starts a process that takes CPU time from the nodes.
             sleep(Duration::from_millis(500)).await;
         }
     }
@@ -184,7 +188,8 @@ impl Drop for Compose {
     }
 }
 
-/// The first `docker-compose` on the PATH, which may be of either version; else the one that is a part of docker.
+/// Returns `docker-compose`, of either version, if it is on the PATH, and otherwise
+/// `docker compose`.
 fn program() -> &'static str {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let is_there = std::env::split_paths(&path).any(|one| one.join("docker-compose").is_file());
@@ -194,13 +199,13 @@ fn program() -> &'static str {
 /// Runs docker.
 ///
 /// # Panics
-/// If there is none.
+/// If Docker is not installed.
 pub fn docker(arguments: &[&str]) -> Output {
     let output = Command::new("docker").args(arguments).output();
     output.unwrap_or_else(|error| panic!("docker cannot be started: {error}; install Docker"))
 }
 
-fn shown(output: &Output) -> String {
+fn format_output(output: &Output) -> String {
     format!(
         "{}\n{}",
         String::from_utf8_lossy(&output.stdout),

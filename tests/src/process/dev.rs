@@ -11,7 +11,7 @@ use super::binaries;
 use super::panics;
 use super::ports::Ports;
 
-/// A process with a node of each role. It ends when this is dropped.
+/// A `dsd dev` process with one node of each role. Dropping it kills the process.
 #[derive(Debug)]
 pub struct Dev {
     /// Address of the lock node.
@@ -27,7 +27,7 @@ pub struct Dev {
 }
 
 impl Dev {
-    /// Starts it. Requests that come before its nodes have leaders wait for them.
+    /// Starts `dsd dev`. Requests that arrive before its nodes have elected leaders wait for them.
     pub fn start() -> Self {
         let mut ports = Ports::claim();
         let [lock, queue, cache] = [ports.take(), ports.take(), ports.take()];
@@ -61,7 +61,7 @@ impl Dev {
         Self { lock, queue, cache, child, log, _folder: folder, _ports: ports }
     }
 
-    /// What it has logged.
+    /// Returns everything that the process has logged.
     pub fn logged(&self) -> String {
         self.log.lock().clone()
     }
@@ -69,7 +69,7 @@ impl Dev {
 
 impl Drop for Dev {
     fn drop(&mut self) {
-        // One that has ended already is as good.
+        // Ignore errors, because the process may have exited already.
         drop(self.child.kill());
         drop(self.child.wait());
         if !std::thread::panicking() {

@@ -1,21 +1,21 @@
-//! What `dsctl doctor` says.
+//! Runs `dsctl doctor`, and makes assertions about its report.
 
 use serde_json::Value;
 
 use super::dsctl::{self, Run};
 
-/// Warnings about how fast flushes and writes are.
+/// The ids of warnings about slow flushes and writes.
 const SPEED: [&str; 5] =
     ["DS-RAFT-008", "DS-WRITE-002", "DS-WRITE-003", "DS-WRITE-005", "DS-WRITE-006"];
 
 /// A report, and how the command ended.
 #[derive(Debug)]
 pub struct Diagnosis {
-    /// As it was printed.
+    /// The raw output and exit code.
     pub run: Run,
-    /// `healthy`, `degraded`, `failed`.
+    /// The verdict: `healthy`, `degraded` or `failed`.
     pub verdict: String,
-    /// The whole document.
+    /// The complete JSON report.
     pub document: Value,
 }
 
@@ -40,24 +40,24 @@ impl Diagnosis {
         cluster.wait_until(&format!("the finding {text:?}"), found).await
     }
 
-    /// Of `dsctl doctor cluster health` with these endpoints.
+    /// Runs `dsctl doctor cluster health` against these endpoints.
     pub async fn of(endpoints: &str) -> Self {
         Self::with(endpoints, &["doctor", "cluster", "health"]).await
     }
 
-    /// Of that command.
+    /// Runs the given `dsctl` command, and parses its report.
     pub async fn with(endpoints: &str, arguments: &[&str]) -> Self {
         let mut arguments = arguments.to_vec();
         arguments.extend(["-o", "json"]);
         Self::from(dsctl::run(endpoints, &arguments).await)
     }
 
-    /// Id and node of the root cause.
+    /// Returns the id and node of the root cause.
     pub fn root(&self) -> (String, String) {
         (text(&self.document, "/root_cause/id"), text(&self.document, "/root_cause/node"))
     }
 
-    /// Id, status and node of everything that is to be mended.
+    /// Returns the id, status and node of every failure and warning.
     pub fn findings(&self) -> Vec<(String, String, String)> {
         let checks = self.document.pointer("/checks").and_then(Value::as_array).cloned();
         let checks = checks.unwrap_or_default();
@@ -65,10 +65,11 @@ impl Diagnosis {
         all.filter(|(_, status, _)| status == "fail" || status == "warn").collect()
     }
 
-    /// That is the root cause, it is evidence and a fix, and the exit code tells.
+    /// Asserts the verdict and the root cause, that a fix is suggested, and that the exit code
+    /// matches the verdict.
     ///
     /// # Panics
-    /// If it is not.
+    /// If the report differs.
     #[track_caller]
     pub fn expect(&self, verdict: &str, id: &str, node: &str) -> &Self {
         let root = (id.to_owned(), node.to_owned());
@@ -80,11 +81,11 @@ impl Diagnosis {
         self
     }
 
-    /// Nothing is to be mended but, perhaps, the speed of the machine that runs the tests: that a disk
-    /// under load is slow is true.
+    /// Asserts that there are no findings except warnings about speed, which are legitimate on a
+    /// loaded test machine.
     ///
     /// # Panics
-    /// If something is.
+    /// If there are other findings.
     #[track_caller]
     pub fn expect_healthy(&self) {
         let (slow, others): (Vec<_>, Vec<_>) = self
@@ -100,7 +101,7 @@ impl Diagnosis {
     }
 }
 
-/// A text in a document; empty if there is none.
+/// Returns the string at a JSON pointer, or an empty string if there is none.
 fn text(document: &Value, pointer: &str) -> String {
     document.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned()
 }

@@ -1,4 +1,4 @@
-//! `dsctl` as a user or a script runs it.
+//! Runs `dsctl` as a user or a script would.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Output, Stdio};
@@ -13,7 +13,7 @@ use super::binaries;
 use super::node::shell_code;
 use super::panics;
 
-/// What one run of `dsctl` gave.
+/// The output and exit code of one run of `dsctl`.
 #[derive(Debug)]
 pub struct Run {
     /// The arguments, for messages.
@@ -36,18 +36,18 @@ impl Run {
         }
     }
 
-    /// Standard output as JSON.
+    /// Parses standard output as JSON.
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.stdout)
             .unwrap_or_else(|e| panic!("`dsctl {}` printed no JSON: {e}\n{self}", self.arguments))
     }
 
-    /// The document, after the exit code was found to be 0.
+    /// Asserts that the exit code is 0, and parses standard output as JSON.
     pub fn ok(&self) -> Value {
         self.expect(0).json()
     }
 
-    /// Itself, after the exit code was found to be `code`.
+    /// Asserts that the exit code is `code` and that `dsctl` did not panic.
     pub fn expect(&self, code: i32) -> &Self {
         assert_eq!(self.code, code, "`dsctl {}`: exit code\n{self}", self.arguments);
         panics::assert_none(&format!("`dsctl {}`", self.arguments), &self.stderr);
@@ -61,7 +61,7 @@ impl std::fmt::Display for Run {
     }
 }
 
-/// A `dsctl` command with those endpoints and nothing of the tester's own environment.
+/// Builds a `dsctl` command for these endpoints, isolated from the developer's environment.
 pub fn command(endpoints: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new(binaries::dsctl());
     command
@@ -70,7 +70,7 @@ pub fn command(endpoints: &str, arguments: &[&str]) -> Command {
         .env("PATH", std::env::var_os("PATH").unwrap_or_default())
         .env("RUST_BACKTRACE", "1")
         .env("HOME", "/nonexistent")
-        // The doctor must not find the last words of nodes that others have run on this machine.
+        // The doctor must not find the exit reports of unrelated nodes that ran on this machine.
         .env("TMPDIR", "/var/tmp")
         .env("DSCTL_OWNER", "tester@bench")
         .stdin(Stdio::null());
@@ -83,7 +83,7 @@ pub fn command(endpoints: &str, arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs `dsctl`, at most two minutes.
+/// Runs `dsctl` with a timeout of two minutes.
 pub async fn run(endpoints: &str, arguments: &[&str]) -> Run {
     run_command(command(endpoints, arguments)).await
 }
@@ -93,7 +93,7 @@ pub async fn run_command(command: Command) -> Run {
     run_within(command, Duration::from_secs(120)).await
 }
 
-/// The same, for one that may take longer.
+/// Runs a prepared command with the timeout `limit`.
 pub async fn run_within(mut command: Command, limit: Duration) -> Run {
     let arguments: Vec<String> =
         command.get_args().map(|a| a.to_string_lossy().into_owned()).collect();
@@ -112,10 +112,11 @@ pub async fn run_within(mut command: Command, limit: Duration) -> Run {
 pub struct Background(Child);
 
 impl Background {
-    /// Starts it; what it prints is lost.
+    /// Starts `dsctl`, and discards its output.
     pub fn start(endpoints: &str, arguments: &[&str]) -> Self {
         let mut command = command(endpoints, arguments);
-        // In a group of its own, as a shell starts it: else the kernel lets nobody stop it.
+        // Use a separate process group, as a shell does. Otherwise the kernel may ignore
+        // job-control stop signals.
         command.process_group(0);
         let started = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         Self(started.expect("dsctl can be started"))
@@ -126,7 +127,7 @@ impl Background {
         self.0.id()
     }
 
-    /// Waits for its end, at most a minute, and gives the exit code as a shell shows it.
+    /// Waits up to a minute for the process to exit, and returns the exit code as a shell shows it.
     pub async fn code(&mut self) -> i32 {
         let deadline = Instant::now() + Duration::from_secs(60);
         loop {
@@ -141,7 +142,7 @@ impl Background {
 
 impl Drop for Background {
     fn drop(&mut self) {
-        // One that has ended already is as good.
+        // Ignore errors, because the process may have exited already.
         drop(self.0.kill());
         drop(self.0.wait());
     }

@@ -25,20 +25,21 @@ pub enum Balancer {
 /// How a load balancer differs from its documented configuration.
 #[derive(Debug, Clone, Copy)]
 pub struct BalancerPlan {
-    /// The program.
+    /// The load balancer to run.
     pub kind: Balancer,
     /// The address on which it listens.
     pub host: &'static str,
-    /// It ends every request, or TCP connection, that is silent for 10 s.
+    /// Whether it aborts every request or TCP connection that is idle for 10 s.
     pub cuts: bool,
-    /// HAProxy without our advice: it checks no node, and hides that a client has gone.
+    /// Whether HAProxy runs without the recommended options, so that it does no health checks and
+    /// hides client disconnects.
     pub bare: bool,
-    /// Text of the configuration, and what replaces it.
+    /// Text replacements to apply to the configuration, as (old, new).
     pub edits: &'static [(&'static str, &'static str)],
 }
 
 impl BalancerPlan {
-    /// As documented, on loopback.
+    /// Returns the documented configuration, listening on loopback.
     pub const fn of(kind: Balancer) -> Self {
         Self { kind, host: "127.0.0.1", cuts: false, bare: false, edits: &[] }
     }
@@ -73,7 +74,7 @@ impl BalancerPlan {
         text.replace("listen 8080", &format!("listen {address}"));
         if self.cuts {
             text.replace_lines("proxy_read_timeout ", "proxy_read_timeout 10s;");
-            // The client sees the cut.
+            // Do not retry after a timeout, so that the client sees it.
             text.replace("proxy_next_upstream error timeout", "proxy_next_upstream error");
         }
     }
@@ -99,7 +100,8 @@ impl BalancerPlan {
     }
 }
 
-/// A configuration. An edit that finds nothing fails the test, which would else test something else.
+/// The text of a configuration. An edit that matches nothing panics, because the test would
+/// otherwise run with the wrong configuration.
 struct Text(String);
 
 impl Text {
@@ -127,7 +129,8 @@ pub struct LoadBalancer {
 }
 
 impl LoadBalancer {
-    /// Starts it in front of three nodes, which should be ready, and waits until it listens.
+    /// Starts the load balancer in front of three nodes, which should be ready, and waits until it
+    /// listens.
     pub async fn start(plan: BalancerPlan, nodes: &[String]) -> Self {
         let (name, file) = plan.program();
         let folder = TempDir::with_prefix("dsync-proxy-").expect("a temporary folder can be made");
@@ -139,7 +142,8 @@ impl LoadBalancer {
         let mut command = Command::new("sh");
         command.args(["-c", r#"ulimit -n "$(ulimit -Hn)"; exec "$0" "$@""#]).arg(find(name));
         if plan.kind == Balancer::Nginx {
-            // One process, so that no worker outlives it. A user namespace has no user but root.
+            // Run a single process, so that no worker outlives the test. In a user namespace, root
+            // is the only user.
             let user = if rustix::process::geteuid().is_root() { "user root;" } else { "" };
             command.args([
                 "-e",
@@ -179,7 +183,7 @@ impl LoadBalancer {
         }
     }
 
-    /// Everything logged so far.
+    /// Returns everything that the load balancer has logged.
     pub fn logged(&self) -> String {
         let log = fs::read(self.folder.path().join("log")).unwrap_or_default();
         String::from_utf8_lossy(&log).into_owned()
@@ -189,7 +193,7 @@ impl LoadBalancer {
 impl Drop for LoadBalancer {
     #[expect(clippy::print_stderr, reason = "the log belongs to a failed test's output")]
     fn drop(&mut self) {
-        // One that has ended already is as good.
+        // Ignore errors, because the process may have exited already.
         drop(self.child.kill());
         drop(self.child.wait());
         if std::thread::panicking() {
@@ -200,7 +204,7 @@ impl Drop for LoadBalancer {
     }
 }
 
-/// Servers are in a folder that only root has in its PATH.
+/// Finds a program on the PATH or in `/usr/sbin`, which usually only root has on its PATH.
 fn find(name: &str) -> PathBuf {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let folders = std::env::split_paths(&path).chain(["/usr/sbin".into()]);

@@ -1,5 +1,5 @@
-//! Three nodes in this process, on loopback and real files: for settings of the engine that `dsd`
-//! does not offer.
+//! Runs three nodes inside the test process, on loopback and real files. This allows engine
+//! settings that `dsd` does not expose.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ impl Local {
         Self::start_on(role, engine, vec![real(), real(), real()]).await
     }
 
-    /// The same, each node on a disk of its own.
+    /// Like `start`, but each node uses the corresponding file system in `disks`.
     pub async fn start_on(role: Role, engine: EngineOptions, disks: Vec<Arc<dyn Fs>>) -> Self {
         let folder = TempDir::with_prefix("dsync-test-").expect("a temporary folder can be made");
         let mut ports = Ports::claim();
@@ -70,15 +70,15 @@ impl Local {
         self.configs.get(at).expect("a node of that place")
     }
 
-    /// Starts a node that does not run.
+    /// Starts the stopped node at index `at`.
     pub async fn run(&mut self, at: usize) {
         self.try_run(at).await.expect("it starts");
     }
 
-    /// The same, of one that may refuse.
+    /// Starts a stopped node that may refuse to start.
     ///
     /// # Errors
-    /// Why, in its own words.
+    /// Returns the node's error message if it refuses to start.
     pub async fn try_run(&mut self, at: usize) -> Result<(), String> {
         let fs = Arc::clone(self.disks.get(at).expect("a disk of that place"));
         let host = Host { engine: self.engine, fs, ..real_host(1, &LimitsConfig::default()) };
@@ -86,7 +86,7 @@ impl Local {
         let telemetry = Telemetry::new(Recent::default());
         let node = RunningNode::start(config, Vec::new(), telemetry, host).await;
         if let Err(error) = &node {
-            self.tell(at, &error.what).await;
+            self.send_shutdown_notice(at, &error.what).await;
         }
         let node = node.map_err(|error| error.to_string())?;
         *self.nodes.get_mut(at).expect("a node of that place") = Some(node);
@@ -94,7 +94,7 @@ impl Local {
     }
 
     /// Tells the others why a node has ended, as `dsd` does.
-    async fn tell(&self, at: usize, why: &Explanation) {
+    async fn send_shutdown_notice(&self, at: usize, why: &Explanation) {
         let net: Net = Arc::new(TcpNetwork);
         ShutdownNotice::of(self.config(at), &net)
             .expect("its name is valid")
@@ -102,18 +102,18 @@ impl Local {
             .await;
     }
 
-    /// Waits until a node ends by itself; its last words.
+    /// Waits until a node fails by itself, and returns its error message.
     pub async fn ended(&mut self, at: usize) -> String {
         let node = self.nodes.get_mut(at).and_then(Option::take).expect("it runs");
         let ended = tokio::time::timeout(ELECTION_PATIENCE, node.failed()).await;
         let why = ended.expect("it ends by itself");
-        self.tell(at, &why).await;
-        // As the end of its process does: nobody listens any more.
+        self.send_shutdown_notice(at, &why).await;
+        // Close the node's listeners, as the exit of its process would.
         node.stop().await;
         why.message
     }
 
-    /// Where a node keeps its data.
+    /// Returns a node's data directory.
     pub fn folder(&self, at: usize) -> PathBuf {
         PathBuf::from(&self.config(at).data_dir)
     }
@@ -129,24 +129,24 @@ impl Local {
         std::fs::remove_dir_all(&self.config(at).data_dir).expect("its files can be removed");
     }
 
-    /// A client of all nodes.
+    /// Returns a client that knows all nodes.
     pub fn client(&self) -> Client {
         client_of(self.configs.iter().map(|config| config.advertise.clone()).collect(), "local")
     }
 
-    /// Where clients dial, as `DSCTL_ENDPOINTS` wants it.
+    /// Returns the addresses of all nodes, in the format of `DSCTL_ENDPOINTS`.
     pub fn endpoints(&self) -> String {
         let all: Vec<&str> = self.configs.iter().map(|config| config.advertise.as_str()).collect();
         all.join(",")
     }
 
-    /// The page of metrics of a node that runs.
+    /// Returns the metrics page of a running node.
     pub fn metrics(&self, at: usize) -> String {
         let node = self.nodes.get(at).and_then(Option::as_ref).expect("it runs");
         node.service().parts().telemetry.metrics.encode().expect("figures are text")
     }
 
-    /// What a node says of its Raft; `None` if it does not run or does not say.
+    /// Returns a node's Raft status, or `None` if it is stopped or does not answer.
     pub async fn status(&self, at: usize) -> Option<RaftStatus> {
         self.nodes.get(at)?.as_ref()?;
         let config = self.config(at);
@@ -161,7 +161,7 @@ impl Local {
         Some(*status)
     }
 
-    /// Waits for a leader; its place.
+    /// Waits for a leader, and returns its index.
     pub async fn leader(&self) -> usize {
         wait_until_ready("a leader", async || {
             for at in 0..3 {
@@ -176,7 +176,8 @@ impl Local {
         .await
     }
 
-    /// Waits until all nodes have applied the same, and compares what came of it.
+    /// Waits until all nodes have applied the same entries, and asserts that their states are
+    /// equal.
     pub async fn converge(&self) -> Vec<RaftStatus> {
         wait_until("one state on all nodes", async || {
             let mut views = Vec::new();
@@ -188,13 +189,13 @@ impl Local {
         .await
     }
 
-    /// Hands leadership to that node.
+    /// Transfers leadership to the node at index `at`.
     pub async fn lead(&self, at: usize) {
         let to = self.config(at).node_id.clone();
         wait_until_ready("the leadership to arrive", async || {
             let options = CallOptions { timeout: Duration::from_secs(5), ..CallOptions::default() };
             let request = AdminRequest::RaftTransfer { to: to.clone() };
-            // Whatever it said: who leads is looked at.
+            // Ignore the reply, and check who leads instead.
             drop(self.client().admin(request, options).await);
             (self.leader().await == at).then_some(())
         })
@@ -202,7 +203,8 @@ impl Local {
     }
 }
 
-/// The hash of the state that all have, if all have applied the same. Ends the test if it differs.
+/// Returns the nodes' common state hash once all have applied the same entries. Panics if the
+/// hashes differ.
 pub fn one_state(views: &[RaftStatus]) -> Option<u64> {
     let first = views.first()?;
     let same =
@@ -211,7 +213,7 @@ pub fn one_state(views: &[RaftStatus]) -> Option<u64> {
         return None;
     }
     let hashes: Vec<u64> = views.iter().map(|view| view.state_hash).collect();
-    // A large state that was hashed a moment ago.
+    // A node reports 0 if its state is large and was hashed only a moment ago.
     if first.applied > 0 && hashes.contains(&0) {
         return None;
     }
@@ -219,7 +221,7 @@ pub fn one_state(views: &[RaftStatus]) -> Option<u64> {
     Some(first.state_hash)
 }
 
-/// Polls until there is a value, for as long as an election may take.
+/// Polls until `poll` returns a value, and panics if that takes longer than an election may.
 pub async fn wait_until<T>(what: &str, poll: impl AsyncFnMut() -> Option<T>) -> T {
     let found = poll_until_timeout(poll).await;
     found.unwrap_or_else(|| panic!("waited {ELECTION_PATIENCE:?} for {what}"))

@@ -23,14 +23,14 @@ pub fn prepare(size: usize, founders: usize, lines: &str) -> Cluster {
     Cluster::of(nodes, ports, folder)
 }
 
-/// Starts that many nodes, founds their cluster, and waits until all serve.
+/// Starts `size` nodes, founds their cluster, and waits until all serve.
 pub async fn start(size: usize, lines: &str) -> Cluster {
     let mut cluster = prepare(size, size, lines);
     found(&mut cluster).await;
     cluster
 }
 
-/// The same for nodes that are prepared.
+/// Starts prepared nodes, founds their cluster, and waits until all serve.
 pub async fn found(cluster: &mut Cluster) {
     cluster.spawn_all().await;
     cluster.dsctl(&["cluster", "init", "--timeout", "30s"]).await.expect(0);
@@ -42,7 +42,7 @@ pub async fn all_serve(cluster: &Cluster) {
     cluster.dsctl(&["cluster", "wait", "--for", "all-up", "--timeout", "60s"]).await.expect(0);
 }
 
-/// Takes the lock, pushes the job and sets the key `name`.
+/// Acquires a lock, pushes a job and sets a key, all named `name`.
 pub async fn put(cluster: &Cluster, name: &str) {
     for change in [
         &["lock", "acquire", name, "--ttl", "1h"][..],
@@ -53,7 +53,7 @@ pub async fn put(cluster: &Cluster, name: &str) {
     }
 }
 
-/// Whether the lock, the job and the key of [`put`] are there.
+/// Returns whether the lock, the job and the key that [`put`] created exist.
 pub async fn has(cluster: &Cluster, name: &str) -> [bool; 3] {
     let has = async |look: [&str; 3]| {
         let run = cluster.dsctl(&[&look[..], &["--timeout", "30s", "-o", "json"]].concat()).await;

@@ -1,14 +1,14 @@
-//! Counts what each call of a script makes Redis do.
+//! Counts the Redis commands and bytes that each call of a Lua script uses.
 #![expect(clippy::print_stdout, reason = "what a run measured belongs to its output")]
 
 use redis::Connection;
 
-/// Commands that one call may give: each takes a microsecond or two.
+/// The most commands that one call may issue. Each takes a microsecond or two.
 pub const COMMANDS_MAX: u64 = 4_500;
 /// Bytes that one call may read and write: each megabyte takes a millisecond or two.
 pub const BYTES_MAX: u64 = 4 << 20;
 
-/// Stands in for the `redis` of a script, and passes everything on.
+/// Lua code that wraps a script's `redis` object to count its commands and bytes.
 const COUNTING: &str = "
 local real, commands, bytes = redis, 0, 0
 local function weigh(value)
@@ -31,7 +31,7 @@ fn is_timed() -> bool {
     std::env::var_os("DSYNC_SLOWLOG").is_some()
 }
 
-/// The script with a meter around it.
+/// Wraps a script so that it records the most commands and bytes used by any call.
 pub fn metered(script: &str) -> String {
     if is_timed() {
         return script.to_owned();
@@ -43,7 +43,7 @@ pub fn metered(script: &str) -> String {
     )
 }
 
-/// Checks the calls since the last check.
+/// Asserts that no script call since the last check has exceeded the limits.
 pub fn check(connection: &mut Connection, what: &str) {
     let mut ask = |words: &str| -> redis::Value {
         let mut command = redis::Cmd::new();

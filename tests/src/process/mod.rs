@@ -39,7 +39,7 @@ pub use load_balancer::{Balancer, BalancerPlan, LoadBalancer};
 pub use node::Node;
 pub use redis::{Redis, RedisPlan};
 
-/// The machine's own network; to a closed cluster, by what [`Access::enter`] said.
+/// Returns the real network, with the credentials of the last [`Access::enter`] if there was one.
 pub fn net() -> dsync::net::Net {
     match access::used() {
         Some(access) => access.net(),

@@ -1,4 +1,5 @@
-//! A network of the test's own, with its own firewall and name server. Nothing of the machine's is changed.
+//! A private network namespace for a test, with its own firewall and name server. The host's
+//! configuration is not changed.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -12,15 +13,15 @@ use tempfile::TempDir;
 
 use super::local::wait_until;
 
-/// Set inside the namespaces, to the names of those outside.
+/// The environment variable that tells the inner test process the names of the outer namespaces.
 const OUTSIDE: &str = "DSYNC_TEST_OUTER_NAMESPACES";
-/// How to get what is needed.
+/// The setup hint that is shown when a required tool or permission is missing.
 const NEEDS: &str = "these tests need unshare, nsenter, ip and iptables (tests/run installs them), and \
     either root or user namespaces: sysctl kernel.unprivileged_userns_clone=1, on Ubuntu \
     kernel.apparmor_restrict_unprivileged_userns=0";
 /// The search domain, in which every name exists.
 const SEARCH: &str = "search.test";
-/// The address of these names: the namespace has no route there.
+/// The address of every name in the search domain. The namespace has no route to it.
 const WILDCARD: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 
 /// Proof that this process is in network and mount namespaces of its own.
@@ -37,11 +38,11 @@ fn namespaces() -> [String; 2] {
 }
 
 impl Namespace {
-    /// Runs the test of that name again, in new namespaces, and gives `None` when it has passed there.
-    /// Inside, it gives the namespace.
+    /// Reruns the named test in new namespaces, and returns `None` once it has passed there. In the
+    /// inner process, returns the namespace.
     pub fn enter(test: &str) -> Option<Self> {
         let Ok(outside) = std::env::var(OUTSIDE) else {
-            run_inside(test);
+            rerun_in_namespaces(test);
             return None;
         };
         let are_own = namespaces().iter().all(|own| !outside.contains(own));
@@ -64,7 +65,7 @@ impl Namespace {
         assert!(output.status.success(), "{program} {arguments:?}: {said}; {NEEDS}");
     }
 
-    /// Adds a rule for packets to the port of that address, such as `--syn -j REJECT`.
+    /// Adds an iptables rule, such as `--syn -j REJECT`, for packets to the port of `address`.
     pub fn filter(&self, address: &str, rule: &str) {
         let (_, port) = address.rsplit_once(':').expect("an address has a port");
         let rule = format!("-A INPUT -p tcp --dport {port} {rule}");
@@ -74,7 +75,7 @@ impl Namespace {
     /// Adds a machine for clients, which reaches this one at [`Remote::NEAR`]. It reaches
     /// [`Remote::FAR`], another address of this machine, only if it is `routed`.
     pub async fn remote(&self, routed: bool) -> Remote {
-        // The network lasts as long as this process, which ends with the test.
+        // The `cat` process keeps the second namespace alive, and exits when the test ends.
         let mut keeper = Command::new("unshare");
         keeper.args(["--net", "cat"]).stdin(Stdio::piped()).stdout(Stdio::null());
         let remote = Remote(keeper.spawn().unwrap_or_else(|error| panic!("{error}; {NEEDS}")));
@@ -101,12 +102,12 @@ impl Namespace {
         remote
     }
 
-    /// Makes all addresses of that network, such as `10.97.0.0/24`, those of this machine.
+    /// Makes all addresses of `network`, such as `10.97.0.0/24`, local to this machine.
     pub fn own(&self, network: &str) {
         self.run("ip", &["route", "add", "local", network, "dev", "lo"]);
     }
 
-    /// Removes all rules.
+    /// Removes all firewall rules.
     pub fn heal(&self) {
         self.run("iptables", &["-F", "INPUT"]);
     }
@@ -131,10 +132,10 @@ pub struct Remote(Child);
 impl Remote {
     /// The test's address on the link between the two.
     pub const NEAR: &str = "10.99.0.1";
-    /// An address behind that one, as nodes have behind a load balancer.
+    /// An address that is reached through `NEAR`, like that of a node behind a load balancer.
     pub const FAR: &str = "10.98.0.1";
 
-    /// A command that runs there.
+    /// Builds a command that runs in the remote namespace.
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("nsenter");
         command.args(["-t", &self.0.id().to_string(), "-n"]).arg(program);
@@ -144,13 +145,13 @@ impl Remote {
 
 impl Drop for Remote {
     fn drop(&mut self) {
-        // It ends when its input is closed, which waiting does.
+        // `wait` closes the process's standard input, which makes it exit.
         drop(self.0.wait());
     }
 }
 
 #[expect(clippy::print_stderr, reason = "the output of the inner test explains the failure")]
-fn run_inside(test: &str) {
+fn rerun_in_namespaces(test: &str) {
     let mut command = Command::new("unshare");
     if !rustix::process::geteuid().is_root() {
         command.args(["--user", "--map-root-user"]);
@@ -174,16 +175,16 @@ fn run_inside(test: &str) {
 /// How a name server answers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Answers {
-    /// At once.
+    /// Answers correctly and at once.
     #[default]
     Well,
-    /// After this time.
+    /// Answers after this delay.
     After(Duration),
-    /// With SERVFAIL.
+    /// Answers with SERVFAIL.
     Failure,
-    /// That no name exists, as a public name server does of private ones.
+    /// Answers with NXDOMAIN, as a public name server does for private names.
     NoSuchName,
-    /// Not at all.
+    /// Never answers.
     Never,
 }
 
@@ -213,7 +214,7 @@ impl NameServer {
                 let send = move || drop(socket.send_to(&reply, from));
                 match zone.answers {
                     Answers::Well | Answers::Failure | Answers::NoSuchName => send(),
-                    Answers::After(delay) => later(delay, send),
+                    Answers::After(delay) => run_after(delay, send),
                     Answers::Never => {}
                 }
             }
@@ -221,24 +222,24 @@ impl NameServer {
         Self(zone)
     }
 
-    /// Gives a host its address.
+    /// Sets the address of a host.
     pub fn set(&self, host: &str, address: Ipv4Addr) {
         self.0.lock().hosts.insert(host.to_owned(), address);
     }
 
-    /// Takes a host's name away.
+    /// Removes the record of a host.
     pub fn remove(&self, host: &str) {
         self.0.lock().hosts.remove(host);
     }
 
-    /// Changes how it answers.
+    /// Sets how the server answers queries.
     pub fn answers(&self, how: Answers) {
         self.0.lock().answers = how;
     }
 }
 
 #[expect(clippy::disallowed_methods, reason = "the thread is there to wait")]
-fn later(delay: Duration, work: impl FnOnce() + Send + 'static) {
+fn run_after(delay: Duration, work: impl FnOnce() + Send + 'static) {
     std::thread::spawn(move || {
         std::thread::sleep(delay);
         work();
@@ -246,7 +247,7 @@ fn later(delay: Duration, work: impl FnOnce() + Send + 'static) {
 }
 
 impl Zone {
-    /// The answer to a query, as RFC 1035 has it.
+    /// Builds the reply to a DNS query, as specified in RFC 1035.
     fn reply(&self, query: &[u8]) -> Option<Vec<u8>> {
         let mut labels = Vec::new();
         let mut at = 12;

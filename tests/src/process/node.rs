@@ -19,31 +19,31 @@ use super::{binaries, panics};
 /// A node's files and, while it runs, its process. Dropping it kills the process.
 #[derive(Debug)]
 pub struct Node {
-    /// NODE_ID.
+    /// The node's `NODE_ID`.
     pub name: String,
-    /// Where it listens, `host:port`.
+    /// The address on which the node listens, as `host:port`.
     pub listen: String,
-    /// What others dial, `host:port`.
+    /// The address that other nodes connect to, as `host:port`.
     pub advertise: String,
-    /// Metrics and health, `host:port`.
+    /// The address of the metrics and health endpoints, as `host:port`.
     pub metrics: String,
     /// Its `.env` file.
     pub env_file: PathBuf,
-    /// DATA_DIR.
+    /// The node's `DATA_DIR`.
     pub data_dir: PathBuf,
-    /// What it logs, over all starts.
+    /// The log file, which is kept across restarts.
     pub log: PathBuf,
-    /// Environment variables of the process, beside what the test's own environment holds.
+    /// Extra environment variables for the process.
     pub environment: Vec<(String, String)>,
-    /// What it does: `lock`, `queue` or `cache`.
+    /// The node's role: `lock`, `queue` or `cache`.
     pub role: Role,
-    /// It has all roles, whatever `role` says.
+    /// Whether the node runs all roles, regardless of `role`.
     pub has_all_roles: bool,
-    /// Words for `ulimit` before it starts: `-n 1024`.
+    /// Arguments for a `ulimit` call before the node starts, such as `-n 1024`.
     pub ulimit: Option<String>,
-    /// The user whom it runs as, if that is not the test's own.
+    /// The user id to run as, if it differs from the test's.
     pub user: Option<u32>,
-    /// Its `dsd`, if that is not the one under test.
+    /// The `dsd` executable to run instead of the one under test.
     pub program: Option<PathBuf>,
     child: Option<Child>,
     starts: u32,
@@ -57,7 +57,7 @@ impl Node {
         Self::prepare_at(folder, name, ("127.0.0.1", port), metrics, lines)
     }
 
-    /// As [`prepare`](Self::prepare), at another address of this machine.
+    /// Like [`prepare`](Self::prepare), but listens on another address of this machine.
     pub fn prepare_at(
         folder: &Path,
         name: &str,
@@ -104,7 +104,8 @@ impl Node {
         self.starts += 1;
         let log = OpenOptions::new().create(true).append(true).open(&self.log);
         let log = log.expect("the log file can be opened");
-        // By its descriptor: the folders above the program may be closed to another user.
+        // Another user may lack access to the program's parent folders, so it is run through a file
+        // descriptor.
         let dsd = self.program.clone().unwrap_or_else(binaries::dsd);
         let program = File::open(&dsd).expect("the program can be read");
         let mut command = match &self.ulimit {
@@ -131,9 +132,11 @@ impl Node {
             .env_clear()
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
             .env("RUST_BACKTRACE", "1")
-            // Its last words must not outlive the test: another one gets its port.
+            // The node's exit report must not outlive the test, because another test will reuse its
+            // port.
             .env("TMPDIR", self.env_file.parent().expect("its file is in a folder"))
-            // Tests name tokens and versions; `environment` can take this back with an empty value.
+            // Tests expect specific tokens and versions. An empty value in `environment` overrides
+            // this.
             .env("COUNT_FROM", "1")
             .envs(self.environment.iter().map(|(k, v)| (k, v)))
             .stdin(Stdio::null())
@@ -144,22 +147,22 @@ impl Node {
         self.child = Some(child);
     }
 
-    /// Process id, while there is one.
+    /// Returns the process id, if the node is running.
     pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
-    /// True from spawn until the exit was seen.
+    /// Returns whether the process was started and has not exited.
     pub fn is_running(&mut self) -> bool {
         self.poll_exit().is_none() && self.child.is_some()
     }
 
-    /// Times it was started.
+    /// Returns how often the node was started.
     pub fn starts(&self) -> u32 {
         self.starts
     }
 
-    /// Exit status, once there is one.
+    /// Returns the exit status if the process has exited since the last poll.
     pub fn poll_exit(&mut self) -> Option<ExitStatus> {
         let status = self.child.as_mut()?.try_wait().expect("a child can be waited for");
         if let Some(status) = status {
@@ -169,7 +172,7 @@ impl Node {
         status
     }
 
-    /// Kills it as `kill -9` does, and waits until it is gone.
+    /// Kills the process with SIGKILL, and waits until it has exited.
     pub fn kill(&mut self) {
         // Records a crash that happened before.
         self.poll_exit();
@@ -194,7 +197,8 @@ impl Node {
         }
     }
 
-    /// Waits for the exit, at most so long, and gives the code as a shell would (128 + signal).
+    /// Waits up to `within` for the process to exit, and returns the code as a shell would (128 +
+    /// signal).
     pub async fn exit_code(&mut self, within: Duration) -> i32 {
         let deadline = Instant::now() + within;
         loop {
@@ -207,7 +211,7 @@ impl Node {
         }
     }
 
-    /// Everything logged so far.
+    /// Returns everything that the node has logged.
     pub fn logged(&self) -> String {
         self.wait_for_log_writer();
         String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()
@@ -235,7 +239,7 @@ impl Node {
         }
     }
 
-    /// Ends the test if the log tells of a panic.
+    /// Asserts that the log contains no panic.
     pub fn assert_no_panic(&self) {
         panics::assert_none(&self.name, &self.logged());
     }
@@ -251,32 +255,32 @@ impl Node {
         }
     }
 
-    /// The last lines of the log.
+    /// Returns the last lines of the log.
     pub fn tail(&self, lines: usize) -> String {
         let all = self.logged();
         let skip = all.lines().count().saturating_sub(lines);
         all.lines().skip(skip).collect::<Vec<_>>().join("\n")
     }
 
-    /// Waits until it has logged that text.
+    /// Waits until the node has logged `text`.
     pub async fn until_logged(&self, text: &str) {
         let what = format!("{} to log {text:?}", self.name);
         super::local::wait_until(&what, async || self.logged().contains(text).then_some(())).await;
     }
 
-    /// Changes its `.env` file, which it reads at its next start.
+    /// Replaces text in the node's `.env` file, which takes effect at the next start.
     pub fn edit(&self, from: &str, to: &str) {
         let lines = fs::read_to_string(&self.env_file).expect("the test's folder is readable");
         assert!(lines.contains(from), "{} has no {from}: {lines}", self.env_file.display());
         fs::write(&self.env_file, lines.replace(from, to)).expect("the test's folder is writable");
     }
 
-    /// Changes its PEER_ADDRESSES.
+    /// Sets `PEER_ADDRESSES` in the node's `.env` file.
     pub fn list_peers(&self, peers: &[&str]) {
         self.replace_peers(&format!("PEER_ADDRESSES={}", peers.join(",")));
     }
 
-    /// Puts that line in the place of its PEER_ADDRESSES.
+    /// Replaces the `PEER_ADDRESSES` line of the node's `.env` file with `line`.
     pub fn replace_peers(&self, line: &str) {
         let lines = fs::read_to_string(&self.env_file).expect("the test's folder is readable");
         let old = lines
@@ -310,18 +314,18 @@ impl Drop for Node {
     fn drop(&mut self) {
         self.report_crash();
         if let Some(mut child) = self.child.take() {
-            // Nothing can be done about a failure here; a stopped process dies of it as well.
+            // Errors cannot be handled here. SIGKILL also ends a suspended process.
             drop(child.kill());
             drop(child.wait());
         }
-        // No test is passed by a node that panicked, whatever the test was about.
+        // A panic in a node fails the test, whatever the test was checking.
         if !std::thread::panicking() {
             self.assert_no_panic();
         }
     }
 }
 
-/// What a node answers over HTTP, with its head.
+/// Sends a GET request, and returns the whole response including its headers.
 pub async fn http_get(address: &str, path: &str) -> String {
     let url = format!("GET {path} HTTP/1.1\r\nHost: dsync\r\nConnection: close\r\n\r\n");
     let mut stream = TcpStream::connect(address).await.expect("the node listens");
@@ -337,7 +341,7 @@ pub fn send(pid: u32, signal: Signal) {
     kill_process(pid, signal).expect("a signal can be sent to a child");
 }
 
-/// An exit status as a shell shows it.
+/// Converts an exit status to the code that a shell shows.
 pub fn shell_code(status: ExitStatus) -> i32 {
     status.code().or(status.signal().map(|n| 128 + n)).expect("exited or signalled")
 }

@@ -1,14 +1,15 @@
-//! A panic, in every form in which our programs tell of one.
+//! Detects panics in the output of our programs.
 
-/// The standard library's words, those of dsd's own hook, and those for a handler that was caught.
+/// The panic messages of the standard library, of dsd's panic hook, and of a caught panic in a
+/// handler.
 const FORMS: [&str; 3] = ["panicked at", "panic: ", "a handler panicked"];
 
-/// The lines that tell of a panic.
+/// Returns the lines that report a panic.
 pub fn panics(said: &str) -> Vec<&str> {
     said.lines().filter(|line| FORMS.iter().any(|form| line.contains(form))).collect()
 }
 
-/// Ends the test if a program of that name told of a panic.
+/// Asserts that the output of the program `name` reports no panic.
 pub fn assert_none(name: &str, said: &str) {
     let found = panics(said);
     assert!(found.is_empty(), "{name} panicked:\n{}", found.join("\n"));
@@ -19,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_form_is_found_and_nothing_else() {
+    fn every_panic_format_is_detected_and_other_lines_are_not() {
         for line in [
             "thread 'main' panicked at src/main.rs:1:1:",
             "2026-01-01T00:00:00Z ERROR dsd: panic: no seat place=\"daemon/src/app/run.rs:1:1\"",

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// Below the range from which Linux gives ports to outgoing connections (32768 and up).
+/// The first port. All blocks lie below Linux's ephemeral port range (32768 and up).
 const FIRST: u16 = 20_000;
 /// Ports per block.
 pub const BLOCK: u16 = 20;
@@ -38,7 +38,7 @@ pub struct Ports {
 impl Ports {
     /// Claims a block that nobody listens on.
     pub fn claim() -> Self {
-        // Tests of one run begin at different places, so that they rarely try the same block.
+        // Each test starts at a different block, so that concurrent tests rarely compete.
         let start = u16::try_from(std::process::id() % u32::from(BLOCKS)).expect("below BLOCKS");
         for offset in 0..BLOCKS {
             let block = (start + offset) % BLOCKS;
@@ -51,7 +51,7 @@ impl Ports {
         panic!("no {BLOCK} free ports in a row from {FIRST} on");
     }
 
-    /// The next port of the block.
+    /// Returns the next unused port of the block.
     pub fn take(&mut self) -> u16 {
         assert!(self.next < self.first + BLOCK, "a test uses more than {BLOCK} ports");
         self.next += 1;
@@ -79,7 +79,7 @@ mod tests {
     fn a_dropped_claim_can_be_made_again() {
         let first = Ports::claim().first;
         let mut held = Vec::new();
-        // Another test may have taken it meanwhile: then another block comes, which is as well.
+        // Another test may have claimed the block meanwhile, in which case any other block is fine.
         for _ in 0..3 {
             held.push(Ports::claim().first);
         }

@@ -1,4 +1,4 @@
-//! Processes that a command has started, found by what the kernel tells of them.
+//! Finds the processes that a command has started, through `/proc`.
 
 use std::fs;
 
@@ -7,13 +7,13 @@ use rustix::process::{Pid, Signal, kill_process};
 /// A process, as `/proc` shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Process {
-    /// Its id.
+    /// The process id.
     pub pid: u32,
-    /// Its parent's id.
+    /// The id of the parent process.
     pub parent: u32,
-    /// `S`, `T` for a stopped one, `Z` for one that has ended.
+    /// The state, such as `S` for sleeping, `T` for stopped or `Z` for a zombie.
     pub state: char,
-    /// Its program.
+    /// The name of the executable.
     pub name: String,
 }
 
@@ -27,14 +27,14 @@ fn read(pid: u32) -> Option<Process> {
     Some(Process { pid, parent, state, name: name.to_owned() })
 }
 
-/// All processes of this machine that this test may look at.
+/// Returns all processes that are visible to this test.
 pub fn all() -> Vec<Process> {
     let entries = fs::read_dir("/proc").expect("/proc is there");
     let pids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
     pids.filter_map(read).collect()
 }
 
-/// A process and all that it has started, the first one first.
+/// Returns the process `first`, followed by all its descendants.
 pub fn of(first: u32) -> Vec<Process> {
     let all = all();
     let mut family: Vec<Process> = all.iter().filter(|one| one.pid == first).cloned().collect();
@@ -46,7 +46,8 @@ pub fn of(first: u32) -> Vec<Process> {
     family
 }
 
-/// Processes that run, stopped or not, with that variable in their environment.
+/// Returns the live processes, including stopped ones, whose environment contains the entry
+/// `variable`.
 pub fn with(variable: &str) -> Vec<Process> {
     let has = |one: &Process| {
         let environment = fs::read(format!("/proc/{}/environ", one.pid)).unwrap_or_default();

@@ -1,8 +1,9 @@
-//! A user-space network in front of each node: delay, cut, hold back, corrupt, in one direction.
+//! A TCP proxy in front of each node, which can delay, reset, hold back or corrupt the traffic in
+//! either direction.
 //!
-//! Nodes advertise the proxy's address, so that everything between them passes through it. Who
-//! dials is read from the greeting line (`id=`); a rule is about bytes from one node to another,
-//! on whichever of the two opened the connection.
+//! Nodes advertise the proxy's address, so that all traffic between them passes through it. The
+//! caller is identified by `id=` in the handshake line. A rule applies to the bytes from one node
+//! to another, regardless of which of them opened the connection.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,32 +23,35 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 /// What happens to bytes from one node to another.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Rule {
-    /// Nothing arrives; what was sent arrives after the rule is lifted, as TCP repeats it.
+    /// Holds back all data until the rule is lifted, as TCP retransmission would.
     pub hold: bool,
-    /// As `hold`, but a node's greeting passes: requests have their effect, and no answer.
+    /// Like `hold`, but lets the handshake pass, so that requests take effect without being
+    /// answered.
     pub mute: bool,
-    /// A connection carries nothing more after a larger piece, as on a path that drops large packets.
+    /// Stalls a connection at the first chunk larger than this, like a path that drops large
+    /// packets.
     pub mtu: Option<usize>,
     /// Added latency.
     pub delay: Duration,
-    /// Chance per piece that the connection is reset instead.
+    /// Chance per chunk that the connection is reset.
     pub reset: f64,
-    /// Chance per piece that one byte of it is altered.
+    /// Chance per chunk that one of its bytes is corrupted.
     pub corrupt: f64,
-    /// No connection can be opened, and those that were are gone. Those that the other one opens stay.
+    /// Closes the connections that the sender has opened or opens later. Those opened by the
+    /// receiver are unaffected.
     pub closed: bool,
 }
 
 /// How often each fault really happened.
 #[derive(Debug, Default)]
 pub struct Fired {
-    /// Pieces held back.
+    /// Chunks held back.
     pub held: AtomicU64,
-    /// Pieces delayed.
+    /// Chunks delayed.
     pub delayed: AtomicU64,
     /// Connections reset.
     pub reset: AtomicU64,
-    /// Pieces altered.
+    /// Chunks corrupted.
     pub corrupted: AtomicU64,
 }
 
@@ -63,7 +67,7 @@ struct Shared {
 pub struct Faults(Arc<Shared>);
 
 impl Faults {
-    /// No fault yet; `seed` decides which pieces are hit.
+    /// Creates an empty rule set. `seed` determines which chunks random faults affect.
     pub fn new(seed: u64) -> Self {
         Self(Arc::new(Shared {
             rules: Mutex::default(),
@@ -77,13 +81,13 @@ impl Faults {
         self.0.rules.lock().insert((from.to_owned(), to.to_owned()), rule);
     }
 
-    /// The same in both directions.
+    /// Sets the rule for both directions between `a` and `b`.
     pub fn set_both(&self, a: &str, b: &str, rule: Rule) {
         self.set(a, b, rule);
         self.set(b, a, rule);
     }
 
-    /// Nothing passes between `node` and `others`.
+    /// Holds back all traffic between `node` and `others`.
     pub fn isolate(&self, node: &str, others: &[&str]) {
         for other in others.iter().filter(|o| **o != node) {
             self.set_both(node, other, Rule { hold: true, ..Rule::default() });
@@ -95,7 +99,7 @@ impl Faults {
         self.0.rules.lock().clear();
     }
 
-    /// What happened so far.
+    /// Returns how often each fault has happened.
     pub fn fired(&self) -> &Fired {
         &self.0.fired
     }
@@ -105,7 +109,7 @@ impl Faults {
         rules.get(&(from.to_owned(), to.to_owned())).copied().unwrap_or_default()
     }
 
-    fn hit(&self, chance: f64) -> bool {
+    fn chance_fires(&self, chance: f64) -> bool {
         chance > 0.0 && self.0.random.lock().random_bool(chance)
     }
 }
@@ -130,7 +134,7 @@ impl Proxy {
             loop {
                 match listener.accept().await {
                     Ok((stream, _)) => {
-                        let carry = carry(stream, node.clone(), target.clone(), faults.clone());
+                        let carry = forward_connection(stream, node.clone(), target.clone(), faults.clone());
                         connections.spawn(carry);
                     }
                     Err(_) => sleep(Duration::from_millis(50)).await,
@@ -148,34 +152,34 @@ impl Drop for Proxy {
     }
 }
 
-/// Carries one connection; ends when either side, or a fault, ends it.
-async fn carry(mut dialer: TcpStream, node: String, target: String, faults: Faults) {
-    let Ok((first, from)) = greeting(&mut dialer).await else { return };
+/// Forwards one connection until either side or a fault closes it.
+async fn forward_connection(mut dialer: TcpStream, node: String, target: String, faults: Faults) {
+    let Ok((first, from)) = read_handshake(&mut dialer).await else { return };
     let Ok(server) = TcpStream::connect(&target).await else { return };
     if dialer.set_nodelay(true).and(server.set_nodelay(true)).is_err() {
         return;
     }
     let (dialer_in, dialer_out) = dialer.into_split();
     let (server_in, server_out) = server.into_split();
-    let there = flow(faults.clone(), (from.clone(), node.clone()), first, dialer_in, server_out);
+    let there = forward_bytes(faults.clone(), (from.clone(), node.clone()), first, dialer_in, server_out);
     let back =
-        flow(faults.clone(), (node.clone(), from.clone()), Vec::new(), server_in, dialer_out);
+        forward_bytes(faults.clone(), (node.clone(), from.clone()), Vec::new(), server_in, dialer_out);
     tokio::select! {
         biased;
-        () = closed(&faults, &from, &node) => {}
+        () = wait_until_closed(&faults, &from, &node) => {}
         () = there => {}
         () = back => {}
     }
 }
 
-async fn closed(faults: &Faults, from: &str, to: &str) {
+async fn wait_until_closed(faults: &Faults, from: &str, to: &str) {
     while !faults.rule(from, to).closed {
         sleep(Duration::from_millis(10)).await;
     }
 }
 
-/// Reads up to the first line's end and gives what was read and who says it dials.
-async fn greeting(stream: &mut TcpStream) -> io::Result<(Vec<u8>, String)> {
+/// Reads the first line of a connection. Returns the bytes read and the name of the caller.
+async fn read_handshake(stream: &mut TcpStream) -> io::Result<(Vec<u8>, String)> {
     let mut read = Vec::new();
     let mut piece = [0_u8; 512];
     while !read.contains(&b'\n') && read.len() < 512 {
@@ -190,13 +194,15 @@ async fn greeting(stream: &mut TcpStream) -> io::Result<(Vec<u8>, String)> {
     let id = line.split_whitespace().find_map(|word| word.strip_prefix("id="));
     let id =
         id.unwrap_or(if line.starts_with("GET /readyz") { "health-check" } else { "stranger" });
-    // A node that is asked to dial another one does so as a client would, under its own name.
+    // A node that is asked to probe another node connects on the client plane, but under its own
+    // name.
     let id = if line.contains("plane=client") && !id.starts_with("node-") { "client" } else { id };
     Ok((read.clone(), id.to_owned()))
 }
 
-/// Moves bytes one way under the rule for (from, to), until either end closes or a reset fires.
-async fn flow(
+/// Forwards bytes in one direction under the rule for (from, to), until either end closes or a
+/// reset fires.
+async fn forward_bytes(
     faults: Faults,
     (from, to): (String, String),
     first: Vec<u8>,
@@ -224,11 +230,11 @@ async fn flow(
                 faults.fired().delayed.fetch_add(1, Ordering::Relaxed);
                 sleep_until(sent + rule.delay).await;
             }
-            if faults.hit(rule.reset) {
+            if faults.chance_fires(rule.reset) {
                 faults.fired().reset.fetch_add(1, Ordering::Relaxed);
                 return;
             }
-            if faults.hit(rule.corrupt) {
+            if faults.chance_fires(rule.corrupt) {
                 faults.fired().corrupted.fetch_add(1, Ordering::Relaxed);
                 let at = faults.0.random.lock().random_range(0..piece.len());
                 if let Some(byte) = piece.get_mut(at) {
@@ -240,7 +246,8 @@ async fn flow(
             }
         }
     };
-    // What was read before the input closed is still written: the writer ends when the queue does.
+    // Data read before the input closed must still be written, so only the writer ends the flow,
+    // once the queue is empty.
     let reading = async {
         reading.await;
         std::future::pending::<()>().await;
@@ -298,7 +305,7 @@ mod tests {
         (ports, faults, proxy, server, stream)
     }
 
-    async fn say(stream: &mut TcpStream, line: &str) -> io::Result<String> {
+    async fn echo_line(stream: &mut TcpStream, line: &str) -> io::Result<String> {
         stream.write_all(line.as_bytes()).await?;
         let mut answer = vec![0; line.len()];
         stream.read_exact(&mut answer).await?;
@@ -310,7 +317,7 @@ mod tests {
     #[tokio::test]
     async fn without_a_rule_bytes_pass_unchanged() {
         let (_ports, _faults, _proxy, _server, mut stream) = setup().await;
-        assert_eq!(say(&mut stream, HELLO).await.unwrap(), HELLO);
+        assert_eq!(echo_line(&mut stream, HELLO).await.unwrap(), HELLO);
         let long = "x".repeat(300_000);
         let (mut input, mut output) = stream.split();
         let mut answer = vec![0; long.len()];
@@ -322,11 +329,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_one_way_hold_stops_one_way_and_delivers_later() {
+    async fn a_one_way_hold_delays_data_until_it_is_lifted() {
         let (_ports, faults, _proxy, _server, mut stream) = setup().await;
-        say(&mut stream, HELLO).await.unwrap();
+        echo_line(&mut stream, HELLO).await.unwrap();
         faults.set("b", "a", Rule { hold: true, ..Rule::default() });
-        let silent = timeout(Duration::from_millis(200), say(&mut stream, "ping\n")).await;
+        let silent = timeout(Duration::from_millis(200), echo_line(&mut stream, "ping\n")).await;
         assert!(silent.is_err(), "the answer is held back");
         assert!(faults.fired().held.load(Ordering::Relaxed) > 0);
         faults.heal();
@@ -338,12 +345,12 @@ mod tests {
     #[tokio::test]
     async fn a_reset_and_a_corruption_fire_and_are_counted() {
         let (_ports, faults, _proxy, _server, mut stream) = setup().await;
-        say(&mut stream, HELLO).await.unwrap();
+        echo_line(&mut stream, HELLO).await.unwrap();
         faults.set("a", "b", Rule { corrupt: 1.0, ..Rule::default() });
-        assert_ne!(say(&mut stream, "ping\n").await.unwrap(), "ping\n");
+        assert_ne!(echo_line(&mut stream, "ping\n").await.unwrap(), "ping\n");
         assert_eq!(faults.fired().corrupted.load(Ordering::Relaxed), 1);
         faults.set("a", "b", Rule { reset: 1.0, ..Rule::default() });
-        assert!(say(&mut stream, "ping\n").await.is_err(), "the connection is gone");
+        assert!(echo_line(&mut stream, "ping\n").await.is_err(), "the connection is gone");
         assert_eq!(faults.fired().reset.load(Ordering::Relaxed), 1);
     }
 }

@@ -1,8 +1,9 @@
-//! Pythons with the libraries of others.
+//! Python environments with third-party libraries.
 
 use std::path::PathBuf;
 
-/// The interpreter that `tests/scripts/servers` has under this name. It is installed at its first use.
+/// Returns the interpreter of the named environment of `tests/scripts/servers`, and installs it on
+/// first use.
 pub fn with(libraries: &str) -> PathBuf {
     super::binaries::installed_by("servers", libraries).join("python")
 }

@@ -13,7 +13,7 @@ use super::binaries;
 use super::node::send;
 use super::ports::Ports;
 
-/// A start with a large append-only file takes its time, most of all in the soak.
+/// The startup timeout. Loading a large append-only file is slow, especially in the soak test.
 const START: Duration = Duration::from_secs(90);
 
 /// Finds `redis-server` or `redis-cli` on the PATH. If Redis is not installed, it is unpacked into the user's cache.
@@ -24,22 +24,22 @@ pub fn program(name: &str) -> PathBuf {
     found.unwrap_or_else(|| binaries::installed_by("unpack", "redis").join(name))
 }
 
-/// How a server is started.
+/// Options for starting a Redis server.
 #[derive(Debug, Clone, Default)]
 pub struct RedisPlan {
     /// Writes every command to disk before it is answered, so that `kill -9` loses none.
     pub append_only: bool,
-    /// `requirepass`.
+    /// The value of `requirepass`.
     pub password: Option<String>,
     /// More arguments, as on the command line: `--maxmemory 10mb`.
     pub args: Vec<String>,
     /// Environment variables of the process, beside the test's own.
     pub environment: Vec<(String, String)>,
-    /// If there are any, it runs under `strace` with these arguments.
+    /// If not empty, the server runs under `strace` with these arguments.
     pub strace: Vec<String>,
 }
 
-/// A server. Dropping it kills the process and deletes its files.
+/// A Redis server. Dropping it kills the process and deletes its files.
 #[derive(Debug)]
 pub struct Redis {
     port: u16,
@@ -64,13 +64,13 @@ impl Redis {
         server
     }
 
-    /// Starts it again on the same port and with the same files, and waits until it answers. A
-    /// server that runs is killed first.
+    /// Restarts the server with the same port and files, and waits until it answers. A running
+    /// server is killed first.
     pub async fn restart(&mut self) {
         self.kill9();
         self.spawn();
         let deadline = Instant::now() + START;
-        while !self.answers() {
+        while !self.is_responding() {
             let exited = self
                 .child
                 .as_mut()
@@ -81,7 +81,7 @@ impl Redis {
         }
     }
 
-    /// The same with the files of another folder; returns the one with the files that it had.
+    /// Restarts the server on the files in `folder`, and returns its previous folder.
     pub async fn restart_in(&mut self, folder: TempDir) -> TempDir {
         self.kill9();
         let before = std::mem::replace(&mut self.folder, folder);
@@ -121,52 +121,52 @@ impl Redis {
             Some(child.unwrap_or_else(|error| panic!("cannot start {command:?}: {error}")));
     }
 
-    fn answers(&self) -> bool {
+    fn is_responding(&self) -> bool {
         let client = redis::Client::open(self.url()).expect("the address is well formed");
         let connection = client.get_connection_with_timeout(Duration::from_secs(1));
         connection.is_ok_and(|mut connection| {
-            // While it loads its files it is connected to, but answers LOADING.
+            // While Redis loads its files, it accepts connections but answers LOADING.
             let pong = redis::cmd("PING").query::<String>(&mut connection);
             pong.map_or_else(|error| error.code() == Some("NOAUTH"), |_| true)
         })
     }
 
-    /// Where its files are.
+    /// Returns the server's data folder.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// The port it listens on, of 127.0.0.1.
+    /// Returns the port on which the server listens at 127.0.0.1.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Its address as the redis crate reads it, with the password.
+    /// Returns the server's URL for the redis crate, including the password.
     pub fn url(&self) -> String {
         let password = self.plan.password.as_ref();
         let user = password.map(|text| format!(":{text}@")).unwrap_or_default();
         format!("redis://{user}127.0.0.1:{}/", self.port)
     }
 
-    /// A connection of its own. It blocks.
+    /// Opens a new blocking connection.
     pub fn connection(&self) -> redis::Connection {
         let client = redis::Client::open(self.url()).expect("the address is well formed");
         client.get_connection().expect("redis-server runs")
     }
 
-    /// A field of its `INFO everything`.
+    /// Returns one field of `INFO everything`.
     pub fn info(&self, field: &str) -> Option<String> {
         let all = redis::cmd("INFO").arg("everything").query::<String>(&mut self.connection());
         let all = all.expect("redis-server answers INFO");
         all.lines().find_map(|line| Some(line.strip_prefix(field)?.strip_prefix(':')?.to_owned()))
     }
 
-    /// Process id, while there is one.
+    /// Returns the process id, if the server is running.
     pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
-    /// Kills it as `kill -9` does, and waits until it is gone.
+    /// Kills the server with SIGKILL, and waits until it has exited.
     pub fn kill9(&mut self) {
         if let Some(mut child) = self.child.take() {
             child.kill().expect("a child can be killed");
@@ -174,12 +174,12 @@ impl Redis {
         }
     }
 
-    /// Holds it up: connections stay, nothing is answered.
+    /// Suspends the server with SIGSTOP. Connections stay open, but nothing is answered.
     pub fn stop(&self) {
         self.signal(Signal::STOP);
     }
 
-    /// Lets it go on.
+    /// Resumes the server with SIGCONT.
     pub fn cont(&self) {
         self.signal(Signal::CONT);
     }
@@ -193,7 +193,7 @@ impl Redis {
         self.folder.path().join("redis.log")
     }
 
-    /// The last lines of its log.
+    /// Returns the last lines of the server's log.
     pub fn tail(&self, lines: usize) -> String {
         let all = std::fs::read_to_string(self.log()).unwrap_or_default();
         let skip = all.lines().count().saturating_sub(lines);
@@ -204,7 +204,7 @@ impl Redis {
 impl Drop for Redis {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // Nothing can be done about a failure here; a stopped process dies of it as well.
+            // Errors cannot be handled here. SIGKILL also ends a suspended process.
             drop(child.kill());
             drop(child.wait());
         }

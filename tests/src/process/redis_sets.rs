@@ -1,5 +1,5 @@
-//! Several `redis-server` processes that belong together: a master with replicas under Sentinel, and
-//! a cluster.
+//! Redis deployments of several processes: a master with replicas under Sentinel, and a Redis
+//! Cluster.
 
 use std::fs;
 use std::process::{Child, Command, Stdio};
@@ -13,13 +13,13 @@ use super::redis::{Redis, RedisPlan};
 
 /// Time for servers to find each other on a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(40);
-/// What the master is called.
+/// The name under which the sentinels monitor the master.
 pub const MASTER: &str = "jobs";
 
-/// A master, two replicas, and three sentinels that agree on a failover among two.
+/// A master, two replicas, and three sentinels with a quorum of two.
 #[derive(Debug)]
 pub struct Watched {
-    /// The servers, the first master first.
+    /// The servers, starting with the initial master.
     pub servers: Vec<Redis>,
     sentinels: Vec<Sentinel>,
 }
@@ -46,7 +46,7 @@ impl Sentinel {
         Self::start_with(master, "")
     }
 
-    /// Starts one with more lines in its file, such as `requirepass …`.
+    /// Starts a sentinel with extra configuration lines, such as `requirepass …`.
     pub fn start_with(master: u16, more: &str) -> Self {
         let mut ports = Ports::claim();
         let folder = TempDir::new().expect("the temporary folder is writable");
@@ -72,13 +72,13 @@ impl Sentinel {
         Self { port, child, _folder: folder, _ports: ports }
     }
 
-    /// The lines of a node's `.env` file.
+    /// Returns the `.env` lines that point a node at this sentinel.
     pub fn lines(&self) -> String {
         lines_of(&[self])
     }
 
-    /// What it knows: replicas and other sentinels of the master.
-    fn knows(&self) -> Option<(usize, usize)> {
+    /// Returns how many replicas and other sentinels this sentinel knows.
+    fn known_peers(&self) -> Option<(usize, usize)> {
         let mut connection = connect(self.port)?;
         let mut count = |what: &str| {
             let mut ask = redis::cmd("SENTINEL");
@@ -89,7 +89,7 @@ impl Sentinel {
     }
 }
 
-/// The lines of a node's `.env` file, with these sentinels in this order.
+/// Returns the `.env` lines that point a node at these sentinels, in this order.
 pub fn lines_of(sentinels: &[&Sentinel]) -> String {
     let addresses: Vec<String> =
         sentinels.iter().map(|one| format!("127.0.0.1:{}", one.port)).collect();
@@ -106,7 +106,7 @@ fn ask(port: u16, command: &str, words: &[&str]) -> redis::RedisResult<redis::Va
     redis::cmd(command).arg(words).query(&mut connection)
 }
 
-async fn until(what: &str, mut there: impl FnMut() -> bool) {
+async fn wait_until(what: &str, mut there: impl FnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !there() {
         if Instant::now() >= deadline {
@@ -117,7 +117,7 @@ async fn until(what: &str, mut there: impl FnMut() -> bool) {
 }
 
 impl Watched {
-    /// Starts them all and waits until they know each other.
+    /// Starts the servers and sentinels, and waits until they have discovered each other.
     pub async fn start() -> Self {
         let master = Redis::start(RedisPlan { append_only: true, ..RedisPlan::default() }).await;
         let port = master.port();
@@ -126,69 +126,70 @@ impl Watched {
             servers.push(Redis::start(replica_of(port)).await);
         }
         let sentinels: Vec<Sentinel> = (0..3).map(|_| Sentinel::start(port)).collect();
-        until("the sentinels to know all", || {
-            sentinels.iter().all(|one| one.knows() == Some((2, 2)))
+        wait_until("the sentinels to know all", || {
+            sentinels.iter().all(|one| one.known_peers() == Some((2, 2)))
         })
         .await;
-        until("the replicas to follow", || replicas(port) == 2).await;
+        wait_until("the replicas to follow", || replicas(port) == 2).await;
         Self { servers, sentinels }
     }
 
-    /// The lines of a node's `.env` file.
+    /// Returns the `.env` lines that point a node at all sentinels.
     pub fn lines(&self) -> String {
         lines_of(&self.sentinels.iter().collect::<Vec<_>>())
     }
 
-    /// Place of the server that takes writes, of those that run.
+    /// Returns the index of the running server that is the master.
     pub fn master(&self) -> Option<usize> {
         let role = |one: &Redis| info(one.port(), "replication").contains("role:master");
         self.servers.iter().position(|one| one.pid().is_some() && role(one))
     }
 
-    /// The line of a node's `.env` file that names only the first sentinel.
+    /// Returns the `.env` lines that point a node at only the first sentinel.
     pub fn lines_of_one(&self) -> String {
         lines_of(&self.sentinels.iter().take(1).collect::<Vec<_>>())
     }
 
-    /// Applies a rule of ACL to everybody who asks the sentinel of that place.
+    /// Applies an ACL rule to the default user of the sentinel at this index.
     pub fn restrict(&self, sentinel: usize, rule: &str) {
         let port = self.sentinels.get(sentinel).expect("a sentinel of that place").port;
         ask(port, "ACL", &["SETUSER", "default", rule]).expect("Redis 7 or later");
     }
 
-    /// Has the sentinel of that place replace the master, as an operator does, and waits until all servers follow
-    /// the new one. `options`: more words of the command.
+    /// Triggers a manual failover through the sentinel at this index, and waits until all servers
+    /// follow the new master. `options` are extra arguments of `SENTINEL FAILOVER`.
     pub async fn fail_over(&self, sentinel: usize, options: &[&str]) {
         let old = self.master();
         for one in &self.sentinels {
-            // By default they need ten seconds to turn the old master into a replica, and as many to see that.
+            // By default, sentinels need ten seconds to demote the old master, and ten more to
+            // notice that.
             let words = ["DEBUG", "info-period", "500", "publish-period", "400"];
             ask(one.port, "SENTINEL", &words).expect("Redis 7 or later");
         }
         let port = self.sentinels.get(sentinel).expect("a sentinel of that place").port;
         let words = [&["FAILOVER", MASTER], options].concat();
-        until("the sentinel to begin", || ask(port, "SENTINEL", &words).is_ok()).await;
-        until("all to follow a new master", || {
+        wait_until("the sentinel to begin", || ask(port, "SENTINEL", &words).is_ok()).await;
+        wait_until("all to follow a new master", || {
             let master = self.master().filter(|new| Some(*new) != old);
             master
                 .and_then(|new| self.servers.get(new))
-                .is_some_and(|new| in_step(new.port(), "probe", 2))
+                .is_some_and(|new| replicas_confirm_write(new.port(), "probe", 2))
         })
         .await;
     }
 
-    /// Kills the server of that place as `kill -9` does.
+    /// Kills the server at index `at` with SIGKILL.
     pub fn kill9(&mut self, at: usize) {
         self.servers.get_mut(at).expect("a server of that place").kill9();
     }
 
-    /// Starts the server of that place again.
+    /// Restarts the server at index `at`.
     pub async fn restart(&mut self, at: usize) {
         self.servers.get_mut(at).expect("a server of that place").restart().await;
     }
 }
 
-/// A server that follows the one at that port.
+/// Returns the options for a replica of the server at `port`.
 pub fn replica_of(port: u16) -> RedisPlan {
     let args = vec!["--replicaof".to_owned(), "127.0.0.1".to_owned(), port.to_string()];
     RedisPlan { append_only: true, args, ..RedisPlan::default() }
@@ -199,34 +200,35 @@ fn info(port: u16, section: &str) -> String {
     redis::cmd("INFO").arg(section).query(&mut connection).unwrap_or_default()
 }
 
-/// Whether so many replicas confirm a write of that key. A master calls one online before it has loaded its data.
-fn in_step(port: u16, key: &str, count: usize) -> bool {
+/// Returns whether `count` replicas confirm a write of `key`. This is needed because a master
+/// reports a replica as online before it has loaded its data.
+fn replicas_confirm_write(port: u16, key: &str, count: usize) -> bool {
     let mut write = redis::pipe();
     write.cmd("SET").arg(key).arg(1).ignore().cmd("WAIT").arg(count).arg(50);
     connect(port).is_some_and(|mut to| write.query(&mut to).ok() == Some((count,)))
 }
 
-/// Replicas that are connected to the server at that port.
+/// Returns the number of replicas that are connected to the server at `port`.
 pub fn replicas(port: u16) -> usize {
     info(port, "replication").matches("state=online").count()
 }
 
-/// Three masters that share the slots, and perhaps a replica of each.
+/// A Redis Cluster of three masters, optionally with replicas.
 #[derive(Debug)]
 pub struct Shards {
     /// The servers.
     pub servers: Vec<Redis>,
-    /// Of the buses between them.
+    /// The ports of the cluster bus.
     _buses: Ports,
 }
 
 impl Shards {
-    /// Starts them and waits until the slots are served.
+    /// Starts three masters, and waits until all slots are served.
     pub async fn start() -> Self {
         Self::start_with(0, &["--cluster-node-timeout", "2000"]).await
     }
 
-    /// The same with so many replicas of each master, and these arguments of all servers.
+    /// Like `start`, but with `each` replicas per master and extra arguments for all servers.
     pub async fn start_with(each: usize, more: &[&str]) -> Self {
         let mut servers = Vec::new();
         let mut buses = Ports::claim();
@@ -255,7 +257,7 @@ impl Shards {
         shards
     }
 
-    /// Waits until all of them serve all slots.
+    /// Waits until every server reports a healthy cluster and all replicas are connected.
     pub async fn wait(&self) {
         let known = format!("cluster_known_nodes:{}", self.servers.len());
         let serves = |one: &Redis| {
@@ -263,17 +265,18 @@ impl Shards {
             let said = redis::cmd("CLUSTER").arg("INFO").query::<String>(&mut connection);
             said.is_ok_and(|text| text.contains("cluster_state:ok") && text.contains(&known))
         };
-        until("the cluster to serve", || self.servers.iter().all(serves)).await;
+        wait_until("the cluster to serve", || self.servers.iter().all(serves)).await;
         let following = || self.servers.iter().map(|one| replicas(one.port())).sum::<usize>();
-        until("the replicas to follow", || following() == self.servers.len() - 3).await;
+        wait_until("the replicas to follow", || following() == self.servers.len() - 3).await;
     }
 
-    /// Place of the running master that has the slot of a key.
+    /// Returns the index of the running master that owns the key's slot.
     pub fn master_of(&self, key: &str) -> Option<usize> {
         self.servers.iter().position(|one| ask(one.port(), "EXISTS", &[key]).is_ok())
     }
 
-    /// Has a replica take over the slot of a key, as an operator does, and waits until its master follows it.
+    /// Triggers a manual failover of the key's slot to a replica, and waits until the old master
+    /// follows it.
     pub async fn fail_over(&self, key: &str) {
         let old = self.master_of(key).and_then(|at| self.servers.get(at)).expect("a master");
         let of_old = format!("master_port:{}\r", old.port());
@@ -281,8 +284,8 @@ impl Shards {
             self.servers.iter().find(|one| info(one.port(), "replication").contains(&of_old));
         let replica = replica.expect("it has a replica").port();
         let mut polls = 0_u32;
-        until("the replica to take over", || {
-            // It is asked again if the others did not vote for it in time.
+        wait_until("the replica to take over", || {
+            // Repeat the command in case the other servers did not vote for the replica in time.
             if polls.is_multiple_of(60) {
                 drop(ask(replica, "CLUSTER", &["FAILOVER"]));
             }
@@ -291,11 +294,11 @@ impl Shards {
         })
         .await;
         let probe = format!("{key}:probe");
-        until("its master to follow", || in_step(replica, &probe, 1)).await;
+        wait_until("its master to follow", || replicas_confirm_write(replica, &probe, 1)).await;
         self.wait().await;
     }
 
-    /// Begins to move the slot of a key to the next server, and leaves it at that.
+    /// Starts migrating the key's slot to the next server, and leaves the migration unfinished.
     pub fn begin_to_move(&self, key: &str) {
         let from = self.master_of(key).expect("one of them has the slot");
         let port = |at: usize| self.servers.get(at % 3).map_or(0, Redis::port);
@@ -309,8 +312,8 @@ impl Shards {
         text(from, &["SETSLOT", &slot, "MIGRATING", &text(to, &["MYID"])]);
     }
 
-    /// Moves the slot of a key to the next server, one key after the other, as `redis-cli --cluster reshard`
-    /// does it: meanwhile some are here and some there.
+    /// Migrates the key's slot to the next server one key at a time, as
+    /// `redis-cli --cluster reshard` does. Meanwhile its keys are split between both servers.
     pub async fn move_slot(&self, key: &str) {
         let ask = |at: usize, words: &[&str]| -> redis::RedisResult<redis::Value> {
             let port = self.servers.get(at).map_or(0, Redis::port);
@@ -343,7 +346,7 @@ impl Shards {
         }
     }
 
-    /// The line of a node's `.env` file.
+    /// Returns the `.env` line that points a node at this cluster.
     pub fn lines(&self) -> String {
         let addresses: Vec<String> =
             self.servers.iter().map(|one| format!("127.0.0.1:{}", one.port())).collect();

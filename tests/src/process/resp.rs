@@ -12,7 +12,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 #[expect(missing_debug_implementations, reason = "a stream has nothing to show")]
 pub struct Resp(BufReader<Stream>);
 
-/// A command, as clients send it.
+/// Encodes a command as a RESP array.
 pub fn frame<W: AsRef<[u8]>>(words: impl IntoIterator<Item = W>) -> Vec<u8> {
     let bulk = |word: W| {
         [format!("${}\r\n", word.as_ref().len()).as_bytes(), word.as_ref(), b"\r\n"].concat()
@@ -22,7 +22,7 @@ pub fn frame<W: AsRef<[u8]>>(words: impl IntoIterator<Item = W>) -> Vec<u8> {
 }
 
 impl Resp {
-    /// Connects; with TLS if the [`Access`](super::Access) of a cluster was entered.
+    /// Connects to `address`, with TLS if the [`Access`](super::Access) of a cluster was entered.
     pub async fn open(address: &str) -> Self {
         Self(BufReader::new(super::net().connect(address, PATIENCE).await.expect("it listens")))
     }
@@ -32,7 +32,7 @@ impl Resp {
         Some(Self(BufReader::new(super::net().connect(address, PATIENCE).await.ok()?)))
     }
 
-    /// Sends bytes as they are; false if the node has closed the connection.
+    /// Sends raw bytes. Returns false if the node has closed the connection.
     pub async fn send(&mut self, bytes: &[u8]) -> bool {
         self.0.write_all(bytes).await.is_ok() && self.0.flush().await.is_ok()
     }
@@ -42,12 +42,12 @@ impl Resp {
         self.0.shutdown().await.expect("the connection is open");
     }
 
-    /// The reply to a command whose words are separated by spaces.
+    /// Sends a command whose arguments are separated by spaces, and returns the reply.
     pub async fn ask(&mut self, command: &str) -> String {
         self.call(command.split(' ')).await
     }
 
-    /// The reply to any command.
+    /// Sends a command with arbitrary arguments, and returns the reply.
     pub async fn call<W: AsRef<[u8]>>(&mut self, words: impl IntoIterator<Item = W>) -> String {
         self.send(&frame(words)).await;
         self.reply().await
@@ -71,7 +71,8 @@ impl Resp {
         }
     }
 
-    /// The next reply, with a space for each line end and with escapes; empty if the connection has ended.
+    /// Reads the next reply, with its lines joined by spaces and binary data escaped. Returns an
+    /// empty string if the connection has closed.
     pub async fn reply(&mut self) -> String {
         let lines = tokio::time::timeout(PATIENCE, self.lines()).await.expect("a reply in time");
         lines.unwrap_or_default().join(" ")

@@ -1,5 +1,5 @@
-//! The shipped alert rules and the dashboard's questions, answered by Prometheus' own `promtool` from what real
-//! nodes told. Its clock is a simulated one: nobody waits for a rule that looks at ten minutes.
+//! Evaluates the shipped alert rules and dashboard queries with `promtool`, on metrics from real
+//! nodes. Its clock is simulated, so a rule with a ten-minute window needs no waiting.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -12,24 +12,25 @@ use tokio::net::TcpStream;
 use super::node::{Node, http_get};
 use crate::source::root;
 
-/// Seconds between two samples, as `docker/observability/prometheus.yml` has it; between two looks, whatever time
-/// passed in truth.
+/// The scrape interval in seconds, as in `docker/observability/prometheus.yml`. Two scrapes count
+/// as this far apart, however much real time has passed.
 pub const STEP: f64 = 5.0;
-/// Samples of the time before, and of the time after: the longest rule looks at ten minutes for ten more.
+/// The number of samples before and after the change. The longest rule has a ten-minute window, and
+/// must hold for ten more minutes.
 const BEFORE: u32 = 24;
 const AFTER: u32 = 360;
 
-/// What nodes told at one time, by node and role; `None`: it could not be asked.
+/// The metrics of one scrape, by node and role. `None` means that the node was unreachable.
 type Scrape = BTreeMap<(String, String), Option<BTreeMap<String, f64>>>;
 
-/// What nodes told, one look after the other.
+/// A sequence of metrics scrapes.
 #[derive(Debug, Default)]
 pub struct Watch {
     looks: Vec<Scrape>,
 }
 
-/// What comes after a name of our metrics, for `promtool`.
-fn samples(page: &str) -> BTreeMap<String, f64> {
+/// Parses the dsync and process metrics on a page into values by series.
+fn parse_samples(page: &str) -> BTreeMap<String, f64> {
     let lines =
         page.lines().filter(|line| line.starts_with("dsync_") || line.starts_with("process_"));
     let read = |line: &str| {
@@ -39,14 +40,14 @@ fn samples(page: &str) -> BTreeMap<String, f64> {
     lines.filter_map(read).collect()
 }
 
-/// It rises only, or is asked for as if it did.
-fn rises(series: &str) -> bool {
+/// Returns whether the series is a counter, or is queried like one.
+fn is_counter(series: &str) -> bool {
     let name = series.split('{').next().unwrap_or_default();
     ["_total", "_bucket", "_sum", "_count", "_index"].iter().any(|end| name.ends_with(end))
 }
 
 impl Watch {
-    /// Asks all of them for their metrics, as Prometheus does.
+    /// Scrapes the metrics of these nodes, as Prometheus does.
     pub async fn look(&mut self, nodes: &[&Node]) {
         let mut pages = BTreeMap::new();
         for node in nodes {
@@ -57,14 +58,14 @@ impl Watch {
         self.add(pages);
     }
 
-    /// Takes what was asked for otherwise: pages by node and role.
+    /// Adds a scrape that was made elsewhere, as pages by node and role.
     pub fn add(&mut self, pages: BTreeMap<(String, String), Option<String>>) {
-        let pages = pages.into_iter().map(|(of, page)| (of, page.as_deref().map(samples)));
+        let pages = pages.into_iter().map(|(of, page)| (of, page.as_deref().map(parse_samples)));
         self.looks.push(pages.collect());
     }
 
-    /// Series for `promtool`: what the first look saw for two minutes, then half an hour that goes on as between
-    /// the last two.
+    /// Builds the input series for `promtool`: the first scrape for two minutes, followed by half
+    /// an hour that continues the trend of the last two scrapes.
     fn series(&self, asked: &str) -> String {
         let [first, .., before, last] = self.looks.as_slice() else {
             panic!("three looks are needed")
@@ -97,7 +98,7 @@ impl Watch {
                 let new = now.as_ref().and_then(|page| page.get(series));
                 let new = new.map_or("stale".to_owned(), |new| {
                     let before = before.get(of).and_then(Option::as_ref);
-                    let before = before.and_then(|page| page.get(series)).filter(|_| rises(series));
+                    let before = before.and_then(|page| page.get(series)).filter(|_| is_counter(series));
                     let rise = before.map_or(0.0, |before| (new - before).max(0.0));
                     format!("{new:.9}+{rise:.9}x{AFTER}")
                 });
@@ -107,13 +108,14 @@ impl Watch {
         text
     }
 
-    /// What a question gives, as `promtool` prints it, `minutes` after the first sample.
+    /// Evaluates a query `minutes` after the first sample, and returns the result as `promtool`
+    /// prints it.
     pub fn ask(&self, question: &str, minutes: u32) -> String {
         let rules = root().join("docker/observability/alerts.yml");
         let all = std::fs::read_to_string(&rules).expect("the rules are there");
         let series = self.series(&format!("{all}{question}"));
-        // What never comes is wanted: so what does come is printed. No rule waits for less than 15 s, and
-        // each evaluation costs time.
+        // Expect a sample that never occurs, so that `promtool` prints the actual result. Rules are
+        // evaluated only every 15 s, because none waits for less and each evaluation costs time.
         let test = format!(
             "rule_files: ['{}']\nevaluation_interval: 15s\ntests:\n  - interval: 5s\n    input_series:\n\
              {series}    promql_expr_test:\n      - expr: {}\n        eval_time: {minutes}m\n        \
@@ -136,7 +138,7 @@ impl Watch {
         got.trim().to_owned()
     }
 
-    /// The alerts that the shipped rules raise at any time of it.
+    /// Returns the alerts that the shipped rules raise at any time in the series.
     pub fn alerts(&self) -> BTreeSet<String> {
         const RAISED: &str =
             "group by (alertname) (count_over_time(ALERTS{alertstate=\"firing\"}[32m]))";
@@ -145,8 +147,8 @@ impl Watch {
         names.map(str::to_owned).collect()
     }
 
-    /// The one number that a question of the dashboard gives two minutes after the change, under that label if it
-    /// gives several.
+    /// Returns the value of a dashboard query two minutes after the change. If there are several
+    /// results, `label` selects one.
     pub fn figure(&self, question: &str, label: &str) -> f64 {
         let said = self.ask(question, 4);
         let of = said.split(", {").find(|part| part.contains(label));

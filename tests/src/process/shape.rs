@@ -1,13 +1,13 @@
-//! Shapes of JSON documents: the fields that scripts rely on.
+//! Assertions on the JSON fields that scripts rely on.
 
 use serde_json::Value;
 
 /// Kinds of values that the interface promises.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Is {
-    /// A text.
+    /// A string.
     Text,
-    /// A whole number in a text: ids, tokens, terms, versions, indexes.
+    /// An integer in a string, as used for ids, tokens, terms, versions and indexes.
     Id,
     /// A number.
     Number,
@@ -17,11 +17,11 @@ pub enum Is {
     Bool,
     /// A list.
     List,
-    /// A document within.
+    /// A nested object.
     Object,
 }
 
-/// Ends the test unless `document` has the field at `path` (`/a/0/b`), of that kind.
+/// Asserts that `document` has a field of this kind at `path`, such as `/a/0/b`, and returns it.
 pub fn field<'a>(document: &'a Value, path: &str, kind: Is) -> &'a Value {
     let value = document.pointer(path).unwrap_or_else(|| panic!("no {path} in {document:#}"));
     let fits = match kind {
@@ -37,7 +37,7 @@ pub fn field<'a>(document: &'a Value, path: &str, kind: Is) -> &'a Value {
     value
 }
 
-/// Ends the test unless the document is of that kind and has all those fields.
+/// Asserts that the document is of this kind and has all these fields.
 pub fn document(document: &Value, kind: &str, fields: &[(&str, Is)]) {
     assert_eq!(field(document, "/apiVersion", Is::Text), "dsync/v1", "{document:#}");
     if !kind.is_empty() {
@@ -49,7 +49,7 @@ pub fn document(document: &Value, kind: &str, fields: &[(&str, Is)]) {
     }
 }
 
-/// Ends the test unless the document is an error with this exit code.
+/// Asserts that the document is an error with this exit code.
 pub fn error(document: &Value, exit: i32) {
     self::document(
         document,

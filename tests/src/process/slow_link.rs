@@ -1,4 +1,4 @@
-//! A link to a server that carries few bytes a second towards it, for all connections together.
+//! A proxy that limits the bandwidth toward a server, for all connections together.
 
 use std::io;
 use std::sync::Arc;
@@ -10,19 +10,19 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
-/// Dropping it closes its connections.
+/// A running bandwidth-limiting proxy. Dropping it closes its connections.
 #[derive(Debug)]
 pub struct SlowLink {
-    /// Where it listens.
+    /// The port on which the proxy listens.
     pub port: u16,
     accepting: JoinHandle<()>,
 }
 
 impl SlowLink {
-    /// Leads to that port of this machine.
+    /// Starts a proxy to the local port `target`.
     ///
     /// # Errors
-    /// No port is free.
+    /// If no port is free.
     pub async fn start(target: u16, bytes_a_second: u32) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let port = listener.local_addr()?.port();
@@ -30,7 +30,7 @@ impl SlowLink {
         let accepting = tokio::spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {
-                connections.spawn(carry(client, target, bytes_a_second, Arc::clone(&free_at)));
+                connections.spawn(forward_connection(client, target, bytes_a_second, Arc::clone(&free_at)));
             }
         });
         Ok(Self { port, accepting })
@@ -43,7 +43,7 @@ impl Drop for SlowLink {
     }
 }
 
-async fn carry(
+async fn forward_connection(
     mut client: TcpStream,
     target: u16,
     rate: u32,

@@ -1,8 +1,8 @@
-//! What the kernel says of a process: bytes written, CPU used, memory.
+//! Reads the resource usage of a process from `/proc`: bytes written, CPU time and memory.
 
 use std::fs;
 
-/// Figures of one process, counted from its start.
+/// The resource usage of one process since its start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Usage {
     /// Bytes that it caused to be written to storage.
@@ -11,21 +11,21 @@ pub struct Usage {
     pub cpu_ticks: u64,
     /// Resident memory.
     pub resident_kib: u64,
-    /// The most of it that there was.
+    /// Peak resident memory.
     pub peak_kib: u64,
     /// Open files and sockets.
     pub descriptors: usize,
 }
 
 impl Usage {
-    /// Reads the figures of a live process.
+    /// Reads the resource usage of a running process.
     pub fn of(pid: u32) -> Self {
         let read = |file: &str| {
             fs::read_to_string(format!("/proc/{pid}/{file}"))
                 .unwrap_or_else(|e| panic!("/proc/{pid}/{file}: {e}"))
         };
         let stat = read("stat");
-        // The name, in brackets, may hold blanks: fields are counted from behind it.
+        // The process name, in parentheses, may contain spaces, so count the fields after it.
         let fields: Vec<&str> =
             stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
         let tick = |i: usize| fields.get(i).and_then(|f| f.parse::<u64>().ok()).expect("a count");
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_own_process_has_figures() {
+    fn usage_of_the_current_process_is_nonzero() {
         let usage = Usage::of(std::process::id());
         assert!(usage.resident_kib > 0 && usage.descriptors > 0, "{usage:?}");
     }

@@ -1,4 +1,4 @@
-//! The steps of docs/operate/secrets.md, as they stand there, and clients that work meanwhile.
+//! Runs the steps of docs/operate/secrets.md verbatim, while clients keep working.
 
 use std::fs;
 use std::path::Path;
@@ -19,19 +19,19 @@ use super::cluster::client_of;
 use super::{Access, dsctl, local};
 use crate::source::root;
 
-/// Numbers of the steps after which clients are restarted, with what was exported.
+/// The steps after which the clients are restarted with the newly exported context.
 const CLIENTS_RESTART: [usize; 2] = [2, 4];
 
-/// What somebody types whose nodes run in one way.
+/// The shell commands of the procedure, for one kind of deployment.
 #[derive(Debug, Clone)]
 pub struct Steps {
-    /// The lines that say how nodes run.
+    /// The shell definitions that describe the deployment, which precede every step.
     pub site: String,
     steps: Vec<String>,
 }
 
 impl Steps {
-    /// Reads the page for nodes that run as that heading says.
+    /// Reads the commands for the deployment that `heading` names.
     ///
     /// # Panics
     /// If the page has other headings or steps.
@@ -41,17 +41,17 @@ impl Steps {
         let (sites, steps) = page.split_once("\n## Steps\n").expect("a heading for the steps");
         let (_, section) =
             sites.split_once(&format!("\n### {heading}\n")).expect("a section of that heading");
-        let site = blocks(section).into_iter().next().expect("lines that say how nodes run");
-        let steps = blocks(steps);
+        let site = shell_blocks(section).into_iter().next().expect("lines that say how nodes run");
+        let steps = shell_blocks(steps);
         assert_eq!(steps.len(), 5, "the tests know what comes after each step");
-        // The first one names the files for all others.
+        // The first line of the first step defines the files that all other steps use.
         let names = steps.first().and_then(|first| first.lines().next()).expect("a first line");
         assert!(names.starts_with("files="), "{names}");
         let site = format!("{site}{names}\n");
         Self { site, steps }
     }
 
-    /// The nodes that the page names.
+    /// Returns the nodes that the page names.
     ///
     /// # Panics
     /// If it names none.
@@ -61,10 +61,11 @@ impl Steps {
         names.split_whitespace().map(str::to_owned).collect()
     }
 
-    /// Has every step done by `run`, a shell whose home is that folder, and clients work all the while.
+    /// Executes every step with `run`, a shell whose home folder is `home`, while clients keep
+    /// working.
     ///
     /// # Panics
-    /// If one of their calls fails.
+    /// If a client's request fails.
     pub async fn take(&self, endpoints: &[String], home: &Path, mut run: impl AsyncFnMut(String)) {
         let mut load = Load::start(endpoints);
         for (at, commands) in self.steps.iter().enumerate() {
@@ -82,20 +83,21 @@ impl Steps {
     }
 }
 
-/// The blocks of shell commands.
-fn blocks(text: &str) -> Vec<String> {
+/// Extracts the `sh` code blocks from a Markdown text.
+fn shell_blocks(text: &str) -> Vec<String> {
     let after = text.split("```sh\n").skip(1);
     after.filter_map(|rest| rest.split_once("```")).map(|(block, _)| block.to_owned()).collect()
 }
 
-/// Nodes let in who has the new secret, and nobody by the old one.
+/// Asserts that the nodes accept credentials from the new secret, and reject those from the old
+/// one.
 ///
 /// # Panics
-/// If that is not so.
+/// If the new credentials are rejected, or the old ones are accepted.
 pub async fn only_the_new_one_opens(old: &ClusterSecret, new: &ClusterSecret, endpoints: &str) {
     assert_ne!(old, new);
     let [new, old] = [new, old].map(|one| Access::of(std::slice::from_ref(one), Right::Admin));
-    // Who knows the nodes by the new secret, and has a token of the old one.
+    // This client trusts the new authority, but presents a token from the old secret.
     let forged = Access { token: old.token.clone(), ..new.clone() };
     for (access, code) in [(new, 0), (old, 77), (forged, 77)] {
         for asked in [["lock", "list"], ["queue", "list"]] {
@@ -113,7 +115,7 @@ struct Load {
 }
 
 impl Load {
-    /// Clients that are let in by what [`Access::enter`] said last.
+    /// Starts the clients with the credentials of the last [`Access::enter`].
     fn start(endpoints: &[String]) -> Self {
         let counts: [Arc<AtomicU32>; 2] = Default::default();
         let [locks, jobs] = counts.clone();

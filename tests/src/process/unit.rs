@@ -1,8 +1,8 @@
-//! Nodes as the shipped unit of systemd starts them.
+//! Starts nodes the way the shipped systemd unit does.
 //!
-//! The unit is read, not run: systemd as process 1 of a container wants rights that a machine for tests need not
-//! give. What a node sees of it is the same: the environment, the folder of credentials, and a user who can read
-//! nothing else that is root's.
+//! The unit is parsed instead of run, because systemd in a container needs privileges that a test
+//! machine may not have. The node sees the same things: the environment, the credentials folder,
+//! and a user who cannot read root's other files.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, chown};
@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use super::Node;
 use crate::source::root;
 
-/// One of those that systemd gives to units with `DynamicUser=yes`.
+/// A user id from the range that systemd assigns to units with `DynamicUser=yes`.
 const USER: u32 = 61_184;
 
-/// The unit, on a machine whose `/` is that folder.
+/// The systemd unit, with its absolute paths resolved below the folder `machine`.
 #[derive(Debug)]
 pub struct Unit {
     text: String,
@@ -22,16 +22,16 @@ pub struct Unit {
 }
 
 impl Unit {
-    /// Reads it.
+    /// Reads the shipped unit file.
     ///
     /// # Panics
-    /// If it is not there.
+    /// If the file is missing.
     pub fn read(machine: &Path) -> Self {
         let text = fs::read_to_string(root().join("docker/systemd/dsd@.service"));
         Self { text: text.expect("the unit is there"), machine: machine.to_owned() }
     }
 
-    /// The values of a key, in order.
+    /// Returns all values of a key, in order.
     pub fn values(&self, key: &str) -> Vec<&str> {
         let lines = self.text.lines().filter_map(|line| line.split_once('='));
         lines.filter(|(name, _)| *name == key).map(|(_, value)| value).collect()
@@ -41,24 +41,25 @@ impl Unit {
         self.machine.join(path.trim_start_matches('/'))
     }
 
-    /// Gives a node of that instance what it finds when it starts.
+    /// Prepares the credentials, state folder, environment and user that systemd would give this
+    /// node.
     ///
     /// # Panics
-    /// If a credential is missing that has no stand-in.
+    /// If a credential is missing and has no default.
     pub fn ready(&self, node: &mut Node) {
         let instance = node.name.clone();
         let unit = format!("dsd@{}.service", node.name);
         let is_root = rustix::process::geteuid().is_root();
         let give = |path: &Path, mode: u32| {
             fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("it is the test's");
-            // Whoever is not root runs nodes as oneself.
+            // Without root, the nodes run as the current user.
             if is_root {
                 chown(path, Some(USER), Some(USER)).expect("root may give files away");
             }
         };
         let credentials = self.path(&format!("/run/credentials/{unit}"));
         let state = self.path(&format!("/var/lib/dsync/{instance}"));
-        // Of the start before; there may be none.
+        // Remove the credentials of the previous start, if there are any.
         drop(fs::set_permissions(&credentials, fs::Permissions::from_mode(0o700)));
         drop(fs::remove_dir_all(&credentials));
         for folder in [&credentials, &state] {

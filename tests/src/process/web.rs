@@ -1,4 +1,4 @@
-//! HTTP as a client in any language speaks it: bytes on a connection.
+//! A minimal HTTP client that works directly on the bytes of a connection.
 
 use std::fmt::Write as _;
 use std::io;
@@ -10,15 +10,15 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Longer than any answer may take.
+/// A timeout that is longer than any response may take.
 const PATIENCE: Duration = Duration::from_secs(45);
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug, Clone)]
 pub struct Answer {
     /// The status.
     pub status: u16,
-    /// Names in small letters, and values.
+    /// The headers, with lowercase names.
     pub headers: Vec<(String, String)>,
     /// The body.
     pub body: Vec<u8>,
@@ -35,16 +35,16 @@ impl Answer {
         serde_json::from_slice(&self.body).unwrap_or_else(|e| panic!("no JSON: {e}\n{self:?}"))
     }
 
-    /// A header; empty if there is none.
+    /// Returns the value of a header, or an empty string if it is missing.
     pub fn header(&self, name: &str) -> &str {
         let found = self.headers.iter().find(|(known, _)| known == name);
         found.map(|(_, value)| value.as_str()).unwrap_or_default()
     }
 
-    /// The document, after the status was found to be that.
+    /// Asserts the status, and returns the body as JSON.
     ///
     /// # Panics
-    /// If it is another one.
+    /// If the status differs.
     pub fn expect(&self, status: u16) -> Value {
         assert_eq!(self.status, status, "{}", self.text());
         if self.body.is_empty() { Value::Null } else { self.json() }
@@ -60,7 +60,7 @@ pub struct Web {
 }
 
 impl Web {
-    /// Connects.
+    /// Connects to a node without TLS.
     pub async fn open(address: &str) -> Self {
         Self::try_open(address).await.expect("the node listens")
     }
@@ -68,7 +68,7 @@ impl Web {
     /// Connects to a node that may be down.
     ///
     /// # Errors
-    /// It does not listen.
+    /// If the node is not listening.
     pub async fn try_open(address: &str) -> io::Result<Self> {
         Ok(Self::over(Box::new(TcpStream::connect(address).await?), address))
     }
@@ -87,7 +87,7 @@ impl Web {
         self.stream.shutdown().await.expect("the connection is open");
     }
 
-    /// Sends bytes as they are. The node may have closed the connection.
+    /// Sends raw bytes, and ignores errors because the node may have closed the connection.
     pub async fn send(&mut self, bytes: &[u8]) {
         drop(self.stream.write_all(bytes).await);
         drop(self.stream.flush().await);
@@ -106,13 +106,13 @@ impl Web {
         self.send(&[head.as_bytes(), body].concat()).await;
     }
 
-    /// The next answer; `None` if the node closes the connection.
+    /// Reads the next response. Returns `None` if the node closes the connection.
     pub async fn answer(&mut self) -> Option<Answer> {
         let end = loop {
             if let Some(end) = self.read.windows(4).position(|four| four == b"\r\n\r\n") {
                 break end + 4;
             }
-            self.more().await?;
+            self.read_more().await?;
         };
         let head = String::from_utf8(self.read.drain(..end).collect()).expect("a head of text");
         let mut lines = head.lines();
@@ -125,14 +125,14 @@ impl Web {
         let mut answer = Answer { status: status.expect("a status"), headers, body: Vec::new() };
         let length: usize = answer.header("content-length").parse().unwrap_or(0);
         while self.read.len() < length {
-            self.more().await.expect("the whole body");
+            self.read_more().await.expect("the whole body");
         }
         answer.body = self.read.drain(..length).collect();
         Some(answer)
     }
 
-    /// Reads more; `None` at the end.
-    async fn more(&mut self) -> Option<()> {
+    /// Reads more bytes into the buffer. Returns `None` at the end of the stream.
+    async fn read_more(&mut self) -> Option<()> {
         let mut piece = vec![0; 64 * 1024];
         let read =
             timeout(PATIENCE, self.stream.read(&mut piece)).await.expect("an answer in time");
@@ -141,7 +141,7 @@ impl Web {
         Some(())
     }
 
-    /// Text that has arrived up to and with that word; of a stream that does not end.
+    /// Reads a streaming response up to and including `word`, and returns that text.
     pub async fn until(&mut self, word: &str) -> String {
         loop {
             let text = String::from_utf8_lossy(&self.read).into_owned();
@@ -149,23 +149,23 @@ impl Web {
                 self.read.drain(..at + word.len());
                 return text.split_at(at + word.len()).0.to_owned();
             }
-            self.more().await.unwrap_or_else(|| panic!("{word:?} does not come after {text:?}"));
+            self.read_more().await.unwrap_or_else(|| panic!("{word:?} does not come after {text:?}"));
         }
     }
 
-    /// Waits for the end of the connection; what came before.
+    /// Waits until the connection closes, and returns the remaining text.
     pub async fn end(mut self) -> String {
-        while self.more().await.is_some() {}
+        while self.read_more().await.is_some() {}
         String::from_utf8_lossy(&self.read).into_owned()
     }
 }
 
-/// One request on a connection of its own.
+/// Sends one request on a new connection.
 pub async fn ask(address: &str, line: &str, body: &[u8]) -> Answer {
     ask_with(address, line, &[], body).await
 }
 
-/// The same, with headers.
+/// Sends one request with extra headers on a new connection.
 pub async fn ask_with(address: &str, line: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
     let mut web = Web::open(address).await;
     web.ask(line, headers, body).await;

@@ -1,4 +1,5 @@
-//! One queue in the machine and in Redis, at one time, told the same: they must answer the same.
+//! Differential testing of a queue: the state machine and the Redis scripts get the same commands
+//! at the same times, and must give the same answers.
 
 use std::collections::BTreeMap;
 
@@ -17,26 +18,26 @@ use super::scripts::Scripts;
 pub const STATES: [State; 5] =
     [State::Ready, State::Delayed, State::Leased, State::Dead, State::Done];
 
-/// Calls after which Redis has cleared away whatever a test leaves there.
+/// The number of script calls that is enough for Redis to clean up whatever a test leaves behind.
 const CALLS: usize = 200;
 
-/// The machine and Redis. Receipts outside are those of the machine.
+/// The state machine and the Redis scripts, side by side. Callers use the state machine's receipts.
 #[derive(Debug)]
 pub struct Differential<'a> {
     /// The queue.
     pub queue: Name,
-    /// The time of both.
+    /// The current time of both stores.
     pub now: u64,
     machine: QueueMachine,
     scripts: &'a mut Scripts,
     index: u64,
-    /// Tokens of Redis by those of the machine. Both rise.
+    /// Maps the state machine's tokens to those of Redis. Both kinds increase.
     tokens: BTreeMap<u64, u64>,
     last_of_redis: u64,
 }
 
-/// Equal, or what each says.
-fn same<T: PartialEq + std::fmt::Debug>(what: &str, machine: &T, redis: &T) -> Result<(), String> {
+/// Returns an error that shows both values if they differ.
+fn ensure_equal<T: PartialEq + std::fmt::Debug>(what: &str, machine: &T, redis: &T) -> Result<(), String> {
     if machine == redis {
         return Ok(());
     }
@@ -44,7 +45,7 @@ fn same<T: PartialEq + std::fmt::Debug>(what: &str, machine: &T, redis: &T) -> R
 }
 
 impl<'a> Differential<'a> {
-    /// A queue that is in neither yet.
+    /// Starts a comparison on a queue that exists in neither store yet.
     pub fn new(queue: &str, now: u64, scripts: &'a mut Scripts) -> Self {
         Self {
             queue: Name::parse("queue", queue).expect("a name"),
@@ -57,15 +58,16 @@ impl<'a> Differential<'a> {
         }
     }
 
-    /// The machine follows the rules of this format, as the scripts do once the keys are fenced for it.
+    /// Makes the state machine follow the rules of this format, as the scripts do once their keys
+    /// are fenced for it.
     pub fn set_format(&mut self, format: Format) {
         self.machine.set_format(format);
     }
 
-    /// Both carry the commands out as one step.
+    /// Executes the commands as one batch in both stores, and returns the outcomes.
     ///
     /// # Errors
-    /// What they do not agree on.
+    /// If the stores disagree.
     pub fn run(&mut self, commands: &[Command]) -> Result<Vec<Outcome>, String> {
         self.index += 1;
         let at = LogPosition { index: self.index, term: 1, t_ms: self.now };
@@ -74,16 +76,16 @@ impl<'a> Differential<'a> {
             .map(|command| Request { queue: self.queue.clone(), command: command.clone() })
             .collect();
         let applied = self.machine.apply(at, &Batch { requests });
-        let translated: Vec<Command> = commands.iter().map(|one| self.translated(one)).collect();
+        let translated: Vec<Command> = commands.iter().map(|one| self.with_redis_tokens(one)).collect();
         let mut done = self.scripts.run(&self.queue, &translated, Some(self.now))?;
-        self.clear_away(&translated, &mut done)?;
+        self.finish_cleanup(&translated, &mut done)?;
         self.compare(commands, &applied, &mut done)?;
         Ok(applied.outcomes)
     }
 
-    /// Redis may have left entries without a job to the next call, which a node makes at once; and may have to be
-    /// asked again for a job that stands behind them.
-    fn clear_away(&mut self, commands: &[Command], done: &mut ScriptResult) -> Result<(), String> {
+    /// Repeats the script call until Redis has removed its stale entries, as a node does. A pop is
+    /// sent again if such entries hid a job from it.
+    fn finish_cleanup(&mut self, commands: &[Command], done: &mut ScriptResult) -> Result<(), String> {
         let due = self.machine.next_deadline().is_some_and(|at| at <= self.now);
         for _ in 0..CALLS {
             if due || done.next_due_ms != Some(0) {
@@ -112,21 +114,21 @@ impl<'a> Differential<'a> {
         let pairs = applied.outcomes.iter().zip(&mut done.outcomes);
         for ((machine, redis), command) in pairs.zip(commands) {
             if let (Outcome::Popped(machine), Outcome::Popped(redis)) = (machine, &mut *redis) {
-                self.translate(machine, redis)?;
+                self.map_popped_tokens(machine, redis)?;
             }
-            same(&format!("{command:?}"), machine, redis)?;
+            ensure_equal(&format!("{command:?}"), machine, redis)?;
         }
-        same("outcomes", &applied.outcomes.len(), &done.outcomes.len())?;
+        ensure_equal("outcomes", &applied.outcomes.len(), &done.outcomes.len())?;
         let due = self.machine.next_deadline().map(|at| at.saturating_sub(self.now));
-        same("next due", &due, &done.next_due_ms)?;
-        same("ready", &self.machine.ready(&self.queue), &usize::try_from(done.ready).unwrap_or(0))?;
-        same("woken", &applied.woken.contains(&self.queue), &done.woken)?;
-        same("alarm", &self.machine.next_alarm(), &done.alarm_ms)?;
-        same("time", &self.now, &done.now_ms)
+        ensure_equal("next due", &due, &done.next_due_ms)?;
+        ensure_equal("ready", &self.machine.ready(&self.queue), &usize::try_from(done.ready).unwrap_or(0))?;
+        ensure_equal("woken", &applied.woken.contains(&self.queue), &done.woken)?;
+        ensure_equal("alarm", &self.machine.next_alarm(), &done.alarm_ms)?;
+        ensure_equal("time", &self.now, &done.now_ms)
     }
 
-    /// Puts the machine's tokens in place of those of Redis, one for one.
-    fn translate(&mut self, machine: &Popped, redis: &mut Popped) -> Result<(), String> {
+    /// Replaces Redis's tokens with the state machine's, and checks that the mapping is one to one.
+    fn map_popped_tokens(&mut self, machine: &Popped, redis: &mut Popped) -> Result<(), String> {
         for (one, other) in machine.jobs.iter().zip(&mut redis.jobs) {
             let wanted = one.receipt.token;
             let given = &mut other.receipt.token;
@@ -144,7 +146,7 @@ impl<'a> Differential<'a> {
         Ok(())
     }
 
-    fn translated(&self, command: &Command) -> Command {
+    fn with_redis_tokens(&self, command: &Command) -> Command {
         let of_redis = |token: &mut u64| *token = self.tokens.get(token).copied().unwrap_or(*token);
         let mut command = command.clone();
         if let Command::Ack { receipts }
@@ -167,15 +169,15 @@ impl<'a> Differential<'a> {
         {
             of_redis(token);
         } else if let Command::Once { command, .. } = &mut command {
-            **command = self.translated(command);
+            **command = self.with_redis_tokens(command);
         }
         command
     }
 
-    /// Both answer the reads.
+    /// Runs the queries on both stores, and compares the results.
     ///
     /// # Errors
-    /// What they do not agree on.
+    /// If the stores disagree.
     pub fn ask(&mut self, queries: &[Query]) -> Result<(), String> {
         let seen = self.scripts.ask(queries, Some(self.now))?;
         for (query, redis) in queries.iter().zip(&seen) {
@@ -198,7 +200,7 @@ impl<'a> Differential<'a> {
                 exact.memory.deletable_count = estimate.memory.deletable_count;
                 exact.memory.deletable_bytes = estimate.memory.deletable_bytes;
             }
-            same(&format!("{query:?}"), &machine, redis)?;
+            ensure_equal(&format!("{query:?}"), &machine, redis)?;
         }
         Ok(())
     }
@@ -207,7 +209,7 @@ impl<'a> Differential<'a> {
         job.token = job.token.and_then(|token| self.tokens.get(&token).copied());
     }
 
-    /// Both have the same jobs in a state, however they cut them into pages.
+    /// Checks that both stores have the same jobs in `state`, regardless of how they paginate them.
     fn compare_scans(&mut self, state: State) -> Result<(), String> {
         let mut both = [Vec::new(), Vec::new()];
         for (jobs, is_redis) in both.iter_mut().zip([false, true]) {
@@ -231,10 +233,10 @@ impl<'a> Differential<'a> {
         for job in &mut machine {
             self.with_token_of_redis(job);
         }
-        same(&format!("a scan of {state:?}"), &machine, &redis)
+        ensure_equal(&format!("a scan of {state:?}"), &machine, &redis)
     }
 
-    /// All that is known under an id.
+    /// Returns the queries for everything that is known about a job id.
     pub fn lookups(&self, id: JobId) -> [Query; 4] {
         let queue = || self.queue.clone();
         [
@@ -245,12 +247,12 @@ impl<'a> Differential<'a> {
         ]
     }
 
-    /// Some of the schedules.
+    /// Returns a query for the schedules that match `filter`.
     pub fn schedules(&self, filter: ScheduleFilter) -> Query {
         Query::Schedules { queue: self.queue.clone(), filter }
     }
 
-    /// The counts of the queue and their audit.
+    /// Returns the queries for the queue's statistics, details and audit.
     pub fn counts(&self) -> Vec<Query> {
         let queue = || self.queue.clone();
         let mut all = vec![
@@ -264,20 +266,20 @@ impl<'a> Differential<'a> {
         all
     }
 
-    /// A page of jobs.
+    /// Returns a query for one page of jobs.
     pub fn page(&self, state: State, skip: u32, limit: u32) -> Query {
         Query::Peek { queue: self.queue.clone(), state, skip, limit }
     }
 
-    /// One job.
+    /// Returns a query for one job.
     pub fn job(&self, id: JobId) -> Query {
         Query::Job { queue: self.queue.clone(), id }
     }
 
-    /// Everything there is to see of the queue.
+    /// Compares the statistics, jobs and schedules of the queue in both stores.
     ///
     /// # Errors
-    /// What they do not agree on.
+    /// If the stores disagree.
     pub fn compare_all(&mut self) -> Result<(), String> {
         let mut queries = self.counts();
         queries.extend(STATES.map(|state| self.page(state, 0, 100)));

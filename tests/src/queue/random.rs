@@ -1,47 +1,47 @@
-//! Random commands: few ids, few requests, so that everything meets everything.
+//! Random queue commands. They use few job ids and request ids, so that they often conflict.
 
 use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Backoff, Command, JobId, Limits, NewJob, Overflow, Receipt};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-/// Ids there are.
+/// Number of distinct job ids.
 const IDS: u32 = 14;
 
-/// A source of commands; one seed, one sequence.
+/// A generator of commands. The same seed always gives the same sequence.
 #[derive(Debug)]
 pub struct Random {
     rng: StdRng,
-    /// Of deliveries, in the order in which they were made.
+    /// The receipts of all deliveries, in order.
     pub receipts: Vec<Receipt>,
     serial: u64,
-    /// Of the last pop.
+    /// The request id of the last pop.
     request: u128,
 }
 
 impl Random {
-    /// The commands of a seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         Self { rng: StdRng::seed_from_u64(seed), receipts: Vec::new(), serial: 0, request: 0 }
     }
 
-    /// True so many times of a hundred.
+    /// Returns true with a probability of `percent` percent.
     pub fn chance(&mut self, percent: u32) -> bool {
         self.rng.random_range(0..100) < percent
     }
 
-    /// A number below `end`.
+    /// Returns a random number below `end`.
     pub fn below(&mut self, end: u64) -> u64 {
         self.rng.random_range(0..end)
     }
 
-    /// One of these.
+    /// Returns a random element of `of`.
     pub fn one<T: Copy>(&mut self, of: &[T]) -> T {
         let at = self.rng.random_range(0..of.len());
         *of.get(at).expect("below the length")
     }
 
-    /// How long nothing happens: often not at all.
+    /// Returns a random pause in milliseconds, which is often zero.
     pub fn pause(&mut self) -> u64 {
         match self.below(20) {
             0..=7 => 0,
@@ -51,22 +51,22 @@ impl Random {
         }
     }
 
-    /// Commands of one call: often one, at times many of one kind.
+    /// Returns the commands of one call: often just one, and sometimes several of the same kind.
     pub fn commands(&mut self) -> Vec<Command> {
         let count = self.one(&[1, 1, 1, 2, 3, 6]);
         if !self.chance(30) {
             return (0..count).map(|_| self.command()).collect();
         }
         let kind = self.below(100);
-        (0..count).map(|_| self.command_of(kind)).collect()
+        (0..count).map(|_| self.command_of_kind(kind)).collect()
     }
 
     fn command(&mut self) -> Command {
         let kind = self.below(100);
-        self.command_of(kind)
+        self.command_of_kind(kind)
     }
 
-    fn command_of(&mut self, kind: u64) -> Command {
+    fn command_of_kind(&mut self, kind: u64) -> Command {
         match kind {
             0..=27 => {
                 let count = self.one(&[0, 1, 1, 1, 2, 4, 8]);
@@ -98,11 +98,11 @@ impl Random {
             }
             96 => Command::Limit { limits: self.limits() },
             97..=98 => Command::GiveBack { request: self.some_request(70) },
-            _ => self.broken(),
+            _ => self.invalid_command(),
         }
     }
 
-    /// One of the ids: some are hexadecimal digits, some are not.
+    /// Returns a random job id. Some ids are hexadecimal, and some are not.
     pub fn id(&mut self) -> JobId {
         let number = self.rng.random_range(0..IDS);
         match number % 3 {
@@ -147,12 +147,13 @@ impl Random {
         }
     }
 
-    /// The last one, so many times of a hundred, or any.
+    /// Returns the request id of the last pop with a probability of `percent` percent, and
+    /// otherwise a random id.
     fn some_request(&mut self, percent: u32) -> u128 {
         if self.chance(percent) { self.request } else { u128::from(self.below(40)) }
     }
 
-    /// Late ones, the same one twice, and such as never were.
+    /// Returns random receipts, which may be stale, duplicated or made up.
     fn some_receipts(&mut self) -> Vec<Receipt> {
         let count = self.one(&[0, 1, 1, 1, 2, 5]);
         (0..count).map(|_| self.receipt()).collect()
@@ -174,7 +175,8 @@ impl Random {
 
     pub(super) fn error(&mut self) -> String {
         let length = self.one(&[0, 3, 3, 600]);
-        // Longer than what is kept, and cut within a character.
+        // The longest error exceeds the stored length, and the limit falls inside a multi-byte
+        // character.
         format!("e{}", "ä".repeat(length))
     }
 
@@ -192,7 +194,7 @@ impl Random {
         }
     }
 
-    fn broken(&mut self) -> Command {
+    fn invalid_command(&mut self) -> Command {
         if self.chance(50) {
             return Command::Push { jobs: vec![NewJob { priority: 10, ..self.job() }] };
         }

@@ -16,7 +16,7 @@ fn name(text: &str) -> Name {
 }
 
 impl Random {
-    /// Commands of one call, of all formats. `now` is the time of day.
+    /// Returns the commands of one call, from formats up to 3. `now` is the wall-clock time.
     pub fn commands_with_options(&mut self, now: u64) -> Vec<Command> {
         let mut commands = self.commands();
         for command in &mut commands {
@@ -30,13 +30,13 @@ impl Random {
             {
                 *lease_ms = 0;
             } else if self.chance(30) {
-                *command = self.other(now);
+                *command = self.format3_command(now);
             }
         }
         commands
     }
 
-    /// Commands of one call, of any format.
+    /// Returns the commands of one call, from any format.
     pub fn latest_commands(&mut self, now: u64) -> Vec<Command> {
         let mut commands = self.commands_of_format4(now);
         commands
@@ -51,20 +51,20 @@ impl Random {
         commands
     }
 
-    /// Commands of one call, also of format 4.
+    /// Returns the commands of one call, from formats up to 4.
     pub fn commands_of_format4(&mut self, now: u64) -> Vec<Command> {
         let mut commands = self.commands_with_options(now);
         for command in &mut commands {
             if self.chance(50) {
-                *command = self.latest(command.clone());
+                *command = self.to_format4(command.clone());
             }
         }
         commands
     }
 
-    /// What format 4 has in place of a command.
+    /// Returns the format 4 counterpart of a command, with random values for its new fields.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others stay as they are")]
-    fn latest(&mut self, command: Command) -> Command {
+    fn to_format4(&mut self, command: Command) -> Command {
         match command {
             Command::Submit { jobs } => {
                 let generation = if jobs.len() == 1 { self.one(&[1, u64::MAX]) } else { 0 };
@@ -126,7 +126,7 @@ impl Random {
         }
     }
 
-    fn other(&mut self, now: u64) -> Command {
+    fn format3_command(&mut self, now: u64) -> Command {
         match self.below(100) {
             0..=17 => {
                 let result = JobResult(self.one(&["", "42", "é"]).into());
@@ -147,7 +147,7 @@ impl Random {
         }
     }
 
-    /// Something, so many times of a hundred.
+    /// Returns a value from `make` with a probability of `percent` percent.
     fn maybe<T>(&mut self, percent: u32, make: impl FnOnce(&mut Self) -> T) -> Option<T> {
         self.chance(percent).then(|| make(self))
     }
@@ -222,7 +222,7 @@ impl Random {
         }
     }
 
-    /// The name of one of the schedules.
+    /// Returns a random schedule name.
     pub fn schedule(&mut self) -> JobId {
         JobId::parse(self.one(&["nightly", "größe"])).expect("a name")
     }

@@ -1,4 +1,4 @@
-//! The queue's scripts on a connection that blocks.
+//! Runs the queue's Lua scripts on a blocking Redis connection.
 
 use dsync_core::compat::format::Format;
 use dsync_core::protocol::name::Name;
@@ -27,12 +27,13 @@ impl std::fmt::Debug for Scripts {
 }
 
 impl Scripts {
-    /// Loads the scripts. One call does all of a command, as a step of the machine does: nodes ask again for the rest.
+    /// Loads the scripts without their work limits, so that one call completes a command as the
+    /// state machine does. Real nodes call again for the rest.
     pub fn load(server: &Redis) -> Self {
         Self::load_these(server, &unbounded(&COMMANDS), READS)
     }
 
-    /// Loads others.
+    /// Loads the given scripts for commands and reads.
     pub fn load_these(server: &Redis, commands: &str, reads: &str) -> Self {
         let mut connection = server.connection();
         let mut load = |source: &str| -> String {
@@ -44,15 +45,15 @@ impl Scripts {
         Self { connection, commands, reads, calls: 0 }
     }
 
-    /// The connection, for commands of Redis itself.
+    /// Returns the connection, for sending plain Redis commands.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.connection
     }
 
-    /// Carries commands out.
+    /// Executes commands on a queue.
     ///
     /// # Errors
-    /// What Redis or the decoder said.
+    /// If Redis returns an error, or the reply cannot be decoded.
     pub fn run(
         &mut self,
         queue: &Name,
@@ -75,10 +76,10 @@ impl Scripts {
         value.map(reply).map_err(|error| format!("{call:?}: {error}"))
     }
 
-    /// Answers reads, all in one round trip but for those that are too long for one.
+    /// Executes queries in one round trip, plus further calls for results that need several.
     ///
     /// # Errors
-    /// As of [`run`](Self::run).
+    /// See [`run`](Self::run).
     pub fn ask(&mut self, queries: &[Query], now: Option<u64>) -> Result<Vec<QueryResult>, String> {
         let mut pipe = redis::pipe();
         let calls: Vec<Vec<Call>> = queries.iter().map(|query| encode_query(query, now)).collect();
@@ -107,7 +108,7 @@ impl Scripts {
     }
 }
 
-/// The script of commands without its bounds on the work of a call.
+/// Returns the command script with its limits on the work per call lifted.
 pub fn unbounded(script: &str) -> String {
     let bounds = [
         ("MOVED_JOBS = 125\n", "MOVED_JOBS = 1000\n"),
@@ -119,7 +120,7 @@ pub fn unbounded(script: &str) -> String {
     })
 }
 
-/// Fences all keys for that format, as a node does that activates it.
+/// Fences all keys for `format`, as a node does when it activates that format.
 pub fn fence_all(connection: &mut Connection, format: Format) {
     let sha: String =
         redis::cmd("SCRIPT").arg("LOAD").arg(FENCE).query(connection).expect("it compiles");
@@ -128,7 +129,7 @@ pub fn fence_all(connection: &mut Connection, format: Format) {
     }
 }
 
-/// A call as the redis crate sends it.
+/// Builds the `EVALSHA` command for a script call.
 pub fn evalsha(sha: &str, call: &Call) -> redis::Cmd {
     let mut command = redis::cmd("EVALSHA");
     command.arg(sha).arg(call.keys.len());
@@ -138,7 +139,7 @@ pub fn evalsha(sha: &str, call: &Call) -> redis::Cmd {
     command
 }
 
-/// An answer of the redis crate.
+/// Converts a value of the redis crate into a script reply.
 pub fn reply(value: Value) -> Reply {
     match value {
         Value::Nil => Reply::Nil,

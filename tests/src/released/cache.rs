@@ -1,4 +1,4 @@
-//! Nodes of a cache that write to their backing store.
+//! Generates the commands that cache nodes send to their backing store.
 
 mod ordered;
 mod pins;
@@ -23,11 +23,12 @@ variants! {
     WritePayload { Apply Put, since 4: Merged }
     Action { Set Delete Increment, since 3: Edit }
     Condition { Always Absent Present Version }
-    // `Full` and `NoRoom` are what a node makes of a `CommandResult`.
+    // A node derives `Full` and `NoRoom` from a `CommandResult`, so the state machine never returns
+    // them.
     Outcome { Set Deleted Number Unmet NotANumber Overflow, since 3: StaleFence Superseded, since 4: BeingRemoved PinsFull; never: Full NoRoom }
 }
 
-/// What they ask, and what came of it.
+/// A generator of cache commands, which tracks the variants that it has covered.
 #[derive(Debug)]
 pub struct Values {
     random: Random,
@@ -69,22 +70,22 @@ impl Source for Values {
         if self.format >= SIXTH && self.random.chance(40) {
             commands.extend(self.sender.commands(&mut self.random, machine));
         }
-        // Mostly there is room, and at times for a few small values only.
+        // The memory limit is usually generous, but sometimes fits only a few small values.
         let limit = if self.random.chance(10) { 700 } else { 1 << 20 };
         Batch { commands, limit }
     }
 
     fn hear(&mut self, batch: &Batch, done: &Vec<CommandResult>) {
         for (command, done) in batch.commands.iter().zip(done) {
-            self.covered.saw(command);
-            self.covered.saw(done);
+            self.covered.count_variant(command);
+            self.covered.count_variant(done);
             self.random.hear(&StoreRequest::Do(command.clone()), &StoreReply::Done(done.clone()));
             if let CommandResult::Written { outcome: Some(outcome), .. } = done {
-                self.covered.saw(outcome);
+                self.covered.count_variant(outcome);
             }
             if let Command::Write { by, write, .. } = command {
-                self.covered.saw(by);
-                self.covered.saw(write);
+                self.covered.count_variant(by);
+                self.covered.count_variant(write);
                 if let WritePayload::Apply(Op { action, .. }) = write {
                     self.action(action);
                 }
@@ -113,9 +114,9 @@ impl Source for Values {
 
 impl Values {
     fn action(&mut self, action: &Action) {
-        self.covered.saw(action);
+        self.covered.count_variant(action);
         if let Action::Set { condition, .. } | Action::Delete { condition } = action {
-            self.covered.saw(condition);
+            self.covered.count_variant(condition);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Which variants of commands and outcomes a log has: one that lacks some is not recorded.
+//! Tracks which variants of commands and outcomes a log covers. A log that lacks some is not
+//! recorded.
 
 use std::collections::BTreeMap;
 
@@ -12,20 +13,21 @@ pub(super) const FOURTH: Format = Format(4);
 pub(super) const FIFTH: Format = Format(5);
 /// Format 6.
 pub(super) const SIXTH: Format = Format(6);
-/// The time of day at the beginning of cluster time, about.
+/// The approximate Unix time at which cluster time is zero.
 pub(super) const EPOCH_MS: u64 = 1_800_000_000_000;
 
 /// An enum whose variants a log must have.
 pub trait Variants {
-    /// Those that it must have, each from a format on.
+    /// The required variants, each with the first format that has it.
     const ALL: &'static [(Format, &'static str)];
-    /// The variant that this is.
+    /// Returns the name of this value's variant.
     fn variant(&self) -> &'static str;
 }
 
-/// Lists the variants of enums. One that is new does not compile before it stands here: either a log must
-/// have it, and the source of commands brings it about, or it stands behind `never:`, with the reason.
-/// Earlier formats do not have those behind `since N:`.
+/// Lists the variants of enums, so that a new variant does not compile until it is added here.
+///
+/// Either the command generator must produce the variant, or it is listed after `never:` with a
+/// reason. Variants after `since N:` do not exist before format N.
 macro_rules! variants {
     ($($type:ident { $($variant:ident)* $(, since $since:literal: $($later:ident)*)* $(; never: $($never:ident)*)? })*) => { $(
         impl $crate::released::covered::Variants for $type {
@@ -49,28 +51,28 @@ macro_rules! variants {
 }
 pub(super) use variants;
 
-/// How often each variant came.
+/// How often each variant has occurred.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Covered(BTreeMap<&'static str, u64>);
 
 impl Covered {
-    /// Counts one.
-    pub fn saw(&mut self, one: &impl Variants) {
+    /// Counts an occurrence of a variant.
+    pub fn count_variant(&mut self, one: &impl Variants) {
         self.note(one.variant());
     }
 
-    /// Counts something that is no variant.
+    /// Counts an occurrence of a behavior that has no variant of its own.
     pub fn note(&mut self, what: &'static str) {
         *self.0.entry(what).or_default() += 1;
     }
 
-    /// Those of an enum that did not come, although that format has them.
+    /// Returns the variants of `T` that exist in `format` but have not occurred.
     pub fn missing<T: Variants>(&self, format: Format) -> Vec<&'static str> {
         let due = T::ALL.iter().filter(|(since, _)| format >= *since).map(|(_, name)| *name);
         self.missing_of(&due.collect::<Vec<_>>())
     }
 
-    /// Those of a list that did not come.
+    /// Returns the names in `all` that have not occurred.
     pub fn missing_of(&self, all: &[&'static str]) -> Vec<&'static str> {
         all.iter().filter(|name| !self.0.contains_key(*name)).copied().collect()
     }

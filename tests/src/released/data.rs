@@ -1,5 +1,5 @@
-//! Nodes of today on the files of a release: those of three nodes of each role, and of a Redis, as `kill -9`
-//! left them.
+//! Runs the current nodes on the files of an earlier release. The files come from three nodes of
+//! each role and a Redis, as `kill -9` left them.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -14,14 +14,15 @@ use crate::process::node::Node;
 use crate::process::ports::{Claim, Ports};
 use crate::process::{Cluster, Redis, RedisPlan};
 
-/// Three nodes and what must be found at them.
+/// Three nodes running on the files of a release, and the data that they must contain.
 #[derive(Debug)]
 pub struct Opened {
-    /// The nodes; they run.
+    /// The running nodes.
     pub cluster: Cluster,
-    /// What was there when the release was stopped: `facts.json`.
+    /// The contents of `facts.json`, which describes the data at the time that the release was
+    /// stopped.
     pub facts: Value,
-    /// Keeps the state, if the nodes do not.
+    /// The Redis server, if the state is stored in Redis.
     pub redis: Option<Redis>,
     _alone: Claim,
 }
@@ -29,7 +30,7 @@ pub struct Opened {
 impl Opened {
     /// Starts three nodes of a role on their files, with the state in their own log or in a Redis.
     pub async fn start(release: &Path, role: Role, on_redis: bool) -> Self {
-        let alone = alone().await;
+        let alone = claim_addresses().await;
         let facts = fs::read(release.join("facts.json")).expect("the release has facts");
         let facts = serde_json::from_slice(&facts).expect("the facts are JSON");
         let folder = TempDir::with_prefix("dsync-test-").expect("a temporary folder can be made");
@@ -70,18 +71,18 @@ impl Opened {
         self.spawn().await;
     }
 
-    /// The JSON document that `dsctl` gives.
+    /// Runs `dsctl`, and returns its JSON output.
     pub async fn ask(&self, arguments: &[&str]) -> Value {
         self.cluster.dsctl(&[arguments, &["-o", "json"]].concat()).await.ok()
     }
 
-    /// A backup of the release.
+    /// Returns the path of a backup that the release made.
     pub fn backup(&self, name: &str) -> PathBuf {
         self.cluster.folder().join(name)
     }
 
-    /// True once the time is over that a job or a key had left, by the facts. In the nodes' own log time stands
-    /// still while they do; in Redis it goes on.
+    /// Returns whether the named job or key has expired, according to the facts. This happens only
+    /// in Redis, because the time of a Raft log stops while its nodes are down.
     pub fn is_over(&self, name: &str) -> bool {
         let left_at = self.facts.get("left_at_ms");
         let lives = self.facts.get("ends_after_ms").and_then(|all| all.get(name));
@@ -92,9 +93,9 @@ impl Opened {
     }
 }
 
-/// The nodes have the addresses that are in their files: one test has them at a time, of all that run on
-/// this machine.
-async fn alone() -> Claim {
+/// Waits for exclusive use of the addresses that are stored in the release's files. Only one test
+/// on this machine can use them at a time.
+async fn claim_addresses() -> Claim {
     loop {
         if let Some(claim) = Claim::try_new("released") {
             return claim;

@@ -1,4 +1,5 @@
-//! Clients of a few locks: sessions that are kept alive or not, and requests that react to the answers.
+//! Generates the requests of lock clients, which react to earlier answers and sometimes let their
+//! sessions expire.
 
 mod refusals;
 mod takes;
@@ -38,13 +39,13 @@ variants! {
 }
 
 const LOCKS: [&str; 5] = ["a", "b", "größe/ü", "d", "pool"];
-/// Sessions at one time, about.
+/// The approximate number of concurrent sessions.
 const SESSIONS: usize = 5;
-/// Requests that may be told again.
+/// Number of recent requests that are kept to be sent again.
 const SENT: usize = 40;
-/// Grants that are over and may be spoken of.
+/// Number of released grants that are kept for later requests to refer to.
 const GONE: usize = 8;
-/// What the leaders are set to: short, so that much happens in little time.
+/// The leaders' settings. The times are short, so that many timers fire in a short log.
 const SETTINGS: Settings = Settings {
     new_term_grace_ms: 1_500,
     lock_delay_ms: 400,
@@ -57,7 +58,8 @@ const ENTERED: &str = "a command enters the lock of one around it";
 const PASSED_ON: &str = "a lock outlasts the session that took it";
 const BROUGHT: &str = "a grant from the backup of another cluster is used";
 
-/// What the clients know, and what came of it.
+/// A generator of lock requests, which tracks the clients' state and the variants that it has
+/// covered.
 #[derive(Debug)]
 pub struct Locks {
     rng: StdRng,
@@ -65,14 +67,14 @@ pub struct Locks {
     format: Format,
     sessions: Vec<SessionId>,
     takers: Vec<Taker>,
-    /// Grants that several commands have had.
+    /// The tokens of grants that a nested command has re-entered.
     entered: BTreeSet<Token>,
     /// Grants of other clusters.
     foreign: Vec<HeldGrant>,
     held: Vec<HeldGrant>,
     gone: Vec<HeldGrant>,
     sent: Vec<Request>,
-    /// Numbers the requests of all sessions.
+    /// The sequence number of the last request, shared by all sessions.
     serial: u64,
     covered: Covered,
 }
@@ -111,13 +113,13 @@ impl Source for Locks {
     }
 
     fn batch(&mut self, _: &LockMachine) -> Batch {
-        // The next leader may be set otherwise.
+        // A new leader may have different settings.
         let lock_delay_ms = if self.chance(10) { 0 } else { SETTINGS.lock_delay_ms };
         let settings = Settings { lock_delay_ms, ..SETTINGS };
         let mut keep_alives = self.sessions.clone();
         keep_alives.extend(self.takers.iter().map(|one| one.session));
         keep_alives.retain(|_| self.rng.random_range(0..100) < 15);
-        let count = self.one(&[0, 1, 1, 1, 2, 3]);
+        let count = self.pick(&[0, 1, 1, 1, 2, 3]);
         let mut requests: Vec<_> = (0..count).map(|_| self.request()).collect();
         for request in &mut requests {
             if self.format >= FOURTH && self.chance(50) {
@@ -129,17 +131,17 @@ impl Source for Locks {
 
     fn hear(&mut self, batch: &Batch, applied: &Applied) {
         for request in &batch.requests {
-            self.covered.saw(&request.command);
+            self.covered.count_variant(&request.command);
             if let Command::Acquire { wants, policy, .. } = &request.command {
-                self.covered.saw(policy);
+                self.covered.count_variant(policy);
                 for want in wants {
-                    self.covered.saw(&want.mode);
+                    self.covered.count_variant(&want.mode);
                 }
             }
         }
         for (request, outcome) in batch.requests.iter().zip(&applied.outcomes) {
             let command = request.command.clone().encoded_for(THIRD);
-            self.took(&Request { command, ..*request }, outcome);
+            self.remember_taker(&Request { command, ..*request }, outcome);
             if let (Command::Renew { lock, token, .. }, Outcome::Renewed { .. }) =
                 (&request.command, outcome)
                 && self.foreign.iter().any(|held| held.token == *token && held.lock == *lock)
@@ -150,11 +152,11 @@ impl Source for Locks {
         let asked = batch.requests.iter().map(|request| request.key).zip(&applied.outcomes);
         let settled = applied.settled.iter().map(|(key, outcome)| (*key, outcome));
         for (key, outcome) in asked.chain(settled) {
-            self.answered(key, outcome);
+            self.record_outcome(key, outcome);
         }
         for event in &applied.events {
-            self.covered.saw(&event.kind);
-            self.happened(&event.kind);
+            self.covered.count_variant(&event.kind);
+            self.record_event(&event.kind);
         }
         for event in &applied.events {
             if let EventKind::SessionExpired { session, .. } = &event.kind
@@ -201,22 +203,22 @@ impl Locks {
         self.rng.random_range(0..100) < percent
     }
 
-    fn one<T: Copy>(&mut self, of: &[T]) -> T {
+    fn pick<T: Copy>(&mut self, of: &[T]) -> T {
         let at = self.rng.random_range(0..of.len());
         *of.get(at).expect("below the length")
     }
 
-    /// One of those, the later ones more often.
-    fn late<T: Clone>(&mut self, of: &[T]) -> Option<T> {
+    /// Picks a random element, favoring later ones.
+    fn pick_recent<T: Clone>(&mut self, of: &[T]) -> Option<T> {
         let back = self.rng.random_range(0..of.len().max(1));
         let back = self.rng.random_range(0..=back);
         of.iter().nth_back(back).cloned()
     }
 
-    fn answered(&mut self, key: RequestKey, outcome: &Outcome) {
-        self.covered.saw(outcome);
+    fn record_outcome(&mut self, key: RequestKey, outcome: &Outcome) {
+        self.covered.count_variant(outcome);
         match (key, outcome) {
-            // Told again, it is no other one.
+            // A repeated request returns the same session, which must not be added twice.
             (_, Outcome::SessionOpened { session, .. }) if !self.sessions.contains(session) => {
                 self.sessions.push(*session);
             }
@@ -234,7 +236,7 @@ impl Locks {
         }
     }
 
-    fn happened(&mut self, event: &EventKind) {
+    fn record_event(&mut self, event: &EventKind) {
         match event {
             EventKind::Granted { grant, owner, session } => self.held.push(HeldGrant {
                 session: *session,
@@ -257,20 +259,20 @@ impl Locks {
 
     fn request(&mut self) -> Request {
         if self.chance(6)
-            && let Some(again) = self.late(&self.sent.clone())
+            && let Some(again) = self.pick_recent(&self.sent.clone())
         {
             return again;
         }
         self.serial += 1;
         let seq = self.serial;
         let (key, command) = match self.rng.random_range(0..100) {
-            _ if !self.format.has(Rule::Take) => self.of_a_program(),
-            0..=44 => self.of_a_shell(),
-            45..=49 => (self.detached(), self.about_the_past()),
-            _ => self.of_a_program(),
+            _ if !self.format.has(Rule::Take) => self.program_request(),
+            0..=44 => self.shell_request(),
+            45..=49 => (self.detached_key(), self.recovery_command()),
+            _ => self.program_request(),
         };
         let is_new = self.format >= THIRD && self.chance(50);
-        let (key, command) = if is_new { self.in_format_3(key, command) } else { (key, command) };
+        let (key, command) = if is_new { self.to_format_3(key, command) } else { (key, command) };
         // Now and then a client says that it awaits nothing but its last requests.
         let awaits = matches!(key, RequestKey::Session { .. }) && self.chance(15);
         let first_outstanding = if awaits { seq.saturating_sub(12) } else { 0 };
@@ -279,25 +281,27 @@ impl Locks {
         request
     }
 
-    /// Another one in each cluster, which is named after its first.
-    fn detached(&self) -> RequestKey {
+    /// Returns a key for a request without a session. It includes the seed, because a cluster's id
+    /// is derived from its first key.
+    fn detached_key(&self) -> RequestKey {
         RequestKey::Detached(u128::from(self.serial) << 64 | u128::from(self.seed) << 32)
     }
 
-    /// What follows a recovery: tokens are raised, and clients of the lost cluster come back.
-    fn about_the_past(&mut self) -> Command {
-        let kind = self.one(&[70, 85, 85, 85, 90]);
-        match self.late(&self.foreign.clone()).filter(|_| self.chance(85)) {
-            Some(held) => self.about(held, kind),
-            None => Command::RaiseToken { to: Token(self.one(&[1, 40, 1 << 51, u64::MAX])) },
+    /// Returns a command that typically follows a recovery: raising the tokens, or using a grant
+    /// from the lost cluster.
+    fn recovery_command(&mut self) -> Command {
+        let kind = self.pick(&[70, 85, 85, 85, 90]);
+        match self.pick_recent(&self.foreign.clone()).filter(|_| self.chance(85)) {
+            Some(held) => self.command_on_grant(held, kind),
+            None => Command::RaiseToken { to: Token(self.pick(&[1, 40, 1 << 51, u64::MAX])) },
         }
     }
 
-    fn of_a_program(&mut self) -> (RequestKey, Command) {
-        let detached = self.detached();
+    fn program_request(&mut self) -> (RequestKey, Command) {
+        let detached = self.detached_key();
         let seq = self.serial;
         let opens = self.rng.random_range(0..SESSIONS) >= self.sessions.len();
-        let session = self.late(&self.sessions.clone()).filter(|_| !opens);
+        let session = self.pick_recent(&self.sessions.clone()).filter(|_| !opens);
         match session {
             None => (detached, self.open()),
             Some(session) => {
@@ -317,7 +321,7 @@ impl Locks {
 
     fn open(&mut self) -> Command {
         Command::OpenSession {
-            ttl_ms: self.one(&[1_000, 2_000, 3_000, 9_000]),
+            ttl_ms: self.pick(&[1_000, 2_000, 3_000, 9_000]),
             owner: name("ci@build7"),
             meta: format!("number {}", self.serial),
             ephemeral: self.chance(20),
@@ -329,7 +333,7 @@ impl Locks {
         match kind {
             0..=5 if self.format.has(Rule::Take) => {
                 let awaited = (self.serial.saturating_sub(20)..self.serial).collect::<Vec<_>>();
-                Command::Acknowledge { awaited: self.late(&awaited).into_iter().collect() }
+                Command::Acknowledge { awaited: self.pick_recent(&awaited).into_iter().collect() }
             }
             0..=54 => self.acquire(session),
             55..=56 => {
@@ -339,23 +343,23 @@ impl Locks {
             }
             57..=59 => self.cancel(session),
             60 => Command::CloseSession,
-            61 => self.broken(session),
-            _ => self.about_a_grant(session, kind),
+            61 => self.invalid_acquire(session),
+            _ => self.command_on_any_grant(session, kind),
         }
     }
 
-    /// Mostly what the session holds itself.
-    fn about_a_grant(&mut self, session: SessionId, kind: u32) -> Command {
+    /// Returns a command on an existing grant, usually one that the session holds itself.
+    fn command_on_any_grant(&mut self, session: SessionId, kind: u32) -> Command {
         let own = self.held.iter().filter(|held| held.session == session).cloned().collect();
         let others = [&self.held[..], &self.gone].concat();
         let of = if self.chance(12) { others } else { own };
-        match self.late(&of) {
-            Some(held) => self.about(held, kind),
+        match self.pick_recent(&of) {
+            Some(held) => self.command_on_grant(held, kind),
             None => self.acquire(session),
         }
     }
 
-    fn about(&mut self, HeldGrant { owner, lock, token, .. }: HeldGrant, kind: u32) -> Command {
+    fn command_on_grant(&mut self, HeldGrant { owner, lock, token, .. }: HeldGrant, kind: u32) -> Command {
         match kind {
             62..=68 => {
                 Command::Release { lock, token: None, owner: Some(owner), all: self.chance(50) }
@@ -365,11 +369,11 @@ impl Locks {
                 Command::Release { lock, token, owner: None, all: self.chance(30) }
             }
             83..=86 => {
-                Command::Renew { lock, token, ttl_ms: self.one(&[None, Some(1_000), Some(4_000)]) }
+                Command::Renew { lock, token, ttl_ms: self.pick(&[None, Some(1_000), Some(4_000)]) }
             }
             87..=96 => {
-                let to = self.one(&[Mode::Exclusive, Mode::Exclusive, Mode::Shared]);
-                Command::Convert { lock, token, to, wait_ms: self.one(&[0, 300, 2_000]) }
+                let to = self.pick(&[Mode::Exclusive, Mode::Exclusive, Mode::Shared]);
+                Command::Convert { lock, token, to, wait_ms: self.pick(&[0, 300, 2_000]) }
             }
             _ => {
                 let actor = name("root@ops");
@@ -382,20 +386,20 @@ impl Locks {
     fn acquire(&mut self, session: SessionId) -> Command {
         let own = self.held.iter().filter(|held| held.session == session);
         let own: Vec<Name> = own.map(|held| held.owner.clone()).collect();
-        // One who holds something asks for more: for the same again, or for what others have.
-        let owner = if self.chance(30) { self.late(&own) } else { None };
+        // Sometimes an existing holder asks for more, which causes re-entries and deadlocks.
+        let owner = if self.chance(30) { self.pick_recent(&own) } else { None };
         Command::Acquire {
             wants: self.wants(),
             owner: owner.unwrap_or_else(|| self.owner()),
-            wait_ms: self.one(&[0, 200, 1_000, 1_000, 5_000]),
+            wait_ms: self.pick(&[0, 200, 1_000, 1_000, 5_000]),
             policy: self.policy(),
-            age: self.one(&[0, 0, 1, 2, 3]),
-            max_hold_ms: self.one(&[0, 0, 0, 0, 0, 100, 1_500]),
+            age: self.pick(&[0, 0, 1, 2, 3]),
+            max_hold_ms: self.pick(&[0, 0, 0, 0, 0, 100, 1_500]),
         }
     }
 
     fn policy(&mut self) -> Policy {
-        self.one(&[
+        self.pick(&[
             Policy::Detect,
             Policy::Detect,
             Policy::Detect,
@@ -405,7 +409,7 @@ impl Locks {
     }
 
     fn wants(&mut self) -> Vec<LockSpec> {
-        let count = self.one(&[1, 1, 1, 2, 3]);
+        let count = self.pick(&[1, 1, 1, 2, 3]);
         let mut wants: Vec<LockSpec> = Vec::new();
         for _ in 0..count {
             let want = self.want();
@@ -420,9 +424,9 @@ impl Locks {
         let lock = self.lock();
         let mode = if lock.as_str() == "pool" {
             let most = if self.chance(5) { 4 } else { 3 };
-            Mode::Permits { take: self.one(&[1, 1, 2, 3]), of: most }
+            Mode::Permits { take: self.pick(&[1, 1, 2, 3]), of: most }
         } else {
-            self.one(&[Mode::Exclusive, Mode::Exclusive, Mode::Shared, Mode::Shared])
+            self.pick(&[Mode::Exclusive, Mode::Exclusive, Mode::Shared, Mode::Shared])
         };
         LockSpec { lock, mode }
     }
@@ -432,12 +436,12 @@ impl Locks {
         let own = sent
             .filter(|key| matches!(key, RequestKey::Session { session: s, .. } if *s == session));
         let own: Vec<RequestKey> = own.collect();
-        // One that was not seen yet is withdrawn all the same.
+        // A request that has not arrived yet can be cancelled too.
         let unseen = RequestKey::Session { session, seq: self.serial + 3 };
-        Command::Cancel { target: self.late(&own).unwrap_or(unseen) }
+        Command::Cancel { target: self.pick_recent(&own).unwrap_or(unseen) }
     }
 
-    fn broken(&mut self, session: SessionId) -> Command {
+    fn invalid_acquire(&mut self, session: SessionId) -> Command {
         let Command::Acquire { wants, owner, policy, .. } = self.acquire(session) else {
             return Command::CloseSession;
         };
@@ -451,10 +455,10 @@ impl Locks {
     }
 
     fn lock(&mut self) -> Name {
-        name(self.one(&LOCKS))
+        name(self.pick(&LOCKS))
     }
 
     fn owner(&mut self) -> Name {
-        name(self.one(&["r", "s", "t", "u", "v", "w", "x", "y"]))
+        name(self.pick(&["r", "s", "t", "u", "v", "w", "x", "y"]))
     }
 }

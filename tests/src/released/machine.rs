@@ -1,4 +1,4 @@
-//! The state machines as a replay drives them.
+//! A common interface to the state machines, for recording and replaying logs.
 
 use std::fmt::Debug;
 
@@ -15,35 +15,35 @@ use serde::de::DeserializeOwned;
 
 /// A state machine whose log is recorded and replayed.
 pub trait Machine: Default + PartialEq + Debug {
-    /// Its name, and that of its files.
+    /// The name of the machine, which is also used for its files.
     const NAME: &'static str;
-    /// What one log entry asks for.
+    /// The commands of one log entry.
     type Batch: Serialize + DeserializeOwned;
-    /// What applying it did.
+    /// The result of applying a batch.
     type Applied;
 
-    /// Puts the rules of that format in force.
+    /// Activates the rules of `format`.
     fn set_format(&mut self, format: Format);
     /// Advances the counters to the origin of a new leader.
     fn begin(&mut self, origin: Origin);
     /// Applies a log entry.
     fn apply(&mut self, at: LogPosition, batch: &Self::Batch) -> Self::Applied;
-    /// What clients were answered, without words for people: those may change, and where they are kept
-    /// the state has them.
+    /// Encodes the answers to clients, without human-readable messages. Those may change between
+    /// releases, and any that are stored are compared as part of the state.
     fn answers(applied: &Self::Applied) -> Vec<u8>;
     /// Cluster time at which an empty batch would next do something.
     fn next_deadline(&self) -> Option<u64>;
     /// The whole state, canonically encoded.
     fn snapshot(&self) -> Vec<u8>;
-    /// The machine of a snapshot.
+    /// Restores a machine from a snapshot.
     ///
     /// # Errors
-    /// The machine refuses it.
+    /// If the snapshot is rejected.
     fn restore(snapshot: &[u8]) -> Result<Self, Fault>;
-    /// The machine of a backup in place of this one; no number that it gives out is below `floor`.
+    /// Restores a backup over this machine. The new machine issues no number below `floor`.
     ///
     /// # Errors
-    /// The machine refuses it.
+    /// If the backup is rejected.
     fn restore_backup(&self, floor: u64, backup: &[u8]) -> Result<Self, Fault>;
 }
 

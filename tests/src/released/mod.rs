@@ -1,8 +1,9 @@
-//! What earlier releases wrote: logs of the state machines, with what they came to.
+//! Compatibility with earlier releases: their recorded state machine logs, and the results of those
+//! logs.
 //!
-//! Nodes of two releases run side by side while a cluster is upgraded, and apply the same log: they must
-//! come to the same state, byte for byte, and give the same answers. A log that was recorded with the code
-//! of a release, and is replayed with that of today, shows it.
+//! During an upgrade, nodes of two releases apply the same log. They must reach the same state,
+//! byte for byte, and give the same answers. This is tested by recording a log with the code of a
+//! release, and replaying it with the current code.
 
 pub mod cache;
 pub mod covered;

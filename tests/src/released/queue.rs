@@ -21,33 +21,33 @@ variants! {
         since 4: Enqueue Finish Adjust Postpone Abandon Fire Suspend,
         since 5: Trim
     }
-    // `LimitReached` takes ten thousand queues.
+    // `LimitReached` would require ten thousand queues.
     Outcome { Pushed Popped Settled Set Moved Invalid, since 3: JobChanged Swapped, since 4: Awaited; never: LimitReached }
     Pushed { Created Duplicate Refused, since 3: Replaced Follows StaleFence }
     State { Ready Delayed Leased Dead Done }
     Settled { Done Dead Stale }
 }
 
-/// How many requests back one is repeated, at most.
+/// Number of recent requests from which one is picked to be repeated.
 const SENT: u64 = 40;
 
-/// What they do to each queue, and what came of it.
+/// A generator of queue commands, which tracks the variants that it has covered.
 #[derive(Debug)]
 pub struct Jobs {
     queues: Vec<Users>,
     seed: u64,
     format: Format,
-    /// Requests that take effect once: they may be repeated.
+    /// The idempotent requests sent so far, which may be repeated.
     sent: Vec<Request>,
     covered: Covered,
 }
 
-/// Those of one queue.
+/// The producers and consumers of one queue.
 #[derive(Debug)]
 struct Users {
     queue: Name,
     random: Random,
-    /// What was taken last, by a consumer that is quick.
+    /// The receipts of the last pop, which are usually settled in the next batch.
     taken: Vec<Receipt>,
 }
 
@@ -84,7 +84,8 @@ impl Source for Jobs {
             } else {
                 random.latest_commands(EPOCH_MS + machine.now_ms())
             };
-            // Few ids are in use: once all of them are known, little happens.
+            // Delete the queue occasionally, because little happens once all of its few ids are
+            // known.
             if random.below(60) == 0 {
                 commands.push(Command::Delete);
                 self.seed += 1;
@@ -109,11 +110,11 @@ impl Source for Jobs {
 
     fn hear(&mut self, batch: &Batch, applied: &Applied) {
         for (request, outcome) in batch.requests.iter().zip(&applied.outcomes) {
-            self.covered.saw(&request.command);
-            self.covered.saw(outcome);
+            self.covered.count_variant(&request.command);
+            self.covered.count_variant(outcome);
             match outcome {
                 Outcome::Pushed(jobs) => jobs.iter().for_each(|job| self.pushed(job)),
-                Outcome::Settled(all) => all.iter().for_each(|one| self.covered.saw(one)),
+                Outcome::Settled(all) => all.iter().for_each(|one| self.covered.count_variant(one)),
                 Outcome::Popped(popped) => {
                     let users = self.queues.iter_mut().find(|one| one.queue == request.queue);
                     let users = users.expect("it is one of them");
@@ -157,9 +158,9 @@ fn settle(kind: u64, receipts: Vec<Receipt>) -> Command {
 
 impl Jobs {
     fn pushed(&mut self, job: &Pushed) {
-        self.covered.saw(job);
+        self.covered.count_variant(job);
         if let Pushed::Duplicate { state } = job {
-            self.covered.saw(state);
+            self.covered.count_variant(state);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Records a log: random commands, at random times, with all that befalls a cluster in between.
+//! Records a log of random commands at random times, mixed with elections, restarts and restored
+//! backups.
 
 use dsync_core::compat::format::Format;
 use dsync_core::node::ClusterId;
@@ -10,16 +11,17 @@ use rand::{RngExt, SeedableRng};
 use super::covered::FIFTH;
 use super::machine::Machine;
 use super::recording::{Entry, Input, PART, Part, Recording};
-use super::replay::{Outcome, of_format};
+use super::replay::{Outcome, with_format};
 use super::script::Script;
 
 /// Entries between a backup and the next one.
 const BACKUP_EVERY: usize = 900;
-/// Entries after which a backup is restored: much has changed since.
+/// Number of entries between taking a backup and restoring it, so that much has changed in between.
 const BACKUP_AGE: usize = 150;
-/// Entries between two other clusters whose backups are restored.
+/// Number of entries after which the backups of yet another cluster are restored.
 const OTHER_EVERY: usize = 300;
-/// When a backup of such a cluster is restored, when a later one, and when the first one again.
+/// The offsets at which another cluster's first backup, a later backup, and the first backup again
+/// are restored.
 const OTHER_FIRST: usize = 60;
 const OTHER_LATER: usize = 63;
 const OTHER_AGAIN: usize = 110;
@@ -27,26 +29,27 @@ const OTHER_AGAIN: usize = 110;
 /// raise the counters well above the present time.
 const LEADER_CLOCKS_MS: [u64; 2] = [4_000_000_000_000, 4_100_000_000_000];
 
-/// What is asked of a machine: clients that react to what they are answered.
+/// A generator of commands for a state machine, which simulates clients that react to their
+/// answers.
 pub trait Source {
     /// The machine.
     type Machine: Machine;
 
-    /// The clients of a seed, in a cluster of that format.
+    /// Creates the clients from a seed, for a cluster with the given format.
     fn new(seed: u64, format: Format) -> Self;
-    /// What they ask for next.
+    /// Returns the next batch of commands.
     fn batch(&mut self, machine: &Self::Machine) -> <Self::Machine as Machine>::Batch;
-    /// Tells them what was answered.
+    /// Passes the results of a batch to the clients.
     fn hear(
         &mut self,
         batch: &<Self::Machine as Machine>::Batch,
         applied: &<Self::Machine as Machine>::Applied,
     );
-    /// The clients of another cluster come over, because its backup was restored.
+    /// Adopts the clients of another cluster, whose backup has been restored.
     fn join(&mut self, _others: &Self) {}
     /// Exercises the rules of format 5 that random commands do not reliably reach.
     fn exercise_format_5(script: &mut Script<'_, Self::Machine>);
-    /// Commands and outcomes that did not come yet.
+    /// Returns the commands and outcomes that have not occurred yet.
     fn missing(&self) -> Vec<&'static str>;
 }
 
@@ -54,7 +57,7 @@ pub trait Source {
 /// random part follow them.
 ///
 /// # Errors
-/// The log lacks commands or outcomes: those.
+/// Returns the commands and outcomes that the log does not cover.
 pub fn record<S: Source>(
     seed: u64,
     format: Format,
@@ -79,7 +82,7 @@ struct Cluster<S: Source> {
     at: LogPosition,
     entries: usize,
     backup: Vec<u8>,
-    /// Another cluster, which has its first backup.
+    /// Another cluster, whose backups are restored into this one.
     other: Option<Box<Self>>,
     outcome: Outcome,
 }
@@ -90,7 +93,7 @@ impl<S: Source> Cluster<S> {
             rng: StdRng::seed_from_u64(seed),
             format,
             source: S::new(seed, format),
-            machine: of_format(S::Machine::default(), format.0),
+            machine: with_format(S::Machine::default(), format.0),
             at: LogPosition { index: 1, term: 1, t_ms: 10_000 },
             entries: 0,
             backup: Vec::new(),
@@ -119,10 +122,10 @@ impl<S: Source> Cluster<S> {
     }
 
     fn entry(&mut self) -> Entry {
-        self.go_on();
+        self.advance_position();
         self.entries += 1;
         if self.chance(1) {
-            self.start_again();
+            self.restart_from_snapshot();
         }
         let asked = match (self.entries % BACKUP_EVERY, self.entries % OTHER_EVERY) {
             (0, _) => {
@@ -140,13 +143,14 @@ impl<S: Source> Cluster<S> {
         Entry { index, term, t_ms, asked }
     }
 
-    /// True so many times of a hundred.
+    /// Returns true with a probability of `percent` percent.
     fn chance(&mut self, percent: u32) -> bool {
         self.rng.random_range(0..100) < percent
     }
 
-    /// The next index, at a time that is often the same, and often the one at which something ends.
-    fn go_on(&mut self) {
+    /// Advances to the next log index. The time often stays the same, and often jumps to the next
+    /// deadline.
+    fn advance_position(&mut self) {
         self.at.index += 1;
         let now = self.at.t_ms;
         let due = self.machine.next_deadline().unwrap_or(now).max(now);
@@ -159,7 +163,8 @@ impl<S: Source> Cluster<S> {
             _ => due,
         };
         if self.chance(1) {
-            // A new leader, whose clock may be behind; its first entry is empty, and no machine's.
+            // Elect a new leader, whose clock may be behind. Its first entry is empty, and does not
+            // reach the state machine.
             self.at.term += 1;
             self.at.index += 1;
             self.at.t_ms = self.at.t_ms.saturating_sub(self.rng.random_range(0..2_000));
@@ -174,18 +179,19 @@ impl<S: Source> Cluster<S> {
         Input::Batch(postcard::to_stdvec(&batch).expect("a batch can be encoded"))
     }
 
-    /// As a node that is started again: the machine of its own snapshot is the machine.
-    fn start_again(&mut self) {
+    /// Restores the machine from its own snapshot, as a restart does, and asserts that nothing was
+    /// lost.
+    fn restart_from_snapshot(&mut self) {
         let restored = S::Machine::restore(&self.machine.snapshot());
         let restored =
-            of_format(restored.expect("a machine takes its own snapshot"), self.format.0);
+            with_format(restored.expect("a machine takes its own snapshot"), self.format.0);
         assert_eq!(restored, self.machine, "a snapshot does not have all of the state");
         self.machine = restored;
     }
 
-    /// A cluster with a history of its own: of this format or an earlier one, with a shorter log or
-    /// a longer one.
-    fn another(&mut self) -> Self {
+    /// Creates an unrelated cluster, which has this or an earlier format and a shorter or longer
+    /// log.
+    fn unrelated_cluster(&mut self) -> Self {
         let format = Format(self.rng.random_range(1..=self.format.0 + 1)).min(self.format);
         let mut other = Self::new(self.rng.random_range(1_000..1_000_000), format);
         if self.entries > OTHER_EVERY && self.chance(50) {
@@ -197,7 +203,7 @@ impl<S: Source> Cluster<S> {
 
     fn state_after(&mut self, entries: usize) -> Vec<u8> {
         for _ in 0..entries {
-            self.go_on();
+            self.advance_position();
             self.commands();
         }
         self.machine.snapshot()
@@ -205,7 +211,7 @@ impl<S: Source> Cluster<S> {
 
     fn restore_other(&mut self, step: usize) -> Input {
         let known = self.other.take().filter(|_| step != OTHER_FIRST);
-        let mut other = known.unwrap_or_else(|| Box::new(self.another()));
+        let mut other = known.unwrap_or_else(|| Box::new(self.unrelated_cluster()));
         let state = if step == OTHER_LATER { other.state_after(4) } else { other.backup.clone() };
         self.source.join(&other.source);
         self.other = Some(other);
@@ -213,10 +219,10 @@ impl<S: Source> Cluster<S> {
     }
 
     fn restore_backup(&mut self, state: Vec<u8>) -> Input {
-        // As the log gives it: seconds since 1970, times a million or so.
+        // The real floor is similar: the Unix time in seconds, times about a million.
         let floor = (1_700_000_000 + self.at.index) << 20;
         let restored = self.machine.restore_backup(floor, &state);
-        self.machine = of_format(restored.expect("a machine takes a backup"), self.format.0);
+        self.machine = with_format(restored.expect("a machine takes a backup"), self.format.0);
         Input::Backup { floor, state }
     }
 }

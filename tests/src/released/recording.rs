@@ -1,6 +1,6 @@
 //! A recorded log as a file: postcard, packed with gzip.
 //!
-//! Append only: what a release recorded is read for ever.
+//! These types are append-only, because the logs of old releases must stay readable forever.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -21,20 +21,20 @@ pub const PART: usize = 100;
 /// The log of a machine, from its first entry on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recording {
-    /// The format that the cluster had: the rules by which its machines went.
+    /// The format whose rules the cluster followed.
     pub format: u16,
-    /// The entries, and what they came to.
+    /// The entries with their expected results, in parts.
     pub parts: Vec<Part>,
 }
 
-/// Some entries, and what they came to.
+/// A sequence of log entries, and hashes of their results.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
     /// The entries, at least one.
     pub entries: Vec<Entry>,
-    /// xxh3 of the state after them, as a snapshot has it.
+    /// The xxh3 hash of the snapshot after these entries.
     pub state: u64,
-    /// xxh3 of all that they answered.
+    /// The xxh3 hash of the answers to these entries.
     pub answers: u64,
 }
 
@@ -47,20 +47,20 @@ pub struct Entry {
     pub term: u64,
     /// Cluster time.
     pub t_ms: u64,
-    /// What it asks for.
+    /// The content of the entry.
     pub asked: Input,
 }
 
-/// What a log entry asks for.
+/// The content of a log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Input {
-    /// A batch of commands, as the log has it.
+    /// A batch of commands, encoded as in the log.
     Batch(Vec<u8>),
-    /// The state of a backup in place of the one that there is.
+    /// A backup that replaces the current state.
     Backup {
-        /// What no number that is given out afterwards is below.
+        /// The lower bound on all numbers that are issued after the restore.
         floor: u64,
-        /// The state.
+        /// The encoded state in the backup.
         state: Vec<u8>,
     },
     /// The origin to which a new leader advances the counters.
@@ -68,7 +68,7 @@ pub enum Input {
 }
 
 impl Entry {
-    /// Where and when it applies.
+    /// Returns the entry's index, term and time.
     pub fn at(&self) -> LogPosition {
         LogPosition { index: self.index, term: self.term, t_ms: self.t_ms }
     }
@@ -84,7 +84,7 @@ impl Recording {
         postcard::from_bytes(&bytes).expect("the file is a recorded log")
     }
 
-    /// Writes it to the folder of a release.
+    /// Writes the log to the folder of a release.
     pub fn write(&self, release: &Path, name: &str) {
         let bytes = postcard::to_stdvec(self).expect("a log can be encoded");
         let mut packed = GzEncoder::new(Vec::new(), Compression::best());
@@ -99,17 +99,19 @@ fn file(release: &Path, name: &str) -> PathBuf {
     release.join(format!("{name}.log.gz"))
 }
 
-/// Where releases have what they left: a folder for each, named like its commit.
+/// Returns the folder of recorded data, which has a subfolder for each release, named after its
+/// commit.
 pub fn folder() -> PathBuf {
     source::root().join("tests/data/released")
 }
 
-/// The folders of all releases, which have their data too.
+/// Returns the folders of all releases, which contain data files as well as logs.
 pub fn releases() -> Vec<PathBuf> {
     recorded().into_iter().filter(|folder| folder.join("facts.json").exists()).collect()
 }
 
-/// The folders with logs, at least one: those of releases, and of a format that is closed.
+/// Returns all folders with logs, which belong to releases or to finalized formats. There is at
+/// least one.
 pub fn recorded() -> Vec<PathBuf> {
     let entries = fs::read_dir(folder()).expect("tests/data/released is there");
     let paths = entries.map(|entry| entry.expect("a folder can be listed").path());

@@ -1,4 +1,4 @@
-//! Replays a recorded log and compares what it comes to.
+//! Replays a recorded log, and compares the results with the recorded ones.
 
 use std::fmt;
 
@@ -9,10 +9,10 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 use super::machine::Machine;
 use super::recording::{Entry, Input, Part, Recording};
 
-/// Where a machine is not as the release had it.
+/// A difference between a replay and the results that the release recorded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
-    /// The machine.
+    /// The name of the state machine.
     pub machine: &'static str,
     /// The first and the last log entry of the part in which it shows.
     pub entries: (u64, u64),
@@ -32,39 +32,39 @@ impl fmt::Display for Difference {
     }
 }
 
-/// What entries came to, as a recording keeps it.
+/// Accumulates the hashes that a recording stores for each part.
 #[derive(Default)]
 pub(super) struct Outcome {
     answers: Xxh3,
 }
 
 impl Outcome {
-    /// Notes what an entry answered.
+    /// Adds the answers of one entry to the hash.
     pub(super) fn answered(&mut self, answers: &[u8]) {
         self.answers.update(answers);
     }
 
-    /// The hash of the state and that of the answers since the last time.
+    /// Returns the hash of the state, and the hash of the answers since the last call.
     pub(super) fn hashes<M: Machine>(&mut self, machine: &M) -> (u64, u64) {
         let answers = std::mem::take(&mut self.answers).digest();
         (xxh3_64(&machine.snapshot()), answers)
     }
 }
 
-/// The machine, going by the rules of the format that the log was recorded with.
-pub(super) fn of_format<M: Machine>(mut machine: M, format: u16) -> M {
+/// Returns the machine, switched to the format that the log was recorded with.
+pub(super) fn with_format<M: Machine>(mut machine: M, format: u16) -> M {
     let format = Format(format).check().expect("this program knows the format");
     machine.set_format(format);
     machine
 }
 
-/// Applies a whole log and compares after each part. `restored`: the machine goes on from its own snapshot
-/// after each, as that of a node which was started again.
+/// Applies a whole log, and compares the results after each part. If `restored` is set, the machine
+/// is then restored from its own snapshot, as in a restart.
 ///
 /// # Errors
-/// The first difference.
+/// Returns the first difference.
 pub fn replay<M: Machine>(log: &Recording, restored: bool) -> Result<(), Difference> {
-    let mut machine = of_format(M::default(), log.format);
+    let mut machine = with_format(M::default(), log.format);
     let mut outcome = Outcome::default();
     for part in &log.parts {
         let differs = |what: &str| Difference {
@@ -86,7 +86,7 @@ pub fn replay<M: Machine>(log: &Recording, restored: bool) -> Result<(), Differe
         if restored {
             let again = M::restore(&machine.snapshot());
             let again = again.map_err(|fault| differs(&format!("its own snapshot: {fault}")))?;
-            machine = of_format(again, log.format);
+            machine = with_format(again, log.format);
         }
     }
     Ok(())
@@ -106,7 +106,7 @@ fn apply<M: Machine>(
         Input::Backup { floor, state } => {
             let restored = machine.restore_backup(*floor, state);
             let restored = restored.map_err(|fault: Fault| format!("a backup: {fault}"))?;
-            *machine = of_format(restored, format);
+            *machine = with_format(restored, format);
         }
         Input::Origin(origin) => machine.begin(*origin),
     }

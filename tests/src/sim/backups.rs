@@ -1,4 +1,4 @@
-//! Backups that are saved and restored while others work.
+//! Saves and restores backups while other clients are working.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,13 +9,13 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
-/// Time for one piece.
+/// The timeout for transferring one chunk.
 const WITHIN: Duration = Duration::from_secs(5);
-/// Bytes of a piece.
+/// The size of a chunk in bytes.
 const PIECE: usize = 4_096;
 
-/// Saves a backup and restores it after a while, again and again until it is told to stop; counts the
-/// restores that were acknowledged.
+/// Repeatedly saves a backup and restores it a while later, until `stop` is set. Counts the
+/// acknowledged restores.
 pub(super) async fn save_and_restore(
     client: &Client,
     seed: u64,
@@ -40,8 +40,9 @@ pub(super) async fn save_and_restore(
     }
 }
 
-/// A backup, in peace: a connection that died before may cost a request.
-pub(super) async fn save_in_peace(client: &Client) -> Vec<u8> {
+/// Saves a backup after the faults have ended. Retries a few times, because a connection that died
+/// earlier may still fail a request.
+pub(super) async fn save_with_retries(client: &Client) -> Vec<u8> {
     for _ in 0..5 {
         if let Some(backup) = save(client).await {
             return backup;
@@ -50,7 +51,7 @@ pub(super) async fn save_in_peace(client: &Client) -> Vec<u8> {
     panic!("no backup can be saved");
 }
 
-/// A backup; `None`: a node failed meanwhile.
+/// Saves a backup. Returns `None` if a request fails.
 async fn save(client: &Client) -> Option<Vec<u8>> {
     let mut id = 0;
     let mut backup = Vec::new();
@@ -68,7 +69,7 @@ async fn save(client: &Client) -> Option<Vec<u8>> {
     }
 }
 
-/// Restores a backup; false: it may not have been.
+/// Restores a backup, and returns whether that was acknowledged.
 pub(super) async fn restore(client: &Client, backup: &[u8]) -> bool {
     assert!(!backup.is_empty(), "an empty backup");
     let id = rand::random::<u64>().max(1);
@@ -88,7 +89,7 @@ pub(super) async fn restore(client: &Client, backup: &[u8]) -> bool {
     true
 }
 
-/// Asks that node, or any; gives who answered.
+/// Sends a request to `target`, or to any node. Returns the reply and the node that answered.
 async fn ask(
     client: &Client,
     request: AdminRequest,

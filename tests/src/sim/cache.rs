@@ -1,5 +1,4 @@
-//! Runs cache nodes, their backing store in their own log, under a plan of faults, and collects what their
-//! clients see.
+//! Simulates cache nodes on Raft under a schedule of faults, and checks what their clients observe.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,40 +22,42 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::backups::{restore, save_in_peace};
+use super::backups::{restore, save_with_retries};
 use super::faults::{
     Fault, cache_schedule, late_schedule, links_schedule, moves_schedule, stops_schedule,
 };
-use super::hosts::{CLIENTS, Hosts, NodeSettings, node_name, simulation, together};
+use super::hosts::{CLIENTS, Hosts, NodeSettings, node_name, simulation, spawn_clients};
 use super::invariants::ask_and_compare;
 use super::members::{CHANGES_UNTIL_MS, Founding, MEMBERS, add_outsiders, members_schedule};
 use crate::cache::journal::{Journal, Summary};
-use crate::cache::load::{Mix, Work, look_on, seen, work};
+use crate::cache::load::{Mix, Work, read_at_one_node, seen, work};
 use crate::cache::test_client::{CacheTestClient, set, text};
 
-/// Time of one read of who only reads: a node that has the key answers sooner.
-const LOOK_PATIENCE: Duration = Duration::from_millis(120);
-/// In so long all nodes must serve in one view after the last fault is mended.
+/// The request timeout of read-only clients. A node that has the key locally answers sooner.
+const READ_ONLY_TIMEOUT: Duration = Duration::from_millis(120);
+/// The time within which all nodes must serve in one view after the last fault has ended.
 const RECOVERY: Duration = Duration::from_secs(20);
-/// Work goes on at least so long after the last fault: an election takes its time, however short leases are.
+/// The minimum time for which clients keep working after the last fault. An election takes time,
+/// however short leases are.
 const PEACE_MS: u64 = 3_000;
 /// Bytes of a store with room for about five keys.
 const FEW_KEYS: u64 = 2_200;
-/// Time between two looks at the views.
-const LOOK: Duration = Duration::from_millis(100);
+/// The interval at which the nodes' views are polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What a run is made from.
+/// The parameters of a cache simulation.
 #[derive(Debug, Clone, Copy)]
 pub struct CacheSetup {
-    /// Decides everything.
+    /// The seed, which determines the whole run.
     pub seed: u64,
-    /// Nodes.
+    /// Number of nodes.
     pub nodes: usize,
-    /// Clients, beside one for each node that only reads there.
+    /// Number of clients, in addition to one read-only client per node.
     pub clients: u32,
-    /// Longest pause of those between two reads; 0: there are none.
+    /// The longest pause between two reads of a read-only client. 0 disables those clients.
     pub look_ms: u64,
-    /// Timeout of one request. The client then writes at another node what the first may still read.
+    /// The timeout of one request. After it, a client may write through another node while the
+    /// first still serves reads.
     pub patience_ms: u64,
     /// `CACHE_LEASE_MS` of all nodes.
     pub lease_ms: u64,
@@ -64,37 +65,37 @@ pub struct CacheSetup {
     pub write: WritePolicy,
     /// Whether write-through nodes use the directory, as during an upgrade.
     pub keeps_directory: bool,
-    /// What happens to the nodes.
+    /// The kind of faults to inject.
     pub faults: Faults,
     /// Faults happen up to this time, and work goes on a little longer.
     pub until_ms: u64,
-    /// What the clients do.
+    /// The clients' workload.
     pub mix: Mix,
 }
 
-/// What happens to the nodes.
+/// The kinds of fault schedules for a cache simulation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Faults {
-    /// Nothing.
+    /// No faults.
     None,
-    /// They are cut off and held up, and none of them dies.
+    /// Nodes are partitioned and delayed, but never killed.
     Cuts,
-    /// Everything there is.
+    /// All kinds of faults.
     All,
-    /// Keys that move from a home that does not hear of it.
+    /// Keys move to a new home while their old home is partitioned.
     Moves,
-    /// Sessions that end while something is written by them.
+    /// Sessions end while their writes are still in flight.
     Late,
-    /// Nodes are told to stop, and come back.
+    /// Nodes shut down gracefully and restart.
     Stops,
-    /// Links of one node at a time.
+    /// The links of one node at a time are degraded.
     Links,
-    /// Members come and go, among the usual faults.
+    /// Members are added and removed, in addition to the usual faults.
     Members(Founding),
 }
 
 impl Faults {
-    fn have(self, fault: Fault) -> bool {
+    fn includes(self, fault: Fault) -> bool {
         let dies = matches!(
             fault,
             Fault::Kill(_)
@@ -134,11 +135,11 @@ impl CacheSetup {
             Faults::Members(_) => members_schedule(seed),
             Faults::Links => links_schedule(seed, self.nodes, until),
         };
-        plan.retain(|(_, fault)| self.faults.have(*fault));
+        plan.retain(|(_, fault)| self.faults.includes(*fault));
         plan
     }
 
-    /// A longer run, in which the members change.
+    /// Returns the parameters of a longer run in which the membership changes.
     pub fn with_members(seed: u64, founding: Founding) -> Self {
         // Each removal makes writes wait for a lease, so few succeed before the changes end.
         let nodes = MEMBERS;
@@ -147,7 +148,7 @@ impl CacheSetup {
         Self { nodes, until_ms, faults, clients: 4, look_ms: 60, ..Self::new(seed) }
     }
 
-    /// A run of the usual size.
+    /// Returns the default parameters.
     pub fn new(seed: u64) -> Self {
         let mix = Mix {
             keys: 6,
@@ -175,31 +176,31 @@ impl CacheSetup {
     }
 }
 
-/// What a run gave.
+/// The result of a cache simulation.
 #[derive(Debug)]
 pub struct CacheRun {
-    /// Everything that should not be.
+    /// Descriptions of all violations.
     pub violations: Vec<String>,
-    /// How much there was.
+    /// The statistics of the run.
     pub figures: CacheRunStats,
-    /// What happened, in order.
+    /// The trace of events, in order.
     pub trace: Vec<String>,
 }
 
-/// How much there was in a run, or in many.
+/// The statistics of one or more runs.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct CacheRunStats {
-    /// Runs.
+    /// Number of runs.
     pub seeds: u64,
     /// Simulated time.
     pub simulated: Duration,
-    /// What clients saw.
+    /// Counts of the clients' requests by outcome.
     pub seen: Summary,
-    /// Reads that nodes answered from their own lines.
+    /// Reads that nodes answered from their local copies.
     pub local: u64,
-    /// Views that were seen.
+    /// Number of distinct views that were observed.
     pub views: usize,
-    /// Keys of which nodes said that they lost changes.
+    /// Number of keys for which nodes reported lost changes.
     pub lost: usize,
     /// Keys that were evicted.
     pub evicted: u64,
@@ -208,7 +209,7 @@ pub struct CacheRunStats {
 }
 
 impl CacheRunStats {
-    /// Those of another run with these.
+    /// Adds the statistics of another run.
     pub fn add(&mut self, other: Self) {
         self.seeds += other.seeds;
         self.simulated += other.simulated;
@@ -223,10 +224,10 @@ impl CacheRunStats {
     }
 }
 
-/// What each node that has run says of the backing store's leader.
+/// The leadership state of each node that has been started.
 type Leaders = Rc<RefCell<BTreeMap<usize, watch::Receiver<Leadership>>>>;
 
-/// Who leads the backing store, of those that run.
+/// Returns the running node that leads the backing store.
 fn leader(leaders: &Leaders, sim: &mut turmoil::Sim<'_>) -> Option<usize> {
     let leaders = leaders.borrow();
     let running = leaders.iter().filter(|(at, _)| sim.is_host_running(node_name(**at)));
@@ -234,7 +235,7 @@ fn leader(leaders: &Leaders, sim: &mut turmoil::Sim<'_>) -> Option<usize> {
     says.filter(|(mine, ..)| *mine).max().map(|(_, _, at)| at)
 }
 
-/// Views by their epoch: who took part.
+/// The members of each observed view by epoch, and any conflicts between nodes.
 #[derive(Debug, Default)]
 struct Views {
     members: BTreeMap<u64, Vec<(String, u64)>>,
@@ -251,11 +252,11 @@ impl Views {
     }
 }
 
-/// What the end of a run must be.
+/// The results of the final checks of a run.
 #[derive(Debug, Default)]
 struct End {
     found: Vec<String>,
-    /// Keys of which nodes say that they lost changes.
+    /// The keys for which nodes report lost changes.
     lost: BTreeSet<String>,
     evicted: u64,
 }
@@ -263,7 +264,7 @@ struct End {
 /// Runs one seed to its end.
 ///
 /// # Panics
-/// When a node fails, or time is up.
+/// If a node fails, or the simulation times out.
 pub fn run_cache(setup: CacheSetup) -> CacheRun {
     seed_this_thread(setup.seed);
     let _drawn = draw(setup.seed);
@@ -283,7 +284,7 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
     }
     let told = NodeSettings { role: Some(Role::Cache), cache };
     let founding = if let Faults::Members(founding) = setup.faults { Some(founding) } else { None };
-    let hosts = Hosts::new(setup.seed, setup.nodes, told, founding).whose_clocks_differ();
+    let hosts = Hosts::new(setup.seed, setup.nodes, told, founding).with_skewed_clocks();
     let leaders = Leaders::default();
     for at in 0..setup.nodes {
         let leaders = Rc::clone(&leaders);
@@ -293,11 +294,11 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
     }
     let clients = (0..setup.clients).map(|number| {
         let patience = Duration::from_millis(setup.patience_ms);
-        let hands = hands(&hosts, &format!("client-{number}"), patience);
+        let hands = test_clients(&hosts, &format!("client-{number}"), patience);
         work(number, setup.seed, setup.mix, hands, Arc::clone(&shared)).boxed_local()
     });
-    together(&mut sim, CLIENTS, clients.chain(lookers(&hosts, setup, &shared)).collect());
-    let views = watch(&mut sim, &hosts, &shared);
+    spawn_clients(&mut sim, CLIENTS, clients.chain(read_only_clients(&hosts, setup, &shared)).collect());
+    let views = watch_views(&mut sim, &hosts, &shared);
     let changes = add_outsiders(&mut sim, &hosts, setup.seed);
     let mut figures = CacheRunStats { seeds: 1, ..CacheRunStats::default() };
     let mut plan = setup.plan().into_iter().peekable();
@@ -305,36 +306,36 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
         let at = u64::try_from(sim.elapsed().as_millis()).unwrap_or(u64::MAX);
         now.store(at * 1_000, Ordering::Relaxed);
         while let Some((_, fault)) = plan.next_if(|(due, _)| *due <= at) {
-            for fault in fault.led_by(leader(&leaders, &mut sim), setup.nodes) {
+            for fault in fault.resolve_with_leader(leader(&leaders, &mut sim), setup.nodes) {
                 hosts.inflict(&mut sim, fault);
-                count(&mut figures, fault.name());
+                count_faults(&mut figures, fault.name());
             }
         }
         if at >= setup.until_ms + PEACE_MS.max(2 * setup.lease_ms) {
             shared.stop.store(true, Ordering::Relaxed);
         }
-        hosts.bury(&mut sim);
+        hosts.reap_exited_nodes(&mut sim);
         if sim.step().unwrap_or_else(|e| panic!("seed {}: {e}", setup.seed)) {
             break;
         }
     }
-    count(&mut figures, changes.accepted());
-    let end = finish(&mut sim, &hosts, &shared, setup.seed);
+    count_faults(&mut figures, changes.accepted());
+    let end = run_final_checks(&mut sim, &hosts, &shared, setup.seed);
     let views = std::mem::take(&mut *views.lock());
     figures.simulated = sim.elapsed();
     figures.seen = shared.journal.summary();
     figures.local = shared.local.load(Ordering::Relaxed);
     figures.views = views.members.len();
     (figures.lost, figures.evicted) = (end.lost.len(), end.evicted);
-    // What was lost is told: of all other keys nothing is.
+    // Keys with reported losses are exempt. All other keys must be linearizable.
     let mut violations = shared.journal.violations_of(|key| !end.lost.contains(key));
     violations.extend(views.found);
     violations.extend(end.found);
     CacheRun { violations, figures, trace: hosts.trace().lines() }
 }
 
-/// One for each node, who only reads there.
-fn lookers(
+/// Returns one read-only client task for each node.
+fn read_only_clients(
     hosts: &Hosts,
     setup: CacheSetup,
     shared: &Arc<Work>,
@@ -343,26 +344,26 @@ fn lookers(
     (0..nodes).zip(setup.clients..).map(move |(at, number)| {
         let user = CacheTestClient::new(hosts.client_at(&format!("client-{number}"), at));
         let mix = Mix { pause_ms: setup.look_ms, ..setup.mix };
-        let user = user.within(LOOK_PATIENCE);
-        look_on(number, setup.seed, mix, user, Arc::clone(shared)).boxed_local()
+        let user = user.within(READ_ONLY_TIMEOUT);
+        read_at_one_node(number, setup.seed, mix, user, Arc::clone(shared)).boxed_local()
     })
 }
 
-fn count(figures: &mut CacheRunStats, faults: impl IntoIterator<Item = &'static str>) {
+fn count_faults(figures: &mut CacheRunStats, faults: impl IntoIterator<Item = &'static str>) {
     for name in faults {
         *figures.faults.entry(name.to_owned()).or_insert(0) += 1;
     }
 }
 
-/// A hand at each node alone, and one at any.
-fn hands(hosts: &Hosts, name: &str, patience: Duration) -> Vec<CacheTestClient> {
+/// Returns one client for each single node, followed by one that may use any node.
+fn test_clients(hosts: &Hosts, name: &str, patience: Duration) -> Vec<CacheTestClient> {
     let each = (0..hosts.nodes()).map(|at| hosts.client_at(name, at));
-    let all = each.chain([hosts.user(name)]);
+    let all = each.chain([hosts.gateway_client(name)]);
     all.map(|client| CacheTestClient::new(client).within(patience)).collect()
 }
 
-/// Looks at the views of all nodes until the work ends.
-fn watch(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, shared: &Arc<Work>) -> Arc<Mutex<Views>> {
+/// Polls the views of all nodes until the workload stops.
+fn watch_views(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, shared: &Arc<Work>) -> Arc<Mutex<Views>> {
     let views = Arc::new(Mutex::new(Views::default()));
     let watchers = (0..hosts.nodes()).map(|at| {
         let user = CacheTestClient::new(hosts.client_at(&format!("watcher-{at}"), at));
@@ -374,21 +375,21 @@ fn watch(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, shared: &Arc<Work>) -> Arc<M
                 if let Ok(view) = user.view().await {
                     views.lock().note(&view);
                 }
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         watching.boxed_local()
     });
-    // Nobody cuts them off from a node.
-    together(sim, "watchers", watchers.collect());
+    // The watchers have their own host, so that no fault separates them from a node.
+    spawn_clients(sim, "watchers", watchers.collect());
     views
 }
 
-/// After all work: every node serves in one view, all of them say the same of each key, and their
-/// logs have led to the same.
-fn finish(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, shared: &Arc<Work>, seed: u64) -> End {
+/// Runs the final checks: all nodes must serve in one view, agree on every key, and have the same
+/// Raft state.
+fn run_final_checks(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, shared: &Arc<Work>, seed: u64) -> End {
     let end = Arc::new(Mutex::new(End::default()));
-    let hands = hands(hosts, "asker", RECOVERY);
+    let hands = test_clients(hosts, "asker", RECOVERY);
     let any = hosts.client("asker");
     let nodes = hosts.nodes();
     let back = hosts.write_back();
@@ -398,13 +399,13 @@ fn finish(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, shared: &Arc<Work>, seed: u
     sim.client("asker", async move {
         let hands = hands.get(..nodes).unwrap_or_default();
         let mut found = Vec::new();
-        if !one_view(hands).await {
+        if !wait_for_one_view(hands).await {
             found.push("not all nodes serve in one view at the end".to_owned());
         }
         found.extend(read_all(hands, &shared.journal).await);
-        // A node that writes back may have a later value of its own.
+        // With write-back, a node may hold a newer value than the restored one.
         if !back {
-            found.extend(come_back(hands, &any).await);
+            found.extend(check_backup_restore(hands, &any).await);
         }
         let mut lost = BTreeSet::new();
         for user in hands {
@@ -427,8 +428,9 @@ fn finish(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, shared: &Arc<Work>, seed: u
     std::mem::take(&mut *end.lock())
 }
 
-/// A backup brings back what was there, under versions that nobody has seen.
-async fn come_back(hands: &[CacheTestClient], any: &Client) -> Vec<String> {
+/// Checks that restoring a backup brings back the old value, and that versions are not reused
+/// afterwards.
+async fn check_backup_restore(hands: &[CacheTestClient], any: &Client) -> Vec<String> {
     let Some(user) = hands.first() else { return Vec::new() };
     let mut seen = Vec::new();
     let mut backup = Vec::new();
@@ -441,7 +443,7 @@ async fn come_back(hands: &[CacheTestClient], any: &Client) -> Vec<String> {
             Err(fault) => return vec![format!("nothing can be set in peace: {fault}")],
         }
         if value == "old" {
-            backup = save_in_peace(any).await;
+            backup = save_with_retries(any).await;
         }
     }
     if !restore(any, &backup).await {
@@ -450,7 +452,8 @@ async fn come_back(hands: &[CacheTestClient], any: &Client) -> Vec<String> {
     let mut found = Vec::new();
     for user in hands {
         match user.got("saved", None).await {
-            // A store of five keys has no youngest tenth to spare.
+            // Eviction normally spares the newest tenth of the keys, but a store of five keys is
+            // too small for that.
             Ok(got) if got.value.is_none() && is_evicting().await => {}
             Ok(got) if got.value.as_ref().map(text).as_deref() != Some("old") => {
                 found.push(format!("{got:?} after a restore"));
@@ -459,7 +462,7 @@ async fn come_back(hands: &[CacheTestClient], any: &Client) -> Vec<String> {
             Err(fault) => found.push(format!("a restored key cannot be read: {fault}")),
         }
     }
-    // What was written after the backup was seen: its version is not given to anything else.
+    // Clients saw the version that was written after the backup, so it must not be issued again.
     match user.act("saved", set("newer")).await {
         Ok(changed) => seen.push(changed.version),
         Err(fault) => found.push(format!("a restored key cannot be set: {fault}")),
@@ -470,7 +473,7 @@ async fn come_back(hands: &[CacheTestClient], any: &Client) -> Vec<String> {
     found
 }
 
-async fn one_view(hands: &[CacheTestClient]) -> bool {
+async fn wait_for_one_view(hands: &[CacheTestClient]) -> bool {
     let begun = tokio::time::Instant::now();
     while begun.elapsed() < RECOVERY {
         let mut epochs = Vec::new();
@@ -487,12 +490,13 @@ async fn one_view(hands: &[CacheTestClient]) -> bool {
         if count == hands.len() && epochs.len() == 1 {
             return true;
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     false
 }
 
-/// Reads every key at every node, twice: the second time it may come from the node's own lines.
+/// Reads every key twice at every node, because the second read may come from the node's local
+/// copy.
 async fn read_all(hands: &[CacheTestClient], journal: &Journal) -> Vec<String> {
     let mut found = Vec::new();
     for key in journal.keys() {

@@ -1,4 +1,4 @@
-//! Runs a cluster under a plan of faults and collects what its clients see.
+//! Simulates a lock cluster under a schedule of faults, and records what its clients observe.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -17,43 +17,45 @@ use parking_lot::Mutex;
 
 use super::backups::save_and_restore;
 use super::faults::{Fault, links_schedule, schedule};
-use super::hosts::{CLIENTS, Hosts, NodeSettings, simulation, together};
+use super::hosts::{CLIENTS, Hosts, NodeSettings, simulation, spawn_clients};
 use super::invariants::{CheckCounts, Invariants, Watched, ask_and_compare};
 use super::members::{CHANGES_UNTIL_MS, Founding, MEMBERS, add_outsiders, members_schedule};
 use crate::history::{History, Recorder, SharedHistory, Us};
 use crate::load::{Mix, left, work};
 
-/// Everybody can wait so long for a leader after a fault is mended.
+/// The time allowed for electing a leader after a fault has ended.
 const RECOVERY: Us = 5_000_000;
-/// And so long where a majority has whole links all the time, from the first bad one on.
-const ANOTHER_WAY: Us = 3_000_000;
+/// The time allowed for recovering from the first bad link, if a majority stays fully connected.
+const BAD_LINK_RECOVERY: Us = 3_000_000;
 
-/// Beyond the longest lease: when everything of clients that are gone must be gone too.
+/// Extra time after the longest lease, by which the locks and sessions of departed clients must be
+/// gone.
 const ALL_OVER: Duration = Duration::from_secs(4);
 
-/// What a run is made from.
+/// The parameters of a lock simulation.
 #[derive(Debug, Clone, Copy)]
 pub struct Setup {
-    /// Decides everything.
+    /// The seed, which determines the whole run.
     pub seed: u64,
-    /// Nodes.
+    /// Number of nodes.
     pub nodes: usize,
-    /// Clients.
+    /// Number of clients.
     pub clients: u32,
     /// Faults happen up to this time.
     pub faults_until_ms: u64,
-    /// Then there is peace up to this time, in which everything must mend.
+    /// The clients keep working without faults up to this time, by which the cluster must have
+    /// recovered.
     pub until_ms: u64,
-    /// What the clients do.
+    /// The clients' workload.
     pub mix: Mix,
-    /// Nothing goes wrong but links of one node at a time.
+    /// Whether the only faults are degraded links of one node at a time.
     pub links: bool,
-    /// Three nodes form the cluster, and an operator adds and removes members.
+    /// If set, three nodes found the cluster, and an operator adds and removes members.
     pub members: Option<Founding>,
 }
 
 impl Setup {
-    /// A run of the usual size.
+    /// Returns the default parameters.
     pub fn new(seed: u64) -> Self {
         let mix = Mix { pause_ms: 200, hold_ms: 200, locks: 6, ..Mix::default() };
         let faults_until_ms = 20_000;
@@ -62,7 +64,7 @@ impl Setup {
         Self { seed, nodes: 3, clients: 5, faults_until_ms, until_ms, mix, links, members: None }
     }
 
-    /// A longer run, in which the members change.
+    /// Returns the parameters of a longer run in which the membership changes.
     pub fn with_members(seed: u64, founding: Founding) -> Self {
         let faults_until_ms = CHANGES_UNTIL_MS;
         let until_ms = CHANGES_UNTIL_MS + 15_000;
@@ -84,27 +86,27 @@ impl Setup {
     }
 }
 
-/// What a run gave.
+/// The result of a lock simulation.
 #[derive(Debug)]
 pub struct Run {
     /// What the clients saw.
     pub history: History,
-    /// What happened, in order.
+    /// The trace of events, in order.
     pub trace: Vec<String>,
-    /// What each node said of its Raft at the end.
+    /// The Raft status of each node at the end.
     pub nodes: Vec<RaftStatus>,
     /// Simulated time.
     pub simulated: Duration,
-    /// How often the nodes were held against each other.
+    /// How many comparisons between the nodes were made.
     pub looks: CheckCounts,
     /// Backups that were restored while the clients were at work.
     pub restores: u64,
 }
 
-/// The nodes that run, each in its place.
+/// The running nodes by index, with `None` for a node that is down.
 type Nodes = Rc<RefCell<Vec<Option<Watched>>>>;
 
-/// What a run is made of.
+/// The state of a running simulation.
 struct World {
     setup: Setup,
     hosts: Hosts,
@@ -135,12 +137,12 @@ pub fn run(setup: Setup) -> Run {
     let clients = (0..setup.clients).map(|number| {
         let host = format!("client-{number}");
         let client =
-            if number % 2 == 0 { world.hosts.client(&host) } else { world.hosts.user(&host) };
+            if number % 2 == 0 { world.hosts.client(&host) } else { world.hosts.gateway_client(&host) };
         let recorder = Arc::clone(&recorder);
         let stop = Arc::clone(&stop);
         work(client, recorder, number, setup.seed, setup.mix, stop).boxed_local()
     });
-    together(&mut sim, CLIENTS, clients.collect());
+    spawn_clients(&mut sim, CLIENTS, clients.collect());
     let restores = Arc::new(AtomicU64::new(0));
     let operator = world.hosts.client("operator");
     let stopped = Arc::clone(&stop);
@@ -163,13 +165,13 @@ pub fn run(setup: Setup) -> Run {
         if at >= setup.until_ms {
             stop.store(true, Ordering::Relaxed);
         }
-        for at in world.hosts.bury(&mut sim) {
-            // It begins anew.
+        for at in world.hosts.reap_exited_nodes(&mut sim) {
+            // The node restarts on an empty disk, so its log indexes may go back.
             invariants.node(at, None);
             world.forget(at);
         }
         let done = sim.step().unwrap_or_else(|e| panic!("seed {}: {e}", setup.seed));
-        invariants.hold(&world.nodes.borrow());
+        invariants.check_nodes(&world.nodes.borrow());
         if done {
             break;
         }
@@ -184,7 +186,8 @@ pub fn run(setup: Setup) -> Run {
     Run { history, trace, nodes, simulated, looks, restores }
 }
 
-/// A history on simulated time: that of the running host, else that of the last step.
+/// Creates a recorder on simulated time. It uses the current host's clock, or the time of the last
+/// step outside of a host.
 pub(super) fn recorder(now: &Arc<AtomicU64>, mix: Mix) -> SharedHistory {
     let now = Arc::clone(now);
     let recorder = Recorder::new(move || {
@@ -233,10 +236,10 @@ impl World {
             recorder.fired(name);
         }
         if self.setup.links {
-            // The others go on, whatever becomes of that node.
+            // The majority must keep serving, whatever happens to the node with the bad links.
             let begins = fault.name().is_some();
             if fault == Fault::Heal || (begins && outage.is_none()) {
-                recorder.outage_until(now, now + ANOTHER_WAY);
+                recorder.outage_until(now, now + BAD_LINK_RECOVERY);
                 *outage = begins.then_some(now);
             }
             return;
@@ -246,7 +249,7 @@ impl World {
                 outage.get_or_insert(now);
             }
             None => {
-                // From the first fault on, and until a while after the last is mended.
+                // The outage lasts from the first fault until a while after the last one has ended.
                 if let Some(begin) = outage.take() {
                     recorder.outage_until(begin, now + RECOVERY);
                 }

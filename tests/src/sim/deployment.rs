@@ -30,7 +30,7 @@ const SLOW_MS: u64 = 1_000;
 const HUNG_MS: u64 = 3_600_000;
 /// The limit of each log. It is small, so that a run exceeds it many times over.
 const LOG_BYTES: usize = 8 << 20;
-/// The most that may wait for the disk of one role.
+/// The most bytes that may be queued for the disk by one role.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
 /// Time for an election and a new cache view, at one second for each sync.
 const RECOVERY: Duration = Duration::from_secs(20);
@@ -44,14 +44,15 @@ pub enum Scenario {
     SlowStart,
     /// A follower's disk is slow or hangs, while large values are written.
     SlowFollower,
-    /// The same for a leader's disk.
+    /// A leader's disk is slow or hangs, while large values are written.
     SlowLeader,
     /// A disk is slow, and a leader's links are slow or work in only one direction.
     BadLinks,
 }
 
 impl Scenario {
-    /// The faults, which begin a few seconds apart. The first seeds cover the extreme cases.
+    /// Returns the faults of the scenario, which begin a few seconds apart. The first seeds cover
+    /// the extreme cases.
     fn faults(self, seed: u64, leader: usize) -> Vec<Fault> {
         let mut random = SmallRng::seed_from_u64(seed);
         let delay = if seed < 7 { SLOW_MS } else { random.random_range(200..=SLOW_MS) };
@@ -115,7 +116,7 @@ impl Deployment {
         }
     }
 
-    /// Runs for that long, or until all clients have finished.
+    /// Runs the simulation for `duration`, or until all clients have finished.
     fn run_for(&mut self, duration: Duration) {
         let end = self.sim.elapsed().saturating_add(duration);
         while self.sim.elapsed() < end && !self.sim.step().expect("no host fails") {

@@ -1,47 +1,49 @@
-//! A plan of faults, drawn from a seed.
+//! Schedules of faults, generated from a seed.
 
 use std::ops::Range;
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-/// A node that is told to stop has done so by then: a service manager kills it later.
+/// The time within which a node must finish a graceful shutdown. A service manager would kill it
+/// later.
 const STOPS_WITHIN_MS: u64 = 8_000;
 
 /// What is wrong with the name servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Names {
-    /// They answer after so many milliseconds.
+    /// Lookups take this many milliseconds.
     Slow(u64),
-    /// They answer that they cannot tell.
+    /// Lookups fail with SERVFAIL.
     Failing,
 }
 
-/// What goes wrong, or right again, on nodes that are named by their place.
+/// A fault, or the end of one. Nodes are identified by their index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     /// The process ends; its files stay as they are.
     Kill(usize),
     /// The machine loses power: what was not synced is gone, or some of it.
     PowerCut(usize, u64),
-    /// It is told to stop, and does so in order.
+    /// The node shuts down gracefully.
     Stop(usize),
-    /// It is told to stop, and starts again as soon as it has: others may not have seen that it left.
+    /// The node shuts down gracefully and restarts at once, so the others may not notice that it
+    /// left.
     Restart(usize),
-    /// Its disk takes so many bytes more, and then none.
+    /// The node's disk becomes full after this many more bytes.
     Full(usize, u64),
-    /// While it is down, its disk comes back shorter or with other bytes. If it notices, it gets a
-    /// new disk.
+    /// The node's files are truncated, removed or corrupted while it is down. If it detects that,
+    /// it gets a new disk.
     Damage(usize, u64),
-    /// Bits of its log flip while it runs.
+    /// Bits flip in the node's log while it runs.
     Rot(usize, u64),
     /// The process ends, and its disk is empty.
     Wipe(usize),
-    /// It has another address from its next start on.
+    /// The node has another address from its next start on.
     Move(usize),
-    /// Each write to its disk takes so many milliseconds longer.
+    /// Each write to the node's disk takes this many milliseconds longer.
     Hang(usize, u64),
-    /// It starts again, with room on its disk.
+    /// The node starts again, with free space on its disk.
     Start(usize),
     /// Nothing passes between two nodes.
     Cut(usize, usize),
@@ -53,45 +55,49 @@ pub enum Fault {
     CutOff(usize),
     /// Two nodes are cut off from the other nodes together; clients reach them.
     CutOffTwo(usize, usize),
-    /// What a node and the others send each other comes when this is mended, late but whole: to them
-    /// it stands still, and clients reach it.
+    /// Messages between this node and the other nodes are held back until the network heals.
+    /// Clients still reach it.
     Hold(usize),
-    /// The same between two nodes.
+    /// Messages between two nodes are held back.
     HoldBetween(usize, usize),
-    /// What was held back between two nodes comes.
+    /// The held messages between two nodes are delivered.
     ReleaseBetween(usize, usize),
-    /// Each message between a node and the other nodes takes up to so many milliseconds.
+    /// Each message between this node and the other nodes takes up to this many milliseconds.
     Slow(usize, u64),
-    /// It stands still to clients, too.
+    /// Messages between this node and all other nodes and clients are held back.
     Pause(usize),
-    /// Packets to its port are dropped, and come when this is mended; connections that it opens work.
+    /// Packets to the node's port are dropped until the network heals. Its outgoing connections
+    /// still work.
     Deaf(usize),
-    /// New connections to it are refused (true) or not answered; old ones live on.
+    /// New connections to the node are refused (true) or never answered (false). Existing ones
+    /// still work.
     Closed(usize, bool),
     /// Look-ups of the nodes are slow, or fail.
     Names(Names),
-    /// The memory's leader is killed.
+    /// The leader of the backing store is killed.
     KillLeader,
-    /// The last one counted from the leader is.
+    /// The last follower, counting from the leader, is killed.
     KillFollower,
-    /// The first one counted from the leader is cut off from the other nodes; clients reach it.
+    /// The first follower, counting from the leader, is cut off from the other nodes. Clients still
+    /// reach it.
     CutOffFollower,
-    /// What it and the other nodes send each other comes later.
+    /// Messages between the first follower and the other nodes are held back.
     HoldFollower,
-    /// The same between it and the leader alone.
+    /// Messages between the first follower and the leader are held back.
     HoldFromLeader,
-    /// The end of that.
+    /// The held messages between the first follower and the leader are delivered.
     ReleaseFromLeader,
-    /// Nothing passes between the first and the last one; the leader reaches both.
+    /// Nothing passes between the first and the last follower. The leader reaches both.
     CutFollowers,
-    /// All that are down start again.
+    /// All nodes that are down start again.
     StartAll,
-    /// Everything passes between all again, and what was held back comes.
+    /// All network faults end, and held messages are delivered.
     Heal,
 }
 
 impl Fault {
-    /// Its name in reports; `None` for what mends.
+    /// Returns the fault's name for reports, or `None` if it ends a fault or is relative to the
+    /// leader.
     pub fn name(self) -> Option<&'static str> {
         Some(match self {
             Self::Kill(_) => "kill",
@@ -131,8 +137,9 @@ impl Fault {
         })
     }
 
-    /// What it is with that leader: nothing, where it names one and there is none.
-    pub fn led_by(self, leader: Option<usize>, nodes: usize) -> Vec<Self> {
+    /// Resolves a fault that is relative to the leader into faults on specific nodes. Returns
+    /// nothing if it needs a leader and there is none.
+    pub fn resolve_with_leader(self, leader: Option<usize>, nodes: usize) -> Vec<Self> {
         let first = leader.map(|leader| (leader + 1) % nodes);
         let last = leader.map(|leader| (leader + nodes - 1) % nodes);
         let named = match self {
@@ -150,11 +157,12 @@ impl Fault {
     }
 }
 
-/// Faults and their mending as (milliseconds, fault), in order, all mended by `until_ms`.
+/// Returns faults and their repairs as (milliseconds, fault), in order. All faults have ended by
+/// `until_ms`.
 pub fn schedule(seed: u64, nodes: usize, until_ms: u64) -> Vec<(u64, Fault)> {
     let mut random = SmallRng::seed_from_u64(seed ^ 0xfa17);
     let mut plan = disk_faults(seed, nodes);
-    // A majority of the disks is whole, and its nodes have taken the third one in again.
+    // Leave time after a disk fault for the intact majority to bring the affected node back.
     let mut at = plan.last().map_or(3_000, |(last, _)| last + 4_000);
     loop {
         at += random.random_range(500..3_000);
@@ -168,7 +176,7 @@ pub fn schedule(seed: u64, nodes: usize, until_ms: u64) -> Vec<(u64, Fault)> {
         match random.random_range(0..13) {
             10 => plan.extend([(at, Fault::Deaf(node)), heal]),
             11 => plan.extend([(at, Fault::Closed(node, random.random())), heal]),
-            // Names matter only to new connections.
+            // Lookups affect only new connections, so a node is restarted too.
             12 => {
                 let slow = Names::Slow(random.random_range(100..5_000));
                 let names = Fault::Names(if random.random() { slow } else { Names::Failing });
@@ -188,7 +196,8 @@ pub fn schedule(seed: u64, nodes: usize, until_ms: u64) -> Vec<(u64, Fault)> {
             3 => plan.extend([(at, Fault::Cut(node, other)), heal]),
             4 => plan.extend([(at, Fault::CutOneWay(node, other)), heal]),
             5 => plan.extend([(at, Fault::Isolate(node)), heal]),
-            // All of them at once: what was acknowledged is on a quorum of disks.
+            // Cut the power of all nodes at once. Acknowledged writes must survive on a quorum of
+            // disks.
             _ => {
                 let seed = random.random();
                 plan.extend((0..nodes).map(|n| (at, Fault::PowerCut(n, seed))));
@@ -199,7 +208,7 @@ pub fn schedule(seed: u64, nodes: usize, until_ms: u64) -> Vec<(u64, Fault)> {
     }
 }
 
-/// In five of six runs something befalls a disk, before anything else does.
+/// Returns the disk faults with which five of six runs begin.
 fn disk_faults(seed: u64, nodes: usize) -> Vec<(u64, Fault)> {
     let mut random = SmallRng::seed_from_u64(seed ^ 0xd15c);
     let node = random.random_range(0..nodes);
@@ -218,7 +227,8 @@ fn disk_faults(seed: u64, nodes: usize) -> Vec<(u64, Fault)> {
             let hang = Fault::Hang(node, random.random_range(50..2_000));
             vec![(at, hang), (at + random.random_range(500..3_000), Fault::Hang(node, 0))]
         }
-        // If the rotten one leads, it has to read from its disk what the other has missed.
+        // If the corrupted node leads, it has to read the entries that the killed node missed from
+        // its disk.
         _ if seed.is_multiple_of(2) => {
             let back = at + random.random_range(200..1_500);
             let other = (node + 1) % nodes;
@@ -229,12 +239,12 @@ fn disk_faults(seed: u64, nodes: usize) -> Vec<(u64, Fault)> {
     }
 }
 
-/// The same for cache nodes with such a lease: faults that are over before anybody is counted out,
-/// and those that last longer than leases; some begin while another lasts.
+/// Returns a fault schedule for cache nodes with the given lease. Some faults end before a node is
+/// removed from the view, some outlast the leases, and some overlap.
 ///
-/// What matters most is a view that changes while somebody who does not hear of it has a lease: a
-/// node starts anew just when another is cut off, or one after the other does, too quickly to be
-/// missed.
+/// The most important case is a view change while a node that cannot learn of it still has a lease.
+/// So one node restarts just as another is cut off, or the nodes restart one after the other, too
+/// quickly to be missed.
 pub fn cache_schedule(seed: u64, nodes: usize, until_ms: u64, lease_ms: u64) -> Vec<(u64, Fault)> {
     let mut random = SmallRng::seed_from_u64(seed ^ 0xcac4e);
     let mut plan = disk_faults(seed, nodes);
@@ -272,8 +282,8 @@ pub fn cache_schedule(seed: u64, nodes: usize, until_ms: u64, lease_ms: u64) -> 
             7 | 8 => heal(Fault::Hold(node)),
             9 => heal(Fault::HoldBetween(node, other)),
             10 if two => {
-                // A third one that was counted out comes back just then, and becomes the home of keys
-                // that those two have leases of.
+                // A third node, which was removed from the view, returns just then. It becomes the
+                // home of keys for which the two partitioned nodes have leases.
                 let third = (0..nodes).find(|n| *n != node && *n != other).unwrap_or(0);
                 let cut = at + 2 * lease_ms;
                 vec![
@@ -283,7 +293,8 @@ pub fn cache_schedule(seed: u64, nodes: usize, until_ms: u64, lease_ms: u64) -> 
                     (at + lasts, Fault::Heal),
                 ]
             }
-            // The leader hears of the one at once, and the other does not hear of the new view.
+            // The leader learns of the restarted follower at once, while the partitioned follower
+            // misses the new view.
             12 | 13 => vec![
                 (at, Fault::CutOffFollower),
                 (at + 10, Fault::KillFollower),
@@ -293,12 +304,12 @@ pub fn cache_schedule(seed: u64, nodes: usize, until_ms: u64, lease_ms: u64) -> 
             14 | 15 => heal(Fault::CutFollowers),
             16 => heal(Fault::HoldFollower),
             17 => vec![(at, Fault::KillLeader), (at + 20, Fault::StartAll)],
-            18 => one_by_one(&mut random, at, nodes, lasts),
+            18 => rolling_restart(&mut random, at, nodes, lasts),
             19 => heal(Fault::Pause(node)),
-            20 | 21 => comes_back(at, at + lasts, lease_ms),
+            20 | 21 => rejoin_during_partition(at, at + lasts, lease_ms),
             22 => down(Fault::Stop(node)),
             23 | 24 => down(Fault::Full(node, random.random_range(0..20_000))),
-            // All of them: the memory starts again.
+            // Cut the power of all nodes, so that the backing store restarts.
             _ => {
                 let seed = random.random();
                 let cuts = (0..nodes).map(|n| (at, Fault::PowerCut(n, seed)));
@@ -309,8 +320,9 @@ pub fn cache_schedule(seed: u64, nodes: usize, until_ms: u64, lease_ms: u64) -> 
     }
 }
 
-/// A node that was counted out comes back, and takes keys over from one that is cut off just then.
-fn comes_back(at: u64, mended: u64, lease_ms: u64) -> Vec<(u64, Fault)> {
+/// Returns faults in which a node that was removed from the view returns, and takes over keys from
+/// a node that has just been cut off.
+fn rejoin_during_partition(at: u64, mended: u64, lease_ms: u64) -> Vec<(u64, Fault)> {
     let cut = at + lease_ms * 8 / 5;
     vec![
         (at, Fault::KillFollower),
@@ -320,22 +332,22 @@ fn comes_back(at: u64, mended: u64, lease_ms: u64) -> Vec<(u64, Fault)> {
     ]
 }
 
-/// Again and again a node that was counted out comes back just when another is cut off, and takes
-/// over keys that this one is the home of, to itself.
+/// Returns a schedule in which a removed node repeatedly returns just as another is cut off. It
+/// takes over keys whose home the partitioned node still believes itself to be.
 pub fn moves_schedule(seed: u64, until_ms: u64, lease_ms: u64) -> Vec<(u64, Fault)> {
     let mut random = SmallRng::seed_from_u64(seed ^ 0x0e5);
     let mut plan = Vec::new();
     let mut at = 3_000;
     while at + 5 * lease_ms < until_ms {
         let mended = at + lease_ms * 4 + random.random_range(0..lease_ms / 2);
-        plan.extend(comes_back(at, mended, lease_ms));
+        plan.extend(rejoin_during_partition(at, mended, lease_ms));
         at = mended + random.random_range(500..1_500);
     }
     plan
 }
 
-/// Again and again a session ends while what is written by it is on its way: its node and its home
-/// are cut from each other, and both reach the memory, the one late.
+/// Returns a schedule in which sessions repeatedly end while their writes are in flight. A node is
+/// cut off from the key's home. Both still reach the backing store, one of them with a delay.
 pub fn late_schedule(seed: u64, until_ms: u64, lease_ms: u64) -> Vec<(u64, Fault)> {
     let mut random = SmallRng::seed_from_u64(seed ^ 0x1a7e);
     let mut plan = Vec::new();
@@ -354,7 +366,8 @@ pub fn late_schedule(seed: u64, until_ms: u64, lease_ms: u64) -> Vec<(u64, Fault
     plan
 }
 
-/// Planned stops, one after the other: each node has time to leave, and comes back.
+/// Returns a schedule of graceful stops, one at a time. Each node has time to leave, and then
+/// restarts.
 pub fn stops_schedule(seed: u64, nodes: usize, until_ms: u64) -> Vec<(u64, Fault)> {
     let mut random = SmallRng::seed_from_u64(seed ^ 0x5709);
     let mut plan = Vec::new();
@@ -372,9 +385,9 @@ pub fn stops_schedule(seed: u64, nodes: usize, until_ms: u64) -> Vec<(u64, Fault
     plan
 }
 
-/// Links of one node that are neither whole nor cut: they fail one way, bring a part of what they carry
-/// late, as they do where it is lost and sent again, or bring all of it late. The others reach each other
-/// all the time.
+/// Returns a schedule that degrades the links of one node at a time. They fail in one direction,
+/// delay some data as retransmissions do, or delay all data. The other nodes always reach each
+/// other.
 pub fn links_schedule(seed: u64, nodes: usize, until_ms: u64) -> Vec<(u64, Fault)> {
     let mut random = SmallRng::seed_from_u64(seed ^ 0x11_4c5);
     let mut plan = Vec::new();
@@ -394,7 +407,7 @@ pub fn links_schedule(seed: u64, nodes: usize, until_ms: u64) -> Vec<(u64, Fault
             3 => plan.push((at, Fault::Slow(node, random.random_range(100..1_500)))),
             _ => {
                 for other in others {
-                    plan.extend(lossy(&mut random, (node, other), at..until));
+                    plan.extend(packet_loss(&mut random, (node, other), at..until));
                 }
             }
         }
@@ -403,8 +416,9 @@ pub fn links_schedule(seed: u64, nodes: usize, until_ms: u64) -> Vec<(u64, Fault
     }
 }
 
-/// Again and again something is lost between two nodes, and comes when it is sent again.
-fn lossy(random: &mut SmallRng, (a, b): (usize, usize), when: Range<u64>) -> Vec<(u64, Fault)> {
+/// Simulates packet loss between two nodes by repeatedly holding back their messages until a
+/// retransmission.
+fn packet_loss(random: &mut SmallRng, (a, b): (usize, usize), when: Range<u64>) -> Vec<(u64, Fault)> {
     let mut plan = Vec::new();
     let mut at = when.start;
     while at < when.end {
@@ -412,13 +426,14 @@ fn lossy(random: &mut SmallRng, (a, b): (usize, usize), when: Range<u64>) -> Vec
         plan.extend([(at, Fault::HoldBetween(a, b)), (again, Fault::ReleaseBetween(a, b))]);
         at = again + random.random_range(50..800);
     }
-    // The last one may be sent again after the links are whole.
+    // Drop events after the interval, because healing the network delivers the last held messages
+    // anyway.
     plan.retain(|(at, _)| *at < when.end);
     plan
 }
 
-/// Each node starts anew, one after the other, all within so long: the memory's leader among them.
-fn one_by_one(random: &mut SmallRng, at: u64, nodes: usize, lasts: u64) -> Vec<(u64, Fault)> {
+/// Restarts every node, including the leader, one after the other within `lasts` milliseconds.
+fn rolling_restart(random: &mut SmallRng, at: u64, nodes: usize, lasts: u64) -> Vec<(u64, Fault)> {
     let first = random.random_range(0..nodes);
     let gap = lasts / u64::try_from(nodes).unwrap_or(1);
     let mut plan = Vec::new();
@@ -439,7 +454,7 @@ fn one_by_one(random: &mut SmallRng, at: u64, nodes: usize, lasts: u64) -> Vec<(
 mod tests {
     use super::*;
 
-    fn mended(nodes: usize, plan_of: impl Fn(u64) -> Vec<(u64, Fault)>) -> usize {
+    fn check_schedule(nodes: usize, plan_of: impl Fn(u64) -> Vec<(u64, Fault)>) -> usize {
         let mut kinds = std::collections::BTreeSet::new();
         for seed in 0..50 {
             let plan = plan_of(seed);
@@ -448,7 +463,7 @@ mod tests {
             let mut cut = false;
             for (at, fault) in &plan {
                 assert!(*at < 40_000);
-                for fault in fault.led_by(Some(1), nodes) {
+                for fault in fault.resolve_with_leader(Some(1), nodes) {
                     kinds.extend(fault.name());
                     match fault {
                         Fault::Kill(n)
@@ -472,13 +487,13 @@ mod tests {
     }
 
     #[test]
-    fn every_fault_is_mended_in_time_and_every_kind_occurs() {
-        assert_eq!(mended(3, |seed| schedule(seed, 3, 40_000)), 13);
-        assert_eq!(mended(3, |seed| stops_schedule(seed, 3, 40_000)), 2);
-        assert_eq!(mended(3, |seed| cache_schedule(seed, 3, 40_000, 2_000)), 14);
-        assert_eq!(mended(3, |seed| links_schedule(seed, 3, 40_000)), 3);
-        assert_eq!(mended(3, |seed| moves_schedule(seed, 40_000, 2_000)), 2);
-        assert_eq!(mended(3, |seed| late_schedule(seed, 40_000, 2_000)), 2);
-        assert_eq!(mended(5, |seed| cache_schedule(seed, 5, 40_000, 2_000)), 15);
+    fn schedules_end_every_fault_in_time_and_cover_every_kind() {
+        assert_eq!(check_schedule(3, |seed| schedule(seed, 3, 40_000)), 13);
+        assert_eq!(check_schedule(3, |seed| stops_schedule(seed, 3, 40_000)), 2);
+        assert_eq!(check_schedule(3, |seed| cache_schedule(seed, 3, 40_000, 2_000)), 14);
+        assert_eq!(check_schedule(3, |seed| links_schedule(seed, 3, 40_000)), 3);
+        assert_eq!(check_schedule(3, |seed| moves_schedule(seed, 40_000, 2_000)), 2);
+        assert_eq!(check_schedule(3, |seed| late_schedule(seed, 40_000, 2_000)), 2);
+        assert_eq!(check_schedule(5, |seed| cache_schedule(seed, 5, 40_000, 2_000)), 15);
     }
 }

@@ -1,4 +1,4 @@
-//! The files of simulated nodes, which change when a node moves or gets a new disk.
+//! The configurations of simulated nodes, which change when a node moves or gets a new disk.
 
 use dsync_core::config::{
     CacheConfig, LimitsConfig, LogFormat, NodeConfig, Security, Store, Timers,
@@ -12,19 +12,19 @@ use super::members::{FOUNDERS, Founding, GATEWAY, STRAY};
 
 const PORT: u16 = 7_000;
 
-/// What all nodes are told.
+/// The settings that all nodes share.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct NodeSettings {
-    /// `None`: all roles, with `JOIN`.
+    /// The role of the nodes. `None` means all roles, with `JOIN`.
     pub(super) role: Option<Role>,
     pub(super) cache: CacheConfig,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Machine {
-    /// Its node has its second address.
+    /// Whether the node uses its second address.
     has_moved: bool,
-    /// Its file lists all other nodes, and not only those that found the cluster.
+    /// Whether the node lists all other nodes as peers, instead of only the founders.
     lists_all: bool,
 }
 
@@ -38,16 +38,17 @@ impl Machine {
     }
 }
 
-/// The files of all nodes.
+/// The configurations of all nodes.
 #[derive(Debug)]
 pub(super) struct Files {
     pub(super) told: NodeSettings,
-    /// `None`: the members never change.
+    /// How the cluster is founded, or `None` if its membership never changes.
     pub(super) founding: Option<Founding>,
-    /// The first so many nodes form the cluster; the others wait to be added.
+    /// The number of nodes that found the cluster. The remaining nodes wait to be added.
     founders: usize,
     machines: Mutex<Vec<Machine>>,
-    /// For what nodes write past their simulated disks: the notes of dirty keys.
+    /// A real folder for the records of dirty keys, which nodes write outside of their simulated
+    /// disks.
     folder: TempDir,
 }
 
@@ -59,26 +60,27 @@ impl Files {
         Self { told, founding, founders, machines: Mutex::new(machines.collect()), folder }
     }
 
-    /// The addresses at which clients try a node.
+    /// Returns the addresses at which clients try to reach a node.
     pub(super) fn addresses(&self, at: usize) -> Vec<String> {
         let may_move = self.founding.is_some() && at < GATEWAY;
         let all = [false, true].into_iter().filter(|has_moved| may_move || !has_moved);
         all.map(|has_moved| Machine { has_moved, lists_all: false }.address(at)).collect()
     }
 
-    /// The address that a node has from its next start on.
+    /// Returns the address that a node uses from its next start on.
     pub(super) fn address(&self, at: usize) -> String {
         self.machines.lock().get(at).copied().unwrap_or_default().address(at)
     }
 
-    /// From its next start on, a node has its other address.
+    /// Switches a node to its other address, from its next start on.
     pub(super) fn move_node(&self, at: usize) {
         if let Some(machine) = self.machines.lock().get_mut(at) {
             machine.has_moved ^= true;
         }
     }
 
-    /// With `PEER_ADDRESSES`, a node on a new disk gets a new file: the founders may all have gone.
+    /// Makes a node with a new disk list all nodes in `PEER_ADDRESSES`, because the founders may
+    /// all have left.
     pub(super) fn renew(&self, at: usize) {
         if let Some(machine) = self.machines.lock().get_mut(at) {
             machine.lists_all = true;

@@ -1,4 +1,4 @@
-//! The hosts of a simulated cluster: nodes with their disks, clients, and what befalls them.
+//! The hosts of a simulated cluster: nodes with their disks, clients, and fault injection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,12 +29,14 @@ use super::trace::Trace;
 /// Bytes of a segment of the log.
 static SEGMENT: TunableLimit =
     TunableLimit::new("simulation: segment of a log", 16 << 10, 16 << 20);
-/// The simulation's step: as long as a sync takes, and at most what a message does on its way.
+/// The length of a simulation step. It equals the duration of a sync, and is below the longest
+/// message latency.
 const TICK: Duration = Duration::from_millis(2);
-/// Longest time that a message takes where nothing is wrong.
+/// The longest latency of a message on a healthy network.
 const TRIP: Duration = Duration::from_millis(15);
 
-/// A simulation that draws everything from that seed, and ends with an error beyond that time.
+/// Creates a simulation that takes all randomness from `seed`, and fails if it runs longer than
+/// `within_ms`.
 pub(super) fn simulation(seed: u64, within_ms: u64) -> turmoil::Sim<'static> {
     turmoil::Builder::new()
         .rng_seed(seed)
@@ -47,7 +49,7 @@ pub(super) fn simulation(seed: u64, within_ms: u64) -> turmoil::Sim<'static> {
         .build()
 }
 
-/// The name of a node.
+/// Returns the host name of the node at index `at`.
 pub(super) fn node_name(at: usize) -> String {
     format!("node-{at}")
 }
@@ -55,8 +57,9 @@ pub(super) fn node_name(at: usize) -> String {
 /// The host of the clients.
 pub(super) const CLIENTS: &str = "clients";
 
-/// Has all of them run on one host. Each host costs time at every step, and no fault tells clients apart.
-pub(super) fn together(
+/// Runs all these clients on one host. Each host costs time at every step, and no fault
+/// distinguishes between clients.
+pub(super) fn spawn_clients(
     sim: &mut turmoil::Sim<'_>,
     host: &str,
     clients: Vec<LocalBoxFuture<'static, ()>>,
@@ -70,29 +73,29 @@ pub(super) fn together(
     });
 }
 
-/// How a node may end by itself, in the life that it has.
+/// The lifecycle state of a node's current process, including the ways in which it may exit.
 #[derive(Debug, Default)]
 struct Life {
-    /// Tells it to stop.
+    /// Cancelled to make the node shut down.
     stop: CancellationToken,
-    /// It was told to, or its disk is full: it may.
+    /// Whether the node may exit, because it was asked to stop or its disk is full.
     may_end: bool,
-    /// It starts again as soon as it has.
+    /// Whether the node restarts as soon as it has exited.
     again: bool,
-    /// How often it has started.
+    /// How often the node has been started.
     starts: u64,
-    /// Its disk is not what it was: it may refuse to start, or end.
+    /// Whether the node's disk is damaged, so that it may refuse to start or may exit.
     damaged: bool,
-    /// It has ended: its process is gone with the next step.
+    /// Set when the node has exited. Its host is crashed before the next step.
     over: Option<NodeExit>,
 }
 
 /// How a node ended by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum NodeExit {
-    /// As it was told to, or for want of room.
+    /// The node was asked to stop, or ran out of disk space.
     Ended,
-    /// It does not take its disk, or was removed, and gets a new one.
+    /// The node rejected its disk or was removed from the cluster, and gets a new disk.
     Refused,
 }
 
@@ -102,7 +105,7 @@ pub(super) struct Hosts {
     seed: u64,
     nodes: usize,
     files: Arc<Files>,
-    /// The nodes' clocks show other times and go at other rates.
+    /// Whether the nodes' clocks have different offsets and rates.
     clocks_differ: bool,
     engine: EngineOptions,
     trace: Trace,
@@ -112,7 +115,8 @@ pub(super) struct Hosts {
 }
 
 impl Hosts {
-    /// With a `founding`, the members change, and there are a [`GATEWAY`] and a [`STRAY`] beside the `nodes`.
+    /// Creates the hosts. With a `founding`, the membership changes, and a [`GATEWAY`] and a
+    /// [`STRAY`] exist in addition to the `nodes`.
     pub(super) fn new(
         seed: u64,
         nodes: usize,
@@ -130,8 +134,8 @@ impl Hosts {
         Self { seed, nodes, files, clocks_differ, engine, trace, conditions, disks, lives }
     }
 
-    /// The same, with clocks that show other times and go at rates that differ by up to 4 %.
-    pub(super) fn whose_clocks_differ(self) -> Self {
+    /// Gives the nodes clocks with different offsets, and with rates that differ by up to 4 %.
+    pub(super) fn with_skewed_clocks(self) -> Self {
         Self { clocks_differ: true, ..self }
     }
 
@@ -156,7 +160,7 @@ impl Hosts {
         self.nodes
     }
 
-    /// Adds a node, which tells each time that it runs.
+    /// Adds a node to the simulation. `runs` is called each time that the node has started.
     pub(super) fn add_node(
         &self,
         sim: &mut turmoil::Sim<'_>,
@@ -176,7 +180,8 @@ impl Hosts {
                 writer: WriterKind::Task { sync_takes: Duration::from_millis(2) },
                 segment_bytes: SEGMENT.get(),
                 step_bytes: 64 << 10,
-                // So small that a follower that falls behind gets its entries from the disk.
+                // Keep the in-memory tail so small that entries for a lagging follower are read
+                // from the disk.
                 tail_bytes: 1 << 10,
             },
             limits: Limits::default(),
@@ -194,7 +199,7 @@ impl Hosts {
             let host = host.clone();
             let runs = runs.clone();
             let life = Arc::clone(&life);
-            let net = Arc::new(net.of_a_new_process());
+            let net = Arc::new(net.for_new_process());
             async move {
                 let stop = CancellationToken::new();
                 let (starts, damaged) = {
@@ -203,9 +208,10 @@ impl Hosts {
                 };
                 *life.lock() = Life { stop: stop.clone(), starts, damaged, ..Life::default() };
                 let telemetry = Telemetry::new(Recent::default());
-                // On a new disk it must not have the raft id of its former self.
+                // Vary the seed with each start, so that a node on a new disk gets a new Raft id.
                 let seed = host.seed.wrapping_add(starts << 16);
-                // Nor the incarnation: a clock goes on while disks are changed.
+                // The incarnation must change too, as it would with a real clock, which keeps
+                // running while a disk is replaced.
                 let host = Host { net, seed, started_ms: starts, ..host };
                 let node = match RunningNode::start(config, Vec::new(), telemetry, host).await {
                     Ok(node) => node,
@@ -240,20 +246,21 @@ impl Hosts {
         });
     }
 
-    /// A client on that host, of all nodes.
+    /// Returns a client on `host` that knows all nodes.
     pub(super) fn client(&self, host: &str) -> Client {
         self.client_of(host, (0..self.nodes).flat_map(|at| self.files.addresses(at)).collect())
     }
 
-    /// The same, but where members change, its requests enter at a node of another role.
-    pub(super) fn user(&self, host: &str) -> Client {
+    /// Like `client`, but in runs with membership changes its requests go through a node of another
+    /// role.
+    pub(super) fn gateway_client(&self, host: &str) -> Client {
         self.files.founding.map_or_else(
             || self.client(host),
             |_| self.client_of(host, self.files.addresses(GATEWAY)),
         )
     }
 
-    /// A client on that host, of one node.
+    /// Returns a client on `host` that connects only to the node at index `at`.
     pub(super) fn client_at(&self, host: &str, at: usize) -> Client {
         self.client_of(host, self.files.addresses(at)).fail_fast()
     }
@@ -265,14 +272,14 @@ impl Hosts {
         Client::new(config, Arc::new(net))
     }
 
-    /// Has a fault happen, or mends it.
+    /// Injects a fault, or ends one.
     pub(super) fn inflict(&self, sim: &mut turmoil::Sim<'_>, fault: Fault) {
         self.trace.add(&format!("{fault:?}"));
         match fault {
             Fault::Kill(at) => self.crash(sim, at, Crash::Process),
             Fault::PowerCut(at, seed) => self.crash(sim, at, Crash::Scattered(seed)),
             Fault::Stop(at) | Fault::Restart(at) | Fault::Full(at, _) => {
-                self.may_end(sim, at, fault);
+                self.expect_exit(sim, at, fault);
             }
             Fault::Start(at) => self.start(sim, at),
             Fault::Move(at) => self.files.move_node(at),
@@ -281,7 +288,7 @@ impl Hosts {
             Fault::Rot(at, seed) => {
                 if let Some((life, disk)) = self.lives.get(at).zip(self.disks.get(at)) {
                     life.lock().damaged = true;
-                    disks::rot(disk, seed);
+                    disks::corrupt_log(disk, seed);
                 }
             }
             Fault::Hang(at, by) => {
@@ -321,7 +328,7 @@ impl Hosts {
                 }
             }
             Fault::Deaf(_) | Fault::Closed(..) | Fault::Names(_) => self.conditions.add(fault),
-            // It was to be told who leads.
+            // These faults must first be resolved with `Fault::resolve_with_leader`.
             Fault::KillLeader
             | Fault::KillFollower
             | Fault::CutOffFollower
@@ -339,7 +346,7 @@ impl Hosts {
         for at in 0..self.nodes {
             self.slow(sim, at, TRIP);
             for other in self.others(at) {
-                // What was held back comes now.
+                // Deliver the messages that were held back.
                 sim.release(node_name(at), other);
             }
         }
@@ -365,9 +372,9 @@ impl Hosts {
         self.other_nodes(at).chain([CLIENTS.to_owned()]).collect()
     }
 
-    /// Ends the processes of nodes that have ended by themselves, and gives those a new disk that have
-    /// refused their old one; gives the places of these. To be called before each step.
-    pub(super) fn bury(&self, sim: &mut turmoil::Sim<'_>) -> Vec<usize> {
+    /// Crashes the hosts of nodes that have exited, and restarts those that need a new disk on an
+    /// empty one. Returns the indexes of the latter. Must be called before each step.
+    pub(super) fn reap_exited_nodes(&self, sim: &mut turmoil::Sim<'_>) -> Vec<usize> {
         let mut renewed = Vec::new();
         for (at, life) in self.lives.iter().enumerate() {
             let over = life.lock().over.take();
@@ -391,7 +398,7 @@ impl Hosts {
         renewed
     }
 
-    /// Something befalls the disk of a node that is down.
+    /// Damages the disk of a node that is down.
     fn damage(&self, sim: &mut turmoil::Sim<'_>, at: usize, seed: u64) {
         let (Some(life), Some(disk)) = (self.lives.get(at), self.disks.get(at)) else { return };
         // A process that was told to stop may not have ended yet.
@@ -400,7 +407,7 @@ impl Hosts {
         disks::damage(disk, seed);
     }
 
-    fn may_end(&self, sim: &mut turmoil::Sim<'_>, at: usize, fault: Fault) {
+    fn expect_exit(&self, sim: &mut turmoil::Sim<'_>, at: usize, fault: Fault) {
         let (Some(life), Some(disk)) = (self.lives.get(at), self.disks.get(at)) else { return };
         if !sim.is_host_running(node_name(at)) {
             return;
@@ -414,13 +421,14 @@ impl Hosts {
         }
     }
 
-    /// Starts a node that does not run, or was to end and has not.
+    /// Starts a node that is down, or restarts one that was expected to exit and has not.
     fn start(&self, sim: &mut turmoil::Sim<'_>, at: usize) {
         let (Some(life), Some(disk)) = (self.lives.get(at), self.disks.get(at)) else { return };
         disk.full_after(None);
         let ends = std::mem::take(&mut life.lock().may_end);
         if ends {
-            // If it has ended in this very step, the next process would be buried in its place.
+            // If the node exited in this very step, clear that, or its new process would be crashed
+            // instead.
             life.lock().over.take_if(|over| *over == NodeExit::Ended);
             self.crash(sim, at, Crash::Process);
         }
@@ -440,7 +448,7 @@ impl Hosts {
     }
 }
 
-/// Asks every node for its Raft status; who does not answer is in the trace.
+/// Asks every node for its Raft status. Nodes that do not answer are noted in the trace.
 pub(super) async fn ask_all(client: &Client, nodes: usize, trace: &Trace) -> Vec<RaftStatus> {
     let mut answers = Vec::new();
     for at in 0..nodes {
@@ -452,8 +460,8 @@ pub(super) async fn ask_all(client: &Client, nodes: usize, trace: &Trace) -> Vec
     answers
 }
 
-/// Asks a node for its Raft status, a few times: a connection between two nodes that died while
-/// they were cut off may be noticed only when it is used, and costs one request.
+/// Asks a node for its Raft status, with retries. A connection that died during a partition may be
+/// noticed only when it is used, which fails one request.
 async fn ask(client: &Client, node: &str) -> Result<AdminReply, Refusal> {
     let mut tries = 3;
     loop {

@@ -1,4 +1,4 @@
-//! What all nodes together keep after every step of a run.
+//! Invariants across all nodes, which are checked after every step of a simulation.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,13 +17,14 @@ use super::trace::Trace;
 
 /// Steps between two comparisons of whole states, which have to be encoded for it.
 const HASH_EVERY: u64 = 25;
-/// How often nodes are asked at the end until all are at one index, and the pause between.
+/// How many times the nodes are polled at the end until they reach the same index, and the pause
+/// between polls.
 const LAST_LOOKS: (u32, Duration) = (100, Duration::from_millis(70));
 
 /// Asks every node for its Raft status after a run, when all have applied the same entries.
 ///
 /// # Panics
-/// If they never have, or their states differ.
+/// If the nodes never reach the same index, or their states differ.
 pub(super) async fn ask_and_compare(
     client: &Client,
     nodes: usize,
@@ -37,7 +38,7 @@ pub(super) async fn ask_and_compare(
         let mut problems = said.iter().flat_map(|node| &node.problems);
         let found = problems.find(|problem| parse_mismatched_member(problem).is_some());
         assert!(found.is_none(), "seed {seed}: a node says {found:?}");
-        if are_one_state(&states, seed) {
+        if have_converged(&states, seed) {
             return said;
         }
         looks -= 1;
@@ -46,11 +47,11 @@ pub(super) async fn ask_and_compare(
     }
 }
 
-/// True if all of these indexes are equal, and have a hash.
+/// Returns whether all nodes are at the same index and have reported a state hash.
 ///
 /// # Panics
-/// If the hashes are not equal too.
-fn are_one_state(states: &[(u64, u64)], seed: u64) -> bool {
+/// If the indexes are equal but the hashes differ.
+fn have_converged(states: &[(u64, u64)], seed: u64) -> bool {
     let Some(first) = states.first() else { return true };
     let compared = states.iter().all(|(index, hash)| *index == first.0 && *hash != 0);
     let equal = states.iter().all(|state| state == first);
@@ -71,7 +72,7 @@ impl Watched {
         Self { leadership: node.leadership(), engine }
     }
 
-    fn seen(&self) -> NodeObservation {
+    fn observe(&self) -> NodeObservation {
         let view = self.leadership.borrow();
         NodeObservation {
             leads: view.mine.then_some(view.term),
@@ -81,21 +82,21 @@ impl Watched {
     }
 }
 
-/// What a node shows after a step.
+/// The state of a node after a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct NodeObservation {
     /// The term in which it believes to lead.
     pub leads: Option<u64>,
-    /// How far it has come.
+    /// The node's progress through the log.
     pub reached: Progress,
     /// The largest token in its state.
     pub token: u64,
 }
 
-/// How often the nodes were looked at.
+/// Counts of the invariant checks that were made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct CheckCounts {
-    /// Steps.
+    /// Simulation steps that were checked.
     pub steps: u64,
     /// Log positions that more than one node was seen at.
     pub positions: u64,
@@ -103,17 +104,17 @@ pub struct CheckCounts {
     pub states: u64,
 }
 
-/// What was seen so far in a run.
+/// Checks the nodes against everything observed earlier in the run.
 ///
 /// # Panics
-/// Its methods do when an invariant is broken; the text names the seed.
+/// The methods panic if an invariant is violated. The message names the seed.
 #[derive(Debug)]
 pub struct Invariants {
     seed: u64,
     looks: CheckCounts,
     /// Who led in each term.
     leaders: BTreeMap<u64, usize>,
-    /// Each node since its last start.
+    /// The latest observation of each node since it last started.
     last: Vec<NodeObservation>,
     /// Log index to the entry's term and the largest token after it.
     positions: BTreeMap<u64, (u64, u64)>,
@@ -122,28 +123,29 @@ pub struct Invariants {
 }
 
 impl Invariants {
-    /// Before the first step of a run.
+    /// Creates a checker for a run that has not started yet.
     pub fn new(seed: u64, nodes: usize) -> Self {
         let last = vec![NodeObservation::default(); nodes];
         let (leaders, positions, states) = <_>::default();
         Self { seed, looks: CheckCounts::default(), leaders, last, positions, states }
     }
 
-    /// How often the nodes were looked at.
+    /// Returns the counts of the checks so far.
     pub fn looks(&self) -> CheckCounts {
         self.looks
     }
 
-    pub(super) fn hold(&mut self, nodes: &[Option<Watched>]) {
+    pub(super) fn check_nodes(&mut self, nodes: &[Option<Watched>]) {
         self.looks.steps += 1;
         for (at, node) in nodes.iter().enumerate() {
-            self.node(at, node.as_ref().map(Watched::seen));
+            self.node(at, node.as_ref().map(Watched::observe));
         }
         if self.looks.steps.is_multiple_of(HASH_EVERY) {
             for node in nodes.iter().flatten() {
                 let index = node.engine.reached().applied;
                 let same = nodes.iter().flatten().filter(|n| n.engine.reached().applied == index);
-                // Of an index where only one is and none has been, nothing is to be learnt yet.
+                // Hash the state only if another node is or was at the same index, because there is
+                // nothing to compare otherwise.
                 if same.count() > 1 || self.states.contains_key(&index) {
                     let (index, hash) = node.engine.state_hash();
                     self.state(index, hash);
@@ -152,7 +154,7 @@ impl Invariants {
         }
     }
 
-    /// One node after a step; `None`: it is down.
+    /// Checks one node after a step. `None` means that the node is down.
     pub fn node(&mut self, at: usize, observed: Option<NodeObservation>) {
         let seed = self.seed;
         let Some(last) = self.last.get_mut(at) else { return };
@@ -173,12 +175,13 @@ impl Invariants {
         assert!(now.committed >= then.committed, "seed {seed}: node {at}: {now:?} after {then:?}");
         assert!(now.applied >= then.applied, "seed {seed}: node {at}: {now:?} after {then:?}");
         if now.applied > 0 {
-            self.position(now.applied, (now.term, observed.token));
+            self.check_position(now.applied, (now.term, observed.token));
         }
     }
 
-    /// All nodes have the same entry at one index and the same tokens after it, and both rise.
-    fn position(&mut self, index: u64, observed: (u64, u64)) {
+    /// Checks that all nodes have the same term and largest token at an index, and that neither
+    /// decreases along the log.
+    fn check_position(&mut self, index: u64, observed: (u64, u64)) {
         let seed = self.seed;
         if let Some(known) = self.positions.insert(index, observed) {
             assert!(known == observed, "seed {seed}: index {index} is {observed:?} and {known:?}");
@@ -200,7 +203,7 @@ impl Invariants {
         }
     }
 
-    /// Equal logs give equal states.
+    /// Checks that all nodes have the same state hash at a log index.
     pub fn state(&mut self, index: u64, hash: u64) {
         if let Some(known) = self.states.insert(index, hash) {
             assert!(known == hash, "seed {}: two states at index {index}", self.seed);
@@ -218,7 +221,7 @@ mod tests {
         Some(NodeObservation { leads: None, reached: Progress { committed, applied, term }, token })
     }
 
-    fn breaks(steps: &[(usize, Option<NodeObservation>)]) -> bool {
+    fn violates_invariants(steps: &[(usize, Option<NodeObservation>)]) -> bool {
         let steps = steps.to_vec();
         let run = move || {
             let mut invariants = Invariants::new(1, 3);
@@ -230,36 +233,36 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_back_on_a_node_is_found_and_a_restart_is_not() {
-        assert!(!breaks(&[(0, at(5, 5, 1, 9)), (0, at(6, 5, 1, 9)), (0, at(7, 7, 1, 9))]));
-        assert!(breaks(&[(0, at(5, 5, 1, 9)), (0, at(4, 5, 1, 9))]));
-        assert!(breaks(&[(0, at(5, 5, 1, 9)), (0, at(5, 4, 1, 9))]));
-        assert!(!breaks(&[(0, at(5, 5, 1, 9)), (0, None), (0, at(0, 3, 1, 2))]));
+    fn an_index_that_goes_back_is_found_unless_the_node_restarted() {
+        assert!(!violates_invariants(&[(0, at(5, 5, 1, 9)), (0, at(6, 5, 1, 9)), (0, at(7, 7, 1, 9))]));
+        assert!(violates_invariants(&[(0, at(5, 5, 1, 9)), (0, at(4, 5, 1, 9))]));
+        assert!(violates_invariants(&[(0, at(5, 5, 1, 9)), (0, at(5, 4, 1, 9))]));
+        assert!(!violates_invariants(&[(0, at(5, 5, 1, 9)), (0, None), (0, at(0, 3, 1, 2))]));
     }
 
     #[test]
-    fn nodes_that_differ_at_one_index_and_tokens_that_fall_are_found() {
-        assert!(!breaks(&[(0, at(5, 5, 1, 9)), (1, at(5, 5, 1, 9)), (2, at(0, 2, 1, 3))]));
-        assert!(breaks(&[(0, at(5, 5, 1, 9)), (1, at(5, 5, 2, 9))]), "another entry");
-        assert!(breaks(&[(0, at(5, 5, 1, 9)), (1, at(5, 5, 1, 8))]), "another token");
-        assert!(breaks(&[(0, at(5, 5, 1, 9)), (1, at(5, 6, 1, 8))]), "falls");
-        assert!(breaks(&[(0, at(5, 5, 1, 9)), (1, at(5, 4, 1, 10))]), "was larger before");
+    fn nodes_that_disagree_at_an_index_and_decreasing_tokens_are_found() {
+        assert!(!violates_invariants(&[(0, at(5, 5, 1, 9)), (1, at(5, 5, 1, 9)), (2, at(0, 2, 1, 3))]));
+        assert!(violates_invariants(&[(0, at(5, 5, 1, 9)), (1, at(5, 5, 2, 9))]), "another entry");
+        assert!(violates_invariants(&[(0, at(5, 5, 1, 9)), (1, at(5, 5, 1, 8))]), "another token");
+        assert!(violates_invariants(&[(0, at(5, 5, 1, 9)), (1, at(5, 6, 1, 8))]), "falls");
+        assert!(violates_invariants(&[(0, at(5, 5, 1, 9)), (1, at(5, 4, 1, 10))]), "was larger before");
     }
 
     #[test]
     fn two_leaders_of_one_term_are_found_even_one_after_the_other() {
         let leads =
             |term| Some(NodeObservation { leads: Some(term), ..NodeObservation::default() });
-        assert!(!breaks(&[(0, leads(1)), (1, leads(2)), (0, leads(3))]));
-        assert!(breaks(&[(0, leads(1)), (0, None), (1, leads(1))]));
+        assert!(!violates_invariants(&[(0, leads(1)), (1, leads(2)), (0, leads(3))]));
+        assert!(violates_invariants(&[(0, leads(1)), (0, None), (1, leads(1))]));
     }
 
     #[test]
     #[should_panic(expected = "states differ at the end")]
-    fn a_run_ends_with_one_index_and_one_hash() {
-        assert!(are_one_state(&[(4, 1), (4, 1)], 1));
-        assert!(!are_one_state(&[(4, 1), (5, 2)], 1) && !are_one_state(&[(4, 0), (4, 0)], 1));
-        are_one_state(&[(4, 1), (4, 1), (4, 2)], 1);
+    fn different_final_hashes_at_the_same_index_panic() {
+        assert!(have_converged(&[(4, 1), (4, 1)], 1));
+        assert!(!have_converged(&[(4, 1), (5, 2)], 1) && !have_converged(&[(4, 0), (4, 0)], 1));
+        have_converged(&[(4, 1), (4, 1), (4, 2)], 1);
     }
 
     #[test]

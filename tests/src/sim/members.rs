@@ -1,4 +1,5 @@
-//! Members that come, go, move and lose their disks, among the usual faults.
+//! Simulates members that join, leave, change their address and lose their disks, in addition to
+//! the usual faults.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -20,17 +21,18 @@ use super::files::Files;
 use super::hosts::{Hosts, node_name};
 use super::trace::Trace;
 
-/// With fewer voters, a lost disk would be the loss of the majority.
+/// Number of founding nodes. With fewer voters, losing one disk would lose the majority.
 pub(super) const FOUNDERS: usize = 3;
-/// The nodes that can be members.
+/// Number of nodes that can be members.
 pub(super) const MEMBERS: usize = 5;
-/// The place of a node of another role, at which requests enter.
+/// The index of a node of another role, through which requests enter the cluster.
 pub(super) const GATEWAY: usize = MEMBERS;
-/// That of a retired machine. It starts empty, founds a cluster of its own, and greets the gateway.
+/// The index of a retired machine. It starts empty, founds its own cluster, and sends hellos to the
+/// gateway.
 pub(super) const STRAY: usize = GATEWAY + 1;
 /// Faults happen, and members change, up to this time.
 pub(super) const CHANGES_UNTIL_MS: u64 = 30_000;
-/// `cluster init` takes so long.
+/// The time allowed for `cluster init` before faults begin.
 const FOUNDING_MS: u64 = 3_500;
 /// After the last fault, all nodes are voters within this time.
 const SETTLED: Duration = Duration::from_secs(60);
@@ -38,17 +40,17 @@ const SETTLED: Duration = Duration::from_secs(60);
 /// How a cluster whose members change is founded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Founding {
-    /// By itself, from `PEER_ADDRESSES`.
+    /// The nodes found the cluster automatically, from `PEER_ADDRESSES`.
     Peers,
-    /// On request, from a `JOIN` that no machine ever changes.
+    /// An operator founds the cluster, from a `JOIN` list that never changes.
     Join,
 }
 
-/// The usual plan, in which nodes that stop start at another address, one that is killed loses its disk,
-/// and the gateway shares the fate of every second node.
+/// Returns the usual schedule with three changes: stopped nodes restart at another address, one
+/// killed node loses its disk, and the gateway shares the power cuts of every second node.
 pub(super) fn members_schedule(seed: u64) -> Vec<(u64, Fault)> {
     let usual = schedule(seed, MEMBERS, CHANGES_UNTIL_MS - FOUNDING_MS);
-    // Two disks at a time may be a majority.
+    // Lose at most one disk, because two may be a majority.
     let mut is_lost = usual.iter().any(|(_, it)| matches!(it, Fault::Damage(..) | Fault::Rot(..)));
     let mut stray = Some(Fault::Start(STRAY));
     let changed = |(at, fault): (u64, Fault)| {
@@ -72,7 +74,7 @@ pub(super) fn members_schedule(seed: u64) -> Vec<(u64, Fault)> {
 pub(super) struct Changes {
     /// The names of the changes that were accepted.
     accepted: Rc<RefCell<Vec<&'static str>>>,
-    /// All nodes are voters, and stay that.
+    /// Cancelled once all nodes are voters and no more changes follow.
     settled: CancellationToken,
 }
 
@@ -86,7 +88,7 @@ impl Changes {
     }
 }
 
-/// If members change: adds the nodes outside of the group, and the operator.
+/// Adds the gateway, the stray node and the operator, if this run changes its membership.
 pub(super) fn add_outsiders(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, seed: u64) -> Changes {
     let files = Arc::clone(hosts.files());
     let changes = Changes::default();
@@ -110,7 +112,7 @@ pub(super) fn add_outsiders(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, seed: u64
     changes
 }
 
-/// Somebody who adds and removes members at random, whatever else happens.
+/// An operator who adds and removes members at random, regardless of faults.
 struct Operator {
     client: Client,
     files: Arc<Files>,
@@ -145,7 +147,8 @@ impl Operator {
 
     fn outsiders(&self, list: &MemberList) -> Vec<String> {
         let is_outside = |at: &usize| list.members.iter().all(|one| one.node != node_name(*at));
-        // All nodes of its JOIN may have gone: then a node has greeted nobody.
+        // With `JOIN`, add nodes by address. All nodes in the list may have left, so that no member
+        // has received the node's hello.
         let joins = self.files.founding == Some(Founding::Join);
         (0..MEMBERS)
             .filter(is_outside)
@@ -153,10 +156,10 @@ impl Operator {
             .collect()
     }
 
-    /// Changes members up to that time, and then makes all nodes voters.
+    /// Changes the membership at random until `until`, and then makes all nodes voters.
     ///
     /// # Panics
-    /// If they do not become that.
+    /// If the nodes do not all become voters in time.
     async fn work(&self, seed: u64, until: Instant) {
         let mut random = SmallRng::seed_from_u64(seed ^ 0x3e3b);
         while Instant::now() < until {
@@ -178,7 +181,7 @@ impl Operator {
                 if outsiders.is_empty() && votes && list.pending.is_none() {
                     return;
                 }
-                // One that has yet to learn of its removal is refused.
+                // Adding a node is refused until it has learned of its earlier removal.
                 refused = self.ask(MemberRequest::Add(outsiders)).await.err();
             }
             sleep(Duration::from_millis(500)).await;
@@ -193,7 +196,7 @@ impl Operator {
             (is(MemberState::Voter).collect(), self.outsiders(list));
         voters.shuffle(random);
         outsiders.shuffle(random);
-        // A node that replaces its former self is listed twice.
+        // A node that replaces its own earlier identity is listed twice.
         let newcomers = is(MemberState::Joining).filter(|node| !voters.contains(node));
         let spare = voters.iter().skip(FOUNDERS).cloned().chain(newcomers);
         let count = random.random_range(1..=2);
@@ -206,7 +209,8 @@ impl Operator {
         };
         match self.ask(request).await {
             Ok(_) => self.changes.accepted.borrow_mut().push(name),
-            // It may still arrive, and with the next one leave too few voters.
+            // Wait, because the change may still take effect, and together with the next one leave
+            // too few voters.
             Err(refusal) if refusal.effect == Effect::Unknown => {
                 sleep(Duration::from_secs(5)).await;
             }

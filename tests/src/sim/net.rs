@@ -1,4 +1,4 @@
-//! The product's network over turmoil's.
+//! Implements the product's network trait on turmoil's simulated network.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,14 +19,15 @@ use super::hosts::node_name;
 use super::trace::Trace;
 use super::user_timeout::{Flow, Flows};
 
-/// The faults of ports and names that last now: turmoil knows only those of whole links.
+/// The active faults of ports and name lookups. turmoil itself simulates only faults of whole
+/// links.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Conditions(Arc<Mutex<Lasting>>);
 
 #[derive(Debug, Default)]
 struct Lasting {
     faults: Vec<Fault>,
-    /// Those who wait for packets that are dropped.
+    /// The tasks that are waiting for dropped packets.
     readers: Vec<Waker>,
     flows: Flows,
 }
@@ -42,8 +43,9 @@ impl Conditions {
         lasting.readers.drain(..).for_each(Waker::wake);
     }
 
-    /// If new connections to that host fail: whether they are refused.
-    fn refuses(&self, host: &str) -> Option<bool> {
+    /// Returns `Some(true)` if new connections to `host` are refused, `Some(false)` if they hang,
+    /// and `None` if they work.
+    fn connect_fault(&self, host: &str) -> Option<bool> {
         self.0.lock().faults.iter().find_map(|fault| {
             if let Fault::Closed(at, refuses) = fault {
                 return (node_name(*at) == host).then_some(*refuses);
@@ -52,8 +54,9 @@ impl Conditions {
         })
     }
 
-    /// Whether what is sent to the port of that host is dropped; if so, the reader is woken later.
-    fn drops(&self, host: &str, reader: &Waker) -> bool {
+    /// Returns whether packets to the host's port are dropped. If so, `reader` is woken when the
+    /// fault ends.
+    fn drops_packets(&self, host: &str, reader: &Waker) -> bool {
         let mut lasting = self.0.lock();
         let drops = lasting.faults.iter().any(|fault| is_deaf(*fault, host));
         if drops {
@@ -62,7 +65,7 @@ impl Conditions {
         drops
     }
 
-    fn names(&self) -> Option<Names> {
+    fn lookup_fault(&self) -> Option<Names> {
         let of = |fault: &Fault| if let Fault::Names(names) = fault { Some(*names) } else { None };
         self.0.lock().faults.iter().find_map(of)
     }
@@ -72,12 +75,12 @@ fn is_deaf(fault: Fault, host: &str) -> bool {
     matches!(fault, Fault::Deaf(at) if node_name(at) == host)
 }
 
-/// What a host's clock shows.
+/// The offset and rate of a host's clock.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Clock {
-    /// When the simulation begins.
+    /// The clock's reading at the start of the simulation.
     begins: Duration,
-    /// Its rate, in thousandths of the right one.
+    /// The clock's rate, where 1 000 is exact.
     rate: u32,
 }
 
@@ -88,8 +91,8 @@ impl Default for Clock {
 }
 
 impl Clock {
-    /// One of its own for each number: nothing may rest on two clocks that show the same, and rates
-    /// may differ by less than 5 %.
+    /// Returns a distinct clock for each number. The product must not rely on clocks that agree,
+    /// only on rates that differ by less than 5 %.
     pub(super) fn of(number: u64) -> Self {
         let rate = match number % 3 {
             0 => 980,
@@ -107,25 +110,26 @@ pub(super) struct SimNetwork {
     trace: Trace,
     clock: Clock,
     conditions: Conditions,
-    /// The product's own; `None` where no fault reaches the names.
+    /// The product's resolver, or `None` on hosts that lookup faults do not affect.
     resolver: Option<Arc<Resolver>>,
 }
 
 impl SimNetwork {
-    /// The network of `host`; what it dials and sends is written to `trace`.
-    /// All hosts of a simulation must share their `conditions`.
+    /// Creates the network of `host`, which records its connections and writes in `trace`. All
+    /// hosts of a simulation must share their `conditions`.
     pub(super) fn new(host: &str, trace: Trace, conditions: Conditions) -> Self {
         Self { host: host.to_owned(), trace, clock: Clock::default(), conditions, resolver: None }
     }
 
-    /// The same for a node that starts: it knows no name, and has the faults of the name servers.
-    pub(super) fn of_a_new_process(&self) -> Self {
+    /// Returns this network for a newly started node, which has an empty resolver cache and is
+    /// affected by lookup faults.
+    pub(super) fn for_new_process(&self) -> Self {
         Self { resolver: Some(Arc::default()), ..self.clone() }
     }
 
     fn ask_name_server(&self, host: &str, query: Query) {
         let found = Ok(vec![SocketAddr::new(turmoil::lookup(host), 0)]);
-        match self.conditions.names() {
+        match self.conditions.lookup_fault() {
             None => query.answer(found, Duration::ZERO),
             Some(Names::Failing) => {
                 query.answer(Err("SERVFAIL".to_owned()), Duration::ZERO);
@@ -140,7 +144,7 @@ impl SimNetwork {
         }
     }
 
-    /// The same, where the host's clock shows that.
+    /// Sets the host's clock.
     pub(super) fn with_clock(self, clock: Clock) -> Self {
         Self { clock, ..self }
     }
@@ -164,9 +168,10 @@ impl SimNetwork {
 impl Network for SimNetwork {
     async fn connect(&self, address: &str, timeout: Duration) -> io::Result<Stream> {
         let (host, port) = split_address(address)?;
-        // Nothing is sent again in the simulation: a greeting that is lost is never answered.
+        // The simulation does not retransmit, so a connection attempt whose SYN is lost needs the
+        // timeout.
         let dialing = async {
-            match self.conditions.refuses(host) {
+            match self.conditions.connect_fault(host) {
                 None => TcpStream::connect((host, port)).await,
                 Some(true) => Err(io::ErrorKind::ConnectionRefused.into()),
                 Some(false) => std::future::pending().await,
@@ -200,7 +205,7 @@ impl Network for SimNetwork {
         begins + turmoil::sim_elapsed().unwrap_or_default() * rate / 1_000
     }
 
-    /// That of the second node is an hour ahead.
+    /// Returns the wall-clock time. The second node's clock is an hour ahead.
     fn wall_time(&self) -> Option<Duration> {
         let ahead = Duration::from_secs(if self.host == node_name(1) { 3_600 } else { 0 });
         Some(WALL_TIME_AT_START + ahead + turmoil::sim_elapsed().unwrap_or_default())
@@ -228,18 +233,20 @@ impl Listener for SimListener {
     }
 }
 
-/// A stream that notes every write: any difference between two runs shows here. Not its size:
-/// tarpc puts a random span id into every call, whose encoding varies by a byte.
+/// A stream that traces every write, so that any difference between two runs shows.
 ///
-/// Its task gets one more turn after every read and write. tarpc keeps deadlines that it counts on
-/// std's clock, and wakes the task when a new one comes before an older one: whether it does hangs on
-/// a millisecond of real time, and would change the order of tasks. Awake anyway, it changes nothing.
+/// Sizes are not traced, because tarpc puts a random span id into every call, whose encoding varies
+/// by a byte.
+///
+/// The stream wakes its task after every read and write, to keep runs deterministic. tarpc measures
+/// deadlines on the real clock, and wakes the task when a new deadline precedes an older one. That
+/// depends on real time and would change the order of tasks, unless the task is already awake.
 #[derive(Debug)]
 struct Traced {
     inner: TcpStream,
     label: String,
     trace: Trace,
-    /// The host at whose port it came in.
+    /// The network of the host that accepted the connection, or `None` on the connecting side.
     accepted: Option<SimNetwork>,
     outgoing: Arc<Flow>,
     incoming: Arc<Flow>,
@@ -251,7 +258,7 @@ impl AsyncRead for Traced {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.accepted.as_ref().is_some_and(|by| by.conditions.drops(&by.host, cx.waker())) {
+        if self.accepted.as_ref().is_some_and(|by| by.conditions.drops_packets(&by.host, cx.waker())) {
             return Poll::Pending;
         }
         let this = self.get_mut();
@@ -348,7 +355,7 @@ mod tests {
         sim.run().unwrap();
     }
 
-    fn talk(seed: u64) -> Vec<String> {
+    fn trace_echo_session(seed: u64) -> Vec<String> {
         let trace = Trace::default();
         let (mut sim, net) = echo_server(seed, &trace);
         sim.client("client", async move {
@@ -373,9 +380,9 @@ mod tests {
 
     #[test]
     fn bytes_pass_and_one_seed_gives_one_trace() {
-        let trace = talk(1);
+        let trace = trace_echo_session(1);
         assert!(trace.len() >= 6, "{trace:?}");
-        assert_eq!(trace, talk(1));
-        assert_ne!(trace, talk(2), "latencies come from the seed");
+        assert_eq!(trace, trace_echo_session(1));
+        assert_ne!(trace, trace_echo_session(2), "latencies come from the seed");
     }
 }

@@ -1,5 +1,4 @@
-//! Runs queue nodes, their jobs in their own log, under a plan of faults, and judges what their clients
-//! saw.
+//! Simulates queue nodes on Raft under a schedule of faults, and checks what their clients observe.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,29 +16,29 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until};
 
-use super::backups::{restore, save_in_peace};
+use super::backups::{restore, save_with_retries};
 use super::faults::{links_schedule, schedule};
 use super::hosts::{CLIENTS, Hosts, NodeSettings, simulation};
 use super::invariants::ask_and_compare;
 use super::members::{Changes, Founding, MEMBERS, add_outsiders, members_schedule};
-use super::queue_groups::hold_groups;
+use super::queue_groups::check_groups;
 use crate::jobs::test_client::job;
 use crate::jobs::{Findings, Load, Mix, QueueTestClient};
 
-/// Nodes.
+/// Number of nodes.
 const NODES: usize = 3;
 /// Faults happen up to this time.
 const FAULTS_UNTIL: Duration = Duration::from_secs(20);
-/// Beyond it a run has failed.
+/// The simulated time after which a run fails.
 const LONGEST_MS: u64 = 300_000;
-/// What the clients do: it lasts as long as the faults.
+/// The clients' workload, sized to last as long as the faults.
 const MIX: Mix =
     Mix { producers: 2, consumers: 3, jobs: 200, rough: true, pause: Duration::from_millis(500) };
 
-/// What a run gave.
+/// The result of a queue simulation.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct QueueRun {
-    /// What its clients saw, with everything that should not be.
+    /// The clients' counts and any violations.
     pub found: Findings,
     /// Faults by kind.
     pub faults: BTreeMap<String, u64>,
@@ -47,7 +46,8 @@ pub struct QueueRun {
     pub simulated: Duration,
 }
 
-/// Runs one seed to its end; with `links`, nothing goes wrong but links of one node at a time.
+/// Runs one seed to its end. With `links`, the only faults are degraded links of one node at a
+/// time.
 ///
 /// # Panics
 /// When a promise is broken.
@@ -64,11 +64,11 @@ pub fn run_queue(seed: u64, links: bool, members: Option<Founding>) -> QueueRun 
     let found = Arc::new(Mutex::new(Findings::default()));
     let changes = add_outsiders(&mut sim, &hosts, seed);
     let client = hosts.client(CLIENTS);
-    let user = hosts.user(CLIENTS);
+    let user = hosts.gateway_client(CLIENTS);
     let trace = hosts.trace().clone();
     let into = Arc::clone(&found);
     let members_change = changes.clone();
-    // All of them on one host: they share a clock, by which leases are judged.
+    // Run all clients on one host, because leases are checked against their shared clock.
     sim.client(CLIENTS, async move {
         *into.lock() = work(&client, &user, seed, &members_change).await;
         assert_eq!(
@@ -91,7 +91,7 @@ pub fn run_queue(seed: u64, links: bool, members: Option<Founding>) -> QueueRun 
                 *faults.entry(name.to_owned()).or_insert(0) += 1;
             }
         }
-        hosts.bury(&mut sim);
+        hosts.reap_exited_nodes(&mut sim);
         if sim.step().unwrap_or_else(|e| panic!("seed {seed}: {e}")) {
             break;
         }
@@ -103,7 +103,8 @@ pub fn run_queue(seed: u64, links: bool, members: Option<Founding>) -> QueueRun 
     QueueRun { found, faults, simulated: sim.elapsed() }
 }
 
-/// All the work of a run. Half of the producers and consumers are `user`s.
+/// Runs all workloads of the simulation. About half of the producers and consumers use the client
+/// `user`.
 async fn work(client: &Client, user: &Client, seed: u64, changes: &Changes) -> Findings {
     let peace = Instant::now() + FAULTS_UNTIL;
     let queue = Name::parse("queue", "work").expect("a queue's name");
@@ -116,17 +117,18 @@ async fn work(client: &Client, user: &Client, seed: u64, changes: &Changes) -> F
     let (found, (), ()) = tokio::join!(
         biased;
         load.judge(client, &queue, true),
-        tick(client, peace, seed, changes),
-        Box::pin(hold_groups(client, peace, seed)),
+        check_schedule(client, peace, seed, changes),
+        Box::pin(check_groups(client, peace, seed)),
     );
     let user = QueueTestClient::new(client.clone(), "work");
     user.audit().await;
-    come_back(&user.at("saved")).await;
+    check_backup_restore(&user.at("saved")).await;
     found
 }
 
-/// A schedule runs through the faults, and has pushed one job for each second in the end.
-async fn tick(client: &Client, peace: Instant, seed: u64, changes: &Changes) {
+/// Runs a schedule during the faults, and checks that it has pushed exactly one job for each
+/// second.
+async fn check_schedule(client: &Client, peace: Instant, seed: u64, changes: &Changes) {
     const SECOND: Duration = Duration::from_secs(1);
     let schedules = Schedules::new(client, "ticks").expect("a queue's name");
     let each_second = || Recurring::every(SECOND, Job::new("")).missed(Missed::All);
@@ -164,11 +166,11 @@ async fn tick(client: &Client, peace: Instant, seed: u64, changes: &Changes) {
     assert_eq!(seconds, (first..=last).collect::<Vec<_>>(), "seed {seed}");
 }
 
-/// What a backup has comes back, and nothing else.
-async fn come_back(user: &QueueTestClient) {
+/// Checks that restoring a backup brings back exactly the jobs that it contains.
+async fn check_backup_restore(user: &QueueTestClient) {
     let jobs = |from: u32, to: u32| (from..to).map(|n| job(&n.to_string(), "x".repeat(500)));
     user.create(jobs(0, 20)).await;
-    let backup = save_in_peace(user.client()).await;
+    let backup = save_with_retries(user.client()).await;
     user.create(jobs(20, 30)).await;
     assert!(restore(user.client(), &backup).await, "restored in peace");
     assert_eq!(user.counts().await, [20, 0, 0, 0]);

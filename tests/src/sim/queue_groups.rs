@@ -16,7 +16,8 @@ use crate::jobs::{QueueTestClient, drain};
 const QUEUE: &str = "groups";
 /// The id, and the group, of the job that is replaced again and again.
 const LATEST: &str = "latest";
-/// Of the producer between its rounds, of a consumer at a job, and after an error.
+/// The base pause between the producer's rounds, while a consumer processes a job, and after an
+/// error.
 const PAUSE: Duration = Duration::from_millis(400);
 
 /// What the clients saw. The payload of each job is a number, which rises with the pushes.
@@ -39,9 +40,11 @@ struct Scenario {
     seen: Mutex<Seen>,
 }
 
-/// Pushes until `peace`, and checks: no more jobs of a group at once than allowed, in order if that
-/// is one; no delivery after a cancellation; no job after the one that replaced it; none lost.
-pub(super) async fn hold_groups(client: &Client, peace: Instant, seed: u64) {
+/// Pushes jobs until `peace`, and checks the guarantees of groups.
+///
+/// A group never exceeds its limit, and runs in order if the limit is one. No job is delivered
+/// after its cancellation or after its replacement, and no job is lost.
+pub(super) async fn check_groups(client: &Client, peace: Instant, seed: u64) {
     let max_per_group = if seed.is_multiple_of(2) { 1 } else { 2 };
     let queue = Queue::new(client, QUEUE).expect("a queue's name");
     while queue.configure(Settings { max_per_group, ..Settings::default() }).await.is_err() {
@@ -81,9 +84,10 @@ impl Scenario {
             let numbers = round * 3..round * 3 + 3;
             let mut jobs: Vec<_> = numbers.clone().map(|n| job(&n.to_string(), group, n)).collect();
             let mode = if round.is_multiple_of(3) { IfExists::Again } else { IfExists::Replace };
-            // Without the fence, a push that was given up could arrive after the next one.
+            // Without the fence, a push that timed out could arrive after the next one.
             jobs.push(job(LATEST, LATEST, round).if_exists(mode).fence(Token(round)));
-            // Such a push could also bring a cancelled job back.
+            // A delayed push could also bring a cancelled job back, so cancel only if the first
+            // attempt succeeded.
             let victim = self.push(&jobs).await.then_some(round * 3 + round % 3);
             let spared = numbers.filter(|number| Some(*number) != victim);
             self.seen.lock().due.extend(spared.map(|number| (group.to_owned(), number)));
@@ -100,7 +104,7 @@ impl Scenario {
         }
     }
 
-    /// Pushes until that is confirmed; true if the first call was.
+    /// Retries a push until it is confirmed. Returns whether the first attempt succeeded.
     async fn push(&self, jobs: &[Job]) -> bool {
         let producer = Producer::new(&self.client, QUEUE).expect("a queue's name");
         let mut is_first = true;
@@ -120,10 +124,10 @@ impl Scenario {
                 sleep(PAUSE).await;
                 continue;
             };
-            self.begin(&job, asked);
+            self.record_delivery(&job, asked);
             sleep(PAUSE).await;
             self.seen.lock().held.retain(|other| other.receipt() != job.receipt());
-            // If this does not arrive, the lease ends.
+            // Ignore errors, because the lease expires anyway.
             if job.receipt().token.is_multiple_of(7) {
                 drop(job.nack(None, "the test wants it so").await);
             } else {
@@ -132,7 +136,7 @@ impl Scenario {
         }
     }
 
-    fn begin(&self, job: &Delivered, asked: Instant) {
+    fn record_delivery(&self, job: &Delivered, asked: Instant) {
         let seed = self.seed;
         let mut seen = self.seen.lock();
         let cancelled = seen.cancelled.get(job.id().as_str());

@@ -1,4 +1,4 @@
-//! How long a majority needs to serve again, while a fault of the network lasts.
+//! Measures how long a majority needs to serve again while a network fault persists.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -15,12 +15,12 @@ use futures::FutureExt as _;
 use tokio::time::sleep;
 
 use super::faults::{Fault, Names};
-use super::hosts::{CLIENTS, Hosts, NodeSettings, ask_all, node_name, simulation, together};
+use super::hosts::{CLIENTS, Hosts, NodeSettings, ask_all, node_name, simulation, spawn_clients};
 use crate::load::holdings::name;
 
-/// Kinds of faults; a seed has the one of its remainder.
+/// Number of fault scenarios. The seed modulo this number selects one.
 pub const WAY_BACK_KINDS: u64 = 6;
-/// Beyond it a run has failed.
+/// The simulated time after which a run fails.
 const LONGEST_MS: u64 = 30_000;
 
 fn faults(seed: u64, leader: usize) -> Vec<Fault> {
@@ -34,11 +34,11 @@ fn faults(seed: u64, leader: usize) -> Vec<Fault> {
     }
 }
 
-/// Has a fault happen to the leader of three or five lock nodes, and never mends it. Gives the
-/// faults, and the time until each of the other nodes has served a write.
+/// Injects a permanent fault at the leader of three or five lock nodes. Returns the faults, and the
+/// time until every other node has served a write.
 ///
 /// # Panics
-/// When one of them does not serve at all.
+/// If one of the other nodes never serves.
 pub fn run_way_back(seed: u64) -> (Vec<Fault>, Duration) {
     seed_this_thread(seed);
     let _drawn = draw(seed);
@@ -76,7 +76,7 @@ pub fn run_way_back(seed: u64) -> (Vec<Fault>, Duration) {
     }
     let others = (0..).zip(clients).enumerate().filter(|(at, _)| *at != leader);
     let writes = others.map(|(_, (key, client))| write(client, key).boxed_local());
-    together(&mut sim, CLIENTS, writes.collect());
+    spawn_clients(&mut sim, CLIENTS, writes.collect());
     sim.run().unwrap_or_else(|e| panic!("seed {seed}: {faults:?}: {e}"));
     (faults, sim.elapsed().saturating_sub(begun))
 }

@@ -1,4 +1,4 @@
-//! What happened, in order: two runs of one seed must give the same.
+//! The trace of events in a simulation. Two runs with the same seed must produce the same trace.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ impl Trace {
         self.0.lock().push(format!("{at} {line}"));
     }
 
-    /// Every line so far.
+    /// Returns all lines so far.
     pub fn lines(&self) -> Vec<String> {
         self.0.lock().clone()
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use dsync::net::{Listener, Network, Stream, TcpNetwork};
 
-/// TCP, on a machine that slept for `slept_ms`.
+/// The real TCP network, with a boot clock that is ahead by `slept_ms`, as after a suspend.
 #[derive(Debug, Default)]
 pub struct Shifted {
     /// Milliseconds added to the clock.

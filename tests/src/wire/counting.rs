@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use dsync::net::{Listener, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The listener.
+/// A listener that counts the writes on all its connections.
 pub struct Counting {
     inner: Box<dyn Listener>,
     writes: Arc<AtomicU64>,
@@ -24,7 +24,7 @@ impl std::fmt::Debug for Counting {
 }
 
 impl Counting {
-    /// Counts the writes of all connections of that listener.
+    /// Wraps `inner`, and adds the writes of all its connections to `writes`.
     pub fn new(inner: Box<dyn Listener>, writes: Arc<AtomicU64>) -> Self {
         Self { inner, writes }
     }

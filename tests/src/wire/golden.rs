@@ -1,4 +1,4 @@
-//! Bytes of messages as lines of text, for snapshots that last for ever.
+//! Formats encoded messages as text, for golden files that pin the wire format.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Bytes in hexadecimal.
+/// Formats bytes as hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
         write!(text, "{byte:02x}").unwrap_or_default();
@@ -14,7 +14,8 @@ pub fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// One line per sample; checks that the samples are all variants, in order, and survive a trip.
+/// Returns one line per sample. Asserts that the samples skip no variant, and that each survives a
+/// round trip.
 pub fn golden<T>(samples: &[T], variant: impl Fn(&T) -> &'static str) -> String
 where
     T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug,

@@ -1,17 +1,18 @@
-//! Many connections that have greeted and then say nothing.
+//! Opens many connections that complete the handshake and then stay idle.
 
 use std::time::Duration;
 
 use super::Raw;
 
-/// Opens connections until there are `most` or the node has no seat left; those that it took.
+/// Opens connections until there are `most` or the node is full, and returns those that it
+/// accepted.
 ///
 /// # Panics
-/// When the node answers with anything but a greeting or `busy`.
+/// If the node answers the handshake with anything but `OK` or `busy`.
 pub async fn crowd(address: &str, most: usize) -> Vec<Raw> {
     let mut seated = Vec::new();
     while seated.len() < most {
-        match newcomer(address).await {
+        match try_connect(address).await {
             Some(raw) => seated.push(raw),
             None => break,
         }
@@ -19,8 +20,8 @@ pub async fn crowd(address: &str, most: usize) -> Vec<Raw> {
     seated
 }
 
-/// One more connection, unless the node says that it is full.
-async fn newcomer(address: &str) -> Option<Raw> {
+/// Opens one more connection. Returns `None` if the node replies that it is busy.
+async fn try_connect(address: &str) -> Option<Raw> {
     let mut raw = Raw::silent(address).await.expect("connect");
     raw.send(b"DSYNC/1 plane=client id=crowd ver=0.1.0\r\n").await.expect("send");
     let line = tokio::time::timeout(Duration::from_secs(60), raw.line()).await;

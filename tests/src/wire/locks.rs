@@ -1,5 +1,5 @@
-//! A small lock service: exclusive and shared grants, first come first served, requests known by
-//! their key. Enough for what the client library promises; the real one is in the core.
+//! A fake lock service for testing the client library. It has exclusive and shared grants in FIFO
+//! order, and deduplicates requests by key. The real service is in the core.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use dsync_core::protocol::name::Name;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// The service; clones share its state.
+/// The fake lock service. Clones share its state.
 #[derive(Debug, Clone, Default)]
 pub struct Locks {
     state: Arc<Mutex<State>>,
@@ -32,7 +32,7 @@ struct State {
     held: Vec<HeldLock>,
     waiting: Vec<(RequestKey, Command)>,
     outcomes: BTreeMap<RequestKey, Outcome>,
-    /// Per session the lowest number whose outcome is kept.
+    /// The lowest sequence number of each session whose outcome is still kept.
     floors: BTreeMap<SessionId, u64>,
     log: Vec<Request>,
     repeated: u64,
@@ -56,7 +56,7 @@ fn session_of(key: RequestKey) -> SessionId {
 }
 
 impl State {
-    fn free(&self, want: &LockSpec) -> bool {
+    fn is_available(&self, want: &LockSpec) -> bool {
         let shared = |mode| mode == Mode::Shared;
         self.held
             .iter()
@@ -82,8 +82,8 @@ impl State {
         grant
     }
 
-    /// Gives up one entry; how many are left.
-    fn give_up(&mut self, token: Token) -> Option<u32> {
+    /// Releases one re-entry level, and returns the number of remaining levels.
+    fn release_level(&mut self, token: Token) -> Option<u32> {
         let held = self.held.iter_mut().find(|held| held.grant.token == token)?;
         held.grant.count -= 1;
         let left = held.grant.count;
@@ -91,7 +91,7 @@ impl State {
         Some(left)
     }
 
-    /// Decides a command if that is possible now.
+    /// Returns the outcome of a command, or `None` if it has to wait.
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "it has only the commands that its tests send"
@@ -107,11 +107,11 @@ impl State {
             }
             _ if !self.sessions.contains(&session) => Outcome::SessionExpired,
             Command::CloseSession => {
-                self.end(session);
+                self.end_session(session);
                 Outcome::SessionClosed
             }
             Command::Acquire { wants, owner, wait_ms, .. } => {
-                if wants.iter().all(|want| self.free(want)) {
+                if wants.iter().all(|want| self.is_available(want)) {
                     let grants = wants.iter().map(|want| self.grant(session, owner, want));
                     return Some(Outcome::Granted(grants.collect()));
                 }
@@ -135,7 +135,7 @@ impl State {
                 })
             }
             Command::Release { token, .. } => {
-                let left = token.and_then(|token| Some((token, self.give_up(token)?)));
+                let left = token.and_then(|token| Some((token, self.release_level(token)?)));
                 left.map_or(Outcome::NotHolder { current: Vec::new() }, |(token, remaining)| {
                     Outcome::Released { token, remaining }
                 })
@@ -146,10 +146,10 @@ impl State {
                 match self.outcomes.get(target).cloned() {
                     Some(Outcome::Granted(grants)) => {
                         for grant in grants {
-                            self.give_up(grant.token);
+                            self.release_level(grant.token);
                         }
                     }
-                    // What was converted stays so.
+                    // Cancelling does not undo a completed conversion.
                     Some(converted @ Outcome::Converted(_)) => return Some(converted),
                     _ => {}
                 }
@@ -161,14 +161,14 @@ impl State {
         })
     }
 
-    fn end(&mut self, session: SessionId) {
+    fn end_session(&mut self, session: SessionId) {
         self.sessions.remove(&session);
         self.held.retain(|held| held.session != session);
         self.waiting.retain(|(key, _)| session_of(*key) != session);
     }
 
-    /// Forgets what the session waits for no more.
-    fn forget(&mut self, session: SessionId, first_outstanding: u64) {
+    /// Discards the outcomes that the session no longer waits for.
+    fn discard_old_outcomes(&mut self, session: SessionId, first_outstanding: u64) {
         let floor = self.floors.entry(session).or_default();
         *floor = (*floor).max(first_outstanding);
         let below = RequestKey::Session { session, seq: *floor };
@@ -183,7 +183,7 @@ impl State {
 
     fn run(&mut self, request: &Request) -> Outcome {
         if let RequestKey::Session { session, .. } = request.key {
-            self.forget(session, request.first_outstanding);
+            self.discard_old_outcomes(session, request.first_outstanding);
         }
         if let Some(known) = self.outcomes.get(&request.key) {
             self.repeated += 1;
@@ -200,11 +200,11 @@ impl State {
             return Outcome::Queued { position: 1, blockers: Vec::new() };
         };
         self.outcomes.insert(request.key, outcome.clone());
-        self.settle();
+        self.retry_waiters();
         outcome
     }
 
-    fn settle(&mut self) {
+    fn retry_waiters(&mut self) {
         let waiting = std::mem::take(&mut self.waiting);
         for (key, command) in waiting {
             match self.decide(key, &command) {
@@ -218,37 +218,37 @@ impl State {
 }
 
 impl Locks {
-    /// Names of the locks that are held.
+    /// Returns the names of the held locks.
     pub fn held(&self) -> Vec<String> {
         self.state.lock().held.iter().map(|held| held.grant.lock.to_string()).collect()
     }
 
-    /// Requests waiting for locks.
+    /// Returns the number of waiting requests.
     pub fn waiting(&self) -> usize {
         self.state.lock().waiting.len()
     }
 
-    /// Live sessions.
+    /// Returns the number of open sessions.
     pub fn sessions(&self) -> usize {
         self.state.lock().sessions.len()
     }
 
-    /// Keep-alives acknowledged.
+    /// Returns the number of acknowledged keep-alives.
     pub fn keep_alives(&self) -> u64 {
         self.state.lock().keep_alives
     }
 
-    /// Every request carried out, in order.
+    /// Returns all executed requests, in order.
     pub fn log(&self) -> Vec<Request> {
         self.state.lock().log.clone()
     }
 
-    /// Requests that came again.
+    /// Returns the number of duplicate requests.
     pub fn repeated(&self) -> u64 {
         self.state.lock().repeated
     }
 
-    /// The next replies get lost after their command was carried out.
+    /// Drops the replies to the next `count` commands, after executing them.
     pub fn lose_replies(&self, count: u32) {
         self.state.lock().lose_replies = count;
     }
@@ -257,7 +257,7 @@ impl Locks {
     pub fn expire_all(&self) {
         let mut state = self.state.lock();
         for session in std::mem::take(&mut state.sessions) {
-            state.end(session);
+            state.end_session(session);
         }
         drop(state);
         self.changed.notify_waiters();
@@ -312,7 +312,7 @@ impl Locks {
             return Err(CausedFault::new(Code::SessionExpired, "the session is over"));
         }
         state.keep_alives += 1;
-        // The whole lease: a client counts on no more than it has.
+        // Report the maximum, because the client caps this at its own TTL.
         Ok(LockReply::KeptAlive { expires_in_ms: u64::MAX })
     }
 
@@ -333,7 +333,7 @@ impl Locks {
 impl NodeHandler for Locks {
     async fn lock(&self, _: Call, _: RequestHeader, request: LockRequest) -> NodeAnswer<LockReply> {
         let result = match request.encoded_for(dsync_core::compat::format::Format::FIRST) {
-            // As a node of the first format, which cannot read it.
+            // Behave like a node of the first format, which cannot decode `Take`.
             LockRequest::Do(Request { command: Command::Take { .. }, .. }) => {
                 Err(CausedFault::new(Code::Incompatible, "an unknown command"))
             }

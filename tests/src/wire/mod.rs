@@ -1,4 +1,5 @@
-//! A small service behind the real server, and a client that speaks bytes: for tests of the wire.
+//! Support for wire protocol tests: a fake service behind the real server, and a client that sends
+//! raw bytes.
 
 mod clock;
 mod counting;

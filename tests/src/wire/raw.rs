@@ -28,7 +28,7 @@ impl fmt::Debug for Raw {
     }
 }
 
-/// A frame around a body, with the right checksum.
+/// Wraps a body in a frame with a valid checksum.
 pub fn frame(body: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(body.len() + 8);
     bytes.put_u32(u32::try_from(body.len()).expect("short"));
@@ -37,7 +37,7 @@ pub fn frame(body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// A request as tarpc lays it out, with any deadline and any bytes for its message.
+/// Builds a request frame in tarpc's layout, with an arbitrary deadline and message.
 pub fn request_frame(id: u64, deadline: (u64, u32), message: &[u8]) -> Vec<u8> {
     let mut body = postcard::to_stdvec(&(0_u32, deadline)).expect("encodes");
     let trace = ([0_u8; 16], 0_u64, 1_u32);
@@ -47,38 +47,38 @@ pub fn request_frame(id: u64, deadline: (u64, u32), message: &[u8]) -> Vec<u8> {
 }
 
 impl Raw {
-    /// Connects and says nothing.
+    /// Connects over plain TCP, without sending a handshake.
     ///
     /// # Errors
-    /// What the network says.
+    /// If the connection fails.
     pub async fn silent(address: &str) -> io::Result<Self> {
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
         Ok(Self { socket: Box::new(socket), buffer: BytesMut::new() })
     }
 
-    /// Connects by that network and says nothing inside.
+    /// Connects through `net`, which may add TLS, without sending a handshake.
     ///
     /// # Errors
-    /// What the network says.
+    /// If the connection fails.
     pub async fn by(net: &Net, address: &str) -> io::Result<Self> {
         let socket = net.connect(address, Duration::from_secs(30)).await?;
         Ok(Self { socket, buffer: BytesMut::new() })
     }
 
-    /// Greets, and gives the line that comes back.
+    /// Sends a handshake line, and returns the reply line.
     ///
     /// # Errors
-    /// What the network says.
+    /// If the socket returns an error.
     pub async fn greet(&mut self, hello: &ClientHello) -> io::Result<String> {
         self.send(hello.encode().expect("a short line").as_bytes()).await?;
         self.line().await
     }
 
-    /// Connects and greets as a client.
+    /// Connects, and completes the handshake as a client.
     ///
     /// # Panics
-    /// When the greeting fails.
+    /// If the handshake fails.
     pub async fn greeted(address: &str) -> Self {
         let mut raw = Self::silent(address).await.expect("connect");
         raw.send(b"DSYNC/1 plane=client id=raw ver=0.1.0\r\n").await.expect("send");
@@ -90,7 +90,7 @@ impl Raw {
     /// Sends bytes.
     ///
     /// # Errors
-    /// What the network says.
+    /// If the write fails.
     pub async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.socket.write_all(bytes).await?;
         self.socket.flush().await
@@ -99,7 +99,7 @@ impl Raw {
     /// Sends a request with a deadline of 30 s.
     ///
     /// # Errors
-    /// What the network says.
+    /// If the write fails.
     pub async fn request(&mut self, id: u64, message: &NodeRequest) -> io::Result<()> {
         let message = postcard::to_stdvec(message).expect("encodes");
         self.send(&request_frame(id, (30, 0), &message)).await
@@ -108,7 +108,7 @@ impl Raw {
     /// Reads up to a line end, or the end of the stream.
     ///
     /// # Errors
-    /// What the network says.
+    /// If the read fails.
     pub async fn line(&mut self) -> io::Result<String> {
         let mut line = Vec::new();
         while !line.ends_with(b"\n") {
@@ -121,10 +121,10 @@ impl Raw {
         Ok(String::from_utf8_lossy(&line).into_owned())
     }
 
-    /// The next reply.
+    /// Reads the next reply.
     ///
     /// # Errors
-    /// What the network says; `UnexpectedEof` when the node has closed.
+    /// If the read fails. The error is `UnexpectedEof` if the node has closed the connection.
     pub async fn reply(&mut self) -> io::Result<Response<NodeResponse>> {
         let mut codec =
             ClientCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX_CLIENT, Format::LATEST);
@@ -138,10 +138,10 @@ impl Raw {
         }
     }
 
-    /// Waits until the node closes; what it still said.
+    /// Waits until the node closes the connection, and returns the bytes that were still unread.
     ///
     /// # Panics
-    /// When it does not within 30 s.
+    /// If the connection is not closed within 30 s.
     pub async fn until_closed(&mut self) -> Vec<u8> {
         let mut said = std::mem::take(&mut self.buffer).to_vec();
         let read = self.socket.read_to_end(&mut said);
@@ -154,7 +154,7 @@ impl Raw {
     }
 }
 
-/// A server that answers whatever comes with those bytes and closes; its address.
+/// Starts a server that answers every connection with `bytes` and closes it. Returns its address.
 ///
 /// # Panics
 /// When it cannot listen.
@@ -168,7 +168,7 @@ pub async fn answering(bytes: &'static [u8]) -> String {
                 let read = socket.read(&mut line).await?;
                 socket.write_all(bytes).await?;
                 if bytes.starts_with(b"DSYNC/1 OK") && read > 0 {
-                    // Takes one request more, and hangs up.
+                    // After a successful handshake, read one request before closing.
                     let _request: usize = socket.read(&mut line).await?;
                 }
                 socket.shutdown().await
@@ -178,7 +178,7 @@ pub async fn answering(bytes: &'static [u8]) -> String {
     address
 }
 
-/// Lets this process open as many files as it may.
+/// Raises this process's limit on open files to the hard limit.
 ///
 /// # Panics
 /// When the limit cannot be set.

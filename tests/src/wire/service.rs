@@ -1,4 +1,4 @@
-//! A service whose requests do what a test needs, and a server around it.
+//! A fake service whose behavior tests select through their requests, and a real server around it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,16 +24,16 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// What became of the handlers.
+/// Counts of the request handlers, by how they ended.
 #[derive(Debug, Default)]
 pub struct HandlerCounts {
     /// Handlers begun.
     pub begun: AtomicU64,
     /// Handlers that ran to their end.
     pub ended: AtomicU64,
-    /// Handlers dropped before.
+    /// Handlers that were dropped before they finished.
     pub dropped: AtomicU64,
-    /// Most handlers at one time.
+    /// The peak number of concurrent handlers.
     pub most: AtomicU64,
 }
 
@@ -70,20 +70,20 @@ impl Drop for Watch {
     }
 }
 
-/// The service: `Get` of the locks `panic` and `unavailable` does what they say, `Await` sleeps,
-/// `List` answers as many locks as asked for, `Do` is carried out once per key.
+/// A fake service. `Get` of the lock `panic` panics, and of `unavailable` fails. `Await` sleeps,
+/// `List` returns as many locks as requested, and `Do` is counted by key.
 #[derive(Debug, Clone)]
 pub struct Service {
-    /// What became of the handlers.
+    /// Counts of the request handlers.
     pub seen: Arc<HandlerCounts>,
-    /// Commands carried out, by key, with how often they were asked for.
+    /// How often each request key was received.
     pub done: Arc<Mutex<BTreeMap<RequestKey, u32>>>,
-    /// Who answers: NODE_ID and address.
+    /// The node id and address that answers carry.
     pub who: Arc<Mutex<(String, String)>>,
 }
 
 impl Service {
-    /// A service of that node.
+    /// Creates a service that answers as the given node.
     pub fn new(node: &str, address: &str) -> Self {
         Self {
             seen: Arc::default(),
@@ -216,45 +216,45 @@ impl PeerHandler for Service {
 /// The real server around [`Service`].
 #[derive(Debug)]
 pub struct TestServer {
-    /// Where it listens.
+    /// The address on which the server listens.
     pub address: String,
-    /// What it counts.
+    /// The server's counters.
     pub counters: Arc<Counters>,
-    /// What it serves.
+    /// The fake service behind the server.
     pub service: Service,
-    /// Stops it.
+    /// Cancel this token to stop the server.
     pub stop: CancellationToken,
-    /// Its cluster.
+    /// Sets the cluster id that the server reports.
     pub cluster: watch::Sender<Option<ClusterId>>,
     task: Option<JoinHandle<()>>,
 }
 
 impl TestServer {
-    /// Starts one on a free port.
+    /// Starts a server on a free port.
     pub async fn start() -> Self {
         Self::with(Limits::default()).await
     }
 
-    /// Starts one with those limits.
+    /// Starts a server with the given limits.
     pub async fn with(limits: Limits) -> Self {
         let listener = TcpNetwork.listen("127.0.0.1:0").await.expect("listen");
         Self::on(listener, "node-1", limits)
     }
 
-    /// Starts one of that NODE_ID.
+    /// Starts a server with the given node id.
     pub async fn named(node: &str) -> Self {
         let listener = TcpNetwork.listen("127.0.0.1:0").await.expect("listen");
         Self::on(listener, node, Limits::default())
     }
 
-    /// Starts one on that listener.
+    /// Starts a server on the given listener.
     pub fn on(listener: Box<dyn Listener>, node: &str, limits: Limits) -> Self {
         let address = listener.local_addr().expect("address").to_string();
         let service = Service::new(node, &address);
         Self::serving(listener, limits, service.clone(), service)
     }
 
-    /// Starts one whose client plane is that handler.
+    /// Starts a server whose client requests go to `handler`.
     pub fn serving<N: NodeHandler>(
         listener: Box<dyn Listener>,
         limits: Limits,
@@ -290,7 +290,7 @@ impl TestServer {
         Self { address, counters, service, stop, cluster, task }
     }
 
-    /// Stops it and waits until it has.
+    /// Stops the server, and waits until it has exited.
     pub async fn finish(mut self) {
         self.stop.cancel();
         if let Some(task) = self.task.take() {
@@ -307,17 +307,17 @@ impl Drop for TestServer {
     }
 }
 
-/// A greeting for tests.
+/// Returns a client handshake for the given plane.
 pub fn hail(plane: Plane) -> ClientHello {
     ClientHello { plane, id: "test".to_owned(), version: "0.1.0".to_owned(), auth: None }
 }
 
-/// A name.
+/// Parses a name that is known to be valid.
 pub fn name(text: &str) -> Name {
     Name::parse("name", text).expect("a name")
 }
 
-/// The real network.
+/// Returns the real TCP network.
 pub fn net() -> Net {
     Arc::new(TcpNetwork)
 }

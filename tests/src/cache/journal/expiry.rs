@@ -1,4 +1,5 @@
-//! Values that go: by being deleted, or by themselves.
+//! Checks that values disappear exactly when they should: after a deletion, an invalidation or
+//! their expiry.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -6,15 +7,16 @@ use tokio::time::Duration;
 
 use super::{Entry, Observed};
 
-/// By how much longer a value may be there: while no node of the backing store leads, its time stands still.
-const LATE: Duration = Duration::from_secs(20);
+/// How long a value may outlive its TTL. The backing store's clock stops while it has no leader.
+const EXPIRY_SLACK: Duration = Duration::from_secs(20);
 
-/// No value goes sooner than that, by any clock: the rates of two differ by less than 5 %.
-fn soonest(ttl: Duration) -> Duration {
+/// Returns the shortest time after which a value with this TTL may expire, given that clock rates
+/// differ by less than 5 %.
+fn shortest_lifetime(ttl: Duration) -> Duration {
     ttl * 9 / 10
 }
 
-/// How long values live, of those that go by themselves.
+/// Returns, for each value with a TTL, when its write began and the TTL.
 fn ends(entries: &[Entry]) -> HashMap<&str, (Duration, Duration)> {
     let ends = entries.iter().filter_map(|entry| match &entry.seen {
         Observed::Ends(value, ttl) => Some((value.as_str(), (entry.begun, *ttl))),
@@ -23,14 +25,14 @@ fn ends(entries: &[Entry]) -> HashMap<&str, (Duration, Duration)> {
     ends.collect()
 }
 
-/// The time before which a value does not go by itself, of those that do.
-pub(super) fn earliest_ends(entries: &[Entry]) -> HashMap<&str, Duration> {
-    ends(entries).into_iter().map(|(value, (begun, ttl))| (value, begun + soonest(ttl))).collect()
+/// Returns the earliest possible expiry time of each value with a TTL.
+pub(super) fn earliest_expiries(entries: &[Entry]) -> HashMap<&str, Duration> {
+    ends(entries).into_iter().map(|(value, (begun, ttl))| (value, begun + shortest_lifetime(ttl))).collect()
 }
 
-/// Who found no key after a value of it, must have had somebody delete it, or its time was over.
-pub(super) fn gone(key: &str, entries: &[Entry]) -> Vec<String> {
-    let ends = earliest_ends(entries);
+/// Reports reads that found the key absent although its last value was neither deleted nor expired.
+pub(super) fn check_early_removal(key: &str, entries: &[Entry]) -> Vec<String> {
+    let ends = earliest_expiries(entries);
     let end = |value: &str| ends.get(value).copied();
     let has = |entry: &Entry| match &entry.seen {
         Observed::Wrote(value, version) | Observed::Read(version, value) => {
@@ -40,7 +42,8 @@ pub(super) fn gone(key: &str, entries: &[Entry]) -> Vec<String> {
         _ => None,
     };
     let known: BTreeMap<u64, Option<String>> = entries.iter().filter_map(has).collect();
-    // What nobody ever saw, or has no version, may have come between.
+    // A change that was never observed, or that has no version, may have removed the key in
+    // between.
     let perhaps = entries.iter().filter_map(|entry| match &entry.seen {
         Observed::PerhapsDeleted | Observed::Removed | Observed::Invalidated => Some(entry.begun),
         Observed::Perhaps(value) | Observed::Stored(value, _) => end(value),
@@ -59,7 +62,7 @@ pub(super) fn gone(key: &str, entries: &[Entry]) -> Vec<String> {
     found
 }
 
-/// The first time at which a client was told that each value is stored.
+/// Returns the first time at which a client learned that each value was stored.
 fn first_seen(entries: &[Entry]) -> HashMap<&str, Duration> {
     let mut there: HashMap<&str, Duration> = HashMap::new();
     for entry in entries {
@@ -71,8 +74,8 @@ fn first_seen(entries: &[Entry]) -> HashMap<&str, Duration> {
     there
 }
 
-/// After an invalidation, nobody finds a value that was stored before it began.
-pub(super) fn outlives_invalidation(key: &str, entries: &[Entry]) -> Vec<String> {
+/// Reports reads after an invalidation that found a value stored before the invalidation began.
+pub(super) fn check_invalidations(key: &str, entries: &[Entry]) -> Vec<String> {
     let stored = first_seen(entries);
     let invalidations: Vec<_> =
         entries.iter().filter(|it| it.seen == Observed::Invalidated).collect();
@@ -84,15 +87,15 @@ pub(super) fn outlives_invalidation(key: &str, entries: &[Entry]) -> Vec<String>
     entries.iter().filter_map(violation).collect()
 }
 
-/// Nobody finds a value whose time has long been over.
-pub(super) fn stays(key: &str, entries: &[Entry]) -> Vec<String> {
+/// Reports reads that found a value long after its TTL had passed.
+pub(super) fn check_late_expiry(key: &str, entries: &[Entry]) -> Vec<String> {
     let ends = ends(entries);
     let there = first_seen(entries);
     let mut found = Vec::new();
     for entry in entries {
         let Some(value) = entry.seen.found() else { continue };
         let (Some((_, ttl)), Some(there)) = (ends.get(value), there.get(value)) else { continue };
-        if entry.begun > *there + *ttl * 11 / 10 + LATE {
+        if entry.begun > *there + *ttl * 11 / 10 + EXPIRY_SLACK {
             found.push(format!("{key}: the time of {value} was over: {entry}"));
         }
     }
@@ -110,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_may_go_when_its_time_is_over() {
+    fn a_value_may_disappear_after_its_ttl() {
         let perhaps = |value: &str| Observed::Perhaps(value.to_owned());
         for entries in [
             vec![
@@ -121,21 +124,22 @@ mod tests {
                 entry(96, 97, Observed::Absent(1)),
                 entry(98, 99, wrote("b", 2)),
             ],
-            // Late, by a clock that stood still.
+            // The value expires late because the store's clock stopped.
             vec![
                 ends(0, "a", 100),
                 entry(0, 5, wrote("a", 1)),
                 entry(15_000, 15_001, read(1, "a")),
                 entry(15_002, 15_003, Observed::Absent(4)),
             ],
-            // The one that nobody saw.
+            // A value that no client observed replaces the first value, and then expires.
             vec![
                 entry(0, 5, wrote("a", 1)),
                 ends(6, "b", 100),
                 entry(6, 10, perhaps("b")),
                 entry(120, 121, Observed::Absent(2)),
             ],
-            // Perhaps made only much later: when it is seen its time has just begun.
+            // The write may take effect much later, so its TTL may only just have started when it
+            // is read.
             vec![
                 ends(0, "a", 100),
                 entry(0, 5, perhaps("a")),
@@ -148,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_went_does_not_come_back() {
+    fn early_late_and_reversed_removals_are_violations() {
         let a = || [ends(0, "a", 100), entry(0, 5, wrote("a", 1))];
         for (what, more) in [
             ("gone too early", vec![entry(30, 40, Observed::Absent(1))]),

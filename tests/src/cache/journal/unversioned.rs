@@ -1,9 +1,11 @@
-//! Checks by values and real time alone, for histories in which some answers name no version.
+//! Checks linearizability by values and real time alone, for histories in which some answers carry
+//! no version.
 //!
-//! No value is written twice, so each is there for one unbroken stretch of time. That stretch had
-//! begun when the first answer about the value came, and had not ended when the last request that saw
-//! it began. Nothing else can be seen in between. That a key is absent is not unique: each such
-//! answer needs something that can have removed the value before it.
+//! No value is written twice, so each value is stored during one continuous interval. The interval
+//! had begun when the first answer about the value arrived, and had not ended when the last request
+//! that saw the value began. No other state can be observed in between. Absence is not unique in
+//! this way, so each answer that finds the key absent needs an operation that could have removed
+//! the previous value.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +13,16 @@ use tokio::time::Duration;
 
 use super::{Content, Entry, Observed, expiry};
 
-/// The end of a request without an answer: it can take effect at any later time.
+/// The end time of a request without an answer, which can take effect at any later time.
 const NEVER: Duration = Duration::MAX;
 
-/// One value of a key, or one absence, by the requests that saw or made it.
+/// A value of a key, or one absence of the key, with the requests that observed or produced it.
 #[derive(Debug, Clone, Copy)]
 struct State<'a> {
     value: Option<&'a str>,
-    /// The one that was answered first.
+    /// The request that was answered first.
     first: &'a Entry,
-    /// The one that began last.
+    /// The request that began last.
     last: &'a Entry,
 }
 
@@ -29,40 +31,43 @@ impl<'a> State<'a> {
         Self { value, first: entry, last: entry }
     }
 
-    /// If the two are different states, this one is the earlier.
+    /// Returns whether this state must have come before `other`, assuming that they are different
+    /// states.
     fn precedes(&self, other: &Self) -> bool {
         self.first.ended < other.last.begun
     }
 }
 
-/// Answers which of the items before a time has the highest rank, without looking at each.
-struct Highest<R, T>(Vec<(Duration, R, T)>);
+/// A prefix-maximum index, which finds the highest-ranked item before a given time by binary
+/// search.
+struct PrefixMax<R, T>(Vec<(Duration, R, T)>);
 
-impl<R: Ord + Copy, T: Copy> Highest<R, T> {
+impl<R: Ord + Copy, T: Copy> PrefixMax<R, T> {
     fn of(items: impl Iterator<Item = (Duration, R, T)>) -> Self {
         let mut items: Vec<_> = items.collect();
         items.sort_by_key(|(time, ..)| *time);
-        // Only one that beats all before it can be an answer.
+        // Only an item that outranks all earlier items can be a maximum.
         items.dedup_by(|(_, later, _), (_, earlier, _)| later <= earlier);
         Self(items)
     }
 
     fn before(&self, time: Duration) -> Option<(R, T)> {
-        self.among_first(self.0.partition_point(|(at, ..)| *at < time))
+        self.max_of_first(self.0.partition_point(|(at, ..)| *at < time))
     }
 
     fn up_to(&self, time: Duration) -> Option<(R, T)> {
-        self.among_first(self.0.partition_point(|(at, ..)| *at <= time))
+        self.max_of_first(self.0.partition_point(|(at, ..)| *at <= time))
     }
 
-    fn among_first(&self, count: usize) -> Option<(R, T)> {
+    fn max_of_first(&self, count: usize) -> Option<(R, T)> {
         self.0.get(count.checked_sub(1)?).map(|(_, rank, item)| (*rank, *item))
     }
 }
 
-/// Of the states that had begun before a time, the one that was seen latest.
-fn latest<'a>(states: impl Iterator<Item = State<'a>>) -> Highest<Duration, State<'a>> {
-    Highest::of(states.map(|state| (state.first.ended, state.last.begun, state)))
+/// Builds an index that finds, among the states that had begun before a given time, the one
+/// observed last.
+fn index_by_last_seen<'a>(states: impl Iterator<Item = State<'a>>) -> PrefixMax<Duration, State<'a>> {
+    PrefixMax::of(states.map(|state| (state.first.ended, state.last.begun, state)))
 }
 
 fn finds_nothing(seen: &Observed) -> bool {
@@ -77,7 +82,7 @@ fn deletes(seen: &Observed) -> bool {
     matches!(seen, Observed::Deleted(_) | Observed::Removed)
 }
 
-/// It says that the key was there, and not with which value.
+/// Returns whether the answer shows that the key existed, without showing its value.
 fn finds_something(seen: &Observed) -> bool {
     use Content::Something;
     deletes(seen)
@@ -93,10 +98,10 @@ struct History<'a> {
     absences: Vec<State<'a>>,
 }
 
-/// What is not linearizable of a key that is set and deleted.
+/// Returns the linearizability violations of a key that is set and deleted.
 pub(super) fn register(entries: &[Entry]) -> Vec<String> {
     let history = History::new(entries);
-    [history.stale(), history.not_atomic(), history.vanished(), history.appeared()].concat()
+    [history.check_stale_reads(), history.check_atomic_swaps(), history.check_unexplained_absence(), history.check_unexplained_presence()].concat()
 }
 
 impl<'a> History<'a> {
@@ -121,16 +126,17 @@ impl<'a> History<'a> {
         self.values.values().chain(&self.absences).copied()
     }
 
-    /// The time by which a value had been written.
-    fn there_by(&self, value: &str) -> Duration {
+    /// Returns the time by which a value had certainly been written.
+    fn written_by(&self, value: &str) -> Duration {
         self.values.get(value).map_or(NEVER, |state| state.first.ended)
     }
 
-    /// Of two states, each came before the other.
-    fn stale(&self) -> Vec<String> {
-        let states = latest(self.states());
+    /// Reports stale reads, which show as two states that each precede the other.
+    fn check_stale_reads(&self) -> Vec<String> {
+        let states = index_by_last_seen(self.states());
         let stale = self.states().filter_map(|newer| {
-            // Only those that were known earlier, so that it does not find itself.
+            // Consider only states that were known earlier, so that a state is not compared with
+            // itself.
             let (_, older) = states.before(newer.first.ended.min(newer.last.begun))?;
             newer.precedes(&older).then(|| {
                 format!("{} is stale: after {} came {}", older.last, older.first, newer.first)
@@ -139,8 +145,9 @@ impl<'a> History<'a> {
         stale.collect()
     }
 
-    /// A write that tells which value it replaced is the very next change after that value.
-    fn not_atomic(&self) -> Vec<String> {
+    /// Reports writes that return the value they replaced, but were not the very next change after
+    /// that value.
+    fn check_atomic_swaps(&self) -> Vec<String> {
         let mut found = Vec::new();
         let mut replaced = BTreeMap::new();
         for entry in self.entries {
@@ -164,20 +171,21 @@ impl<'a> History<'a> {
         found
     }
 
-    /// A key is absent, and nothing can have removed its last value.
-    fn vanished(&self) -> Vec<String> {
-        let ends = expiry::earliest_ends(self.entries);
-        let removals = Highest::of(self.entries.iter().filter_map(|entry| {
+    /// Reports answers that found the key absent although nothing could have removed its last
+    /// value.
+    fn check_unexplained_absence(&self) -> Vec<String> {
+        let ends = expiry::earliest_expiries(self.entries);
+        let removals = PrefixMax::of(self.entries.iter().filter_map(|entry| {
             let value = match &entry.seen {
                 seen if deletes(seen) => return Some((entry.begun, entry.ended, ())),
                 Observed::PerhapsDeleted => return Some((entry.begun, NEVER, ())),
                 Observed::Perhaps(value) => value,
                 seen => seen.written()?,
             };
-            // Its expiry removes whatever it may have replaced.
-            Some((*ends.get(value)?, self.there_by(value), ()))
+            // When this value expires, any value that it may have replaced is gone too.
+            Some((*ends.get(value)?, self.written_by(value), ()))
         }));
-        let values = latest(self.values.values().copied());
+        let values = index_by_last_seen(self.values.values().copied());
         let absent = self.entries.iter().filter(|entry| finds_nothing(&entry.seen));
         let vanished = absent.filter_map(|entry| {
             let (since, last) = values.before(entry.begun)?;
@@ -188,17 +196,18 @@ impl<'a> History<'a> {
         vanished.collect()
     }
 
-    /// A key is there, and nothing can have written it since it was absent.
-    fn appeared(&self) -> Vec<String> {
-        let creations = Highest::of(self.entries.iter().filter_map(|entry| match &entry.seen {
+    /// Reports answers that found the key present although nothing could have written it since it
+    /// was absent.
+    fn check_unexplained_presence(&self) -> Vec<String> {
+        let creations = PrefixMax::of(self.entries.iter().filter_map(|entry| match &entry.seen {
             Observed::Wrote(value, _)
             | Observed::Perhaps(value)
             | Observed::Stored(value, None | Some(Content::Nothing)) => {
-                Some((entry.begun, self.there_by(value), ()))
+                Some((entry.begun, self.written_by(value), ()))
             }
             _ => None,
         }));
-        let absences = latest(self.absences.iter().copied());
+        let absences = index_by_last_seen(self.absences.iter().copied());
         let present = self.entries.iter().filter(|entry| finds_something(&entry.seen));
         let appeared = present.filter(|entry| {
             let since = absences.before(entry.begun).map_or(Duration::ZERO, |(since, _)| since);
@@ -208,21 +217,22 @@ impl<'a> History<'a> {
     }
 }
 
-/// What is not linearizable of a key that is only counted up: its sums serve as versions.
+/// Returns the linearizability violations of a key that is only incremented. Its sums serve as
+/// versions.
 pub(super) fn counter(entries: &[Entry]) -> Vec<String> {
     let sum = |entry: &Entry| {
         let read = entry.seen.found().map(|text| text.parse().unwrap_or(i64::MAX));
         entry.seen.sum().or(read).or(finds_nothing(&entry.seen).then_some(0))
     };
     let sums = || entries.iter().filter_map(|entry| Some((sum(entry)?, entry)));
-    let answered = Highest::of(sums().map(|(sum, entry)| (entry.ended, sum, entry)));
+    let answered = PrefixMax::of(sums().map(|(sum, entry)| (entry.ended, sum, entry)));
     let mut additions: Vec<Duration> =
-        entries.iter().filter(|entry| entry.seen.counts()).map(|entry| entry.begun).collect();
+        entries.iter().filter(|entry| entry.seen.is_increment()).map(|entry| entry.begun).collect();
     additions.sort();
     let mut found = Vec::new();
     for (sum, entry) in sums() {
         if let Some((most, before)) = answered.before(entry.begun)
-            && sum - i64::from(entry.seen.counts()) < most
+            && sum - i64::from(entry.seen.is_increment()) < most
         {
             found.push(format!("{entry} is stale: it began after {before} was answered"));
         }

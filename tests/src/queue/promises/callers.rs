@@ -1,4 +1,4 @@
-//! Producers, consumers, operators, waiters and an export, side by side.
+//! Simulates concurrent producers, consumers, operators, waiters and an export.
 
 use dsync_core::compat::format::Rule;
 use dsync_core::protocol::name::Name;
@@ -7,17 +7,17 @@ use dsync_core::queue::{
     Overflow, Pushed, Receipt, Settings, SettingsChange, Submission,
 };
 
-use super::export::{Export, same_queue};
+use super::export::{Export, check_same_queue};
 use super::ledger::{Ledger, Stage};
 use super::store::{Site, Store};
 use super::waits::Waiter;
-use super::{Promise, Verdict, keeps};
+use super::{Promise, Verdict, check_promise};
 use crate::queue::Random;
 
 type Act<'a> = fn(&mut Callers<'a>) -> Verdict;
 
 /// How long a command may be repeated.
-const KNOWN_MS: u64 = 8_000;
+const REPEAT_WINDOW_MS: u64 = 8_000;
 
 fn name(text: &str) -> Name {
     Name::parse("name", text).expect("a name")
@@ -30,7 +30,7 @@ pub(super) struct Callers<'a> {
     pub(super) site: Site<'a>,
     pub(super) ledger: Ledger,
     random: Random,
-    /// What this history does, each as often as it is in the list.
+    /// The actions of this history. An action is listed several times to give it more weight.
     acts: Vec<Act<'a>>,
     requests: u64,
     /// Commands whose answers may get lost, with their ids and times.
@@ -47,16 +47,16 @@ impl<'a> Callers<'a> {
             [(Self::push, 8), (Self::pop, 8), (Self::settle, 7), (Self::pass_time, 4)];
         let others: [(Act<'a>, usize); 9] = [
             (Self::change_job, 3),
-            (Self::operate, 3),
+            (Self::change_settings, 3),
             (Self::repeat, 2),
             (Self::abandon, 1),
-            (Self::move_dead, 2),
-            (Self::control, 1),
+            (Self::redrive_or_purge_dead, 2),
+            (Self::control_queue, 1),
             (Self::wait, 4),
             (Self::export, 8),
-            (Self::move_queue, 1),
+            (Self::export_and_import, 1),
         ];
-        // Each history does without some, so that the others get further.
+        // Each history omits some actions, so that the remaining ones reach deeper states.
         let chosen = always.into_iter().chain(others.into_iter().filter(|_| random.chance(65)));
         let acts = chosen.flat_map(|(act, weight)| vec![act; weight]).collect();
         let site = Site::new(store, name(&format!("queue-{seed}")));
@@ -82,7 +82,7 @@ impl<'a> Callers<'a> {
         self.random.one(&self.acts)(self)
     }
 
-    /// In the end, all jobs can be done.
+    /// Checks that all remaining jobs can be processed at the end of a history.
     pub(super) fn drain(&mut self) -> Verdict {
         self.send(&Command::Resume)?;
         for _ in 0..100 {
@@ -98,7 +98,7 @@ impl<'a> Callers<'a> {
             self.send(&Command::ack(self.ledger.leases.keys().cloned().collect()))?;
             self.advance(1_000)?;
         }
-        keeps(Promise::NotStuck, false, || format!("{:?} are left", self.ledger.sight.jobs))
+        check_promise(Promise::NotStuck, false, || format!("{:?} are left", self.ledger.sight.jobs))
     }
 
     fn next_request(&mut self) -> u128 {
@@ -107,16 +107,16 @@ impl<'a> Callers<'a> {
     }
 
     fn look(&mut self, pushed: usize) -> Verdict {
-        let sight = self.site.look(self.ledger.followed());
-        self.ledger.see(sight, pushed)
+        let sight = self.site.look(self.ledger.ids_with_successors());
+        self.ledger.check_visible_state(sight, pushed)
     }
 
     fn send(&mut self, command: &Command) -> Verdict<Outcome> {
         let request = self.next_request();
         let outcome = self.site.send(command, request);
-        self.ledger.note(command, &outcome)?;
+        self.ledger.record_outcome(command, &outcome)?;
         let (plain, _) = outcome.clone().with_generation();
-        // What was not taken is tried anew by a repetition.
+        // Repeating a push with rejected jobs would try them again, so it is not idempotent.
         if !matches!(&plain, Outcome::Pushed(all) if !all.iter().all(Pushed::is_accepted)) {
             self.repeatable.push((command.clone(), request, self.site.now));
         }
@@ -124,9 +124,10 @@ impl<'a> Callers<'a> {
         Ok(outcome)
     }
 
-    /// An answer was lost. Only a pop, and what names a delivery, may still do something.
+    /// Repeats a recent command as if its answer had been lost. Only pops and commands that refer
+    /// to a delivery may have a further effect.
     fn repeat(&mut self) -> Verdict {
-        let since = self.site.now - KNOWN_MS;
+        let since = self.site.now - REPEAT_WINDOW_MS;
         let back = self.random.one(&[0, 0, 1, 2, 5]);
         let found = self.repeatable.iter().rev().nth(back).filter(|(.., at)| *at > since);
         let Some((command, request, _)) = found.cloned() else { return Ok(()) };
@@ -134,7 +135,7 @@ impl<'a> Callers<'a> {
         if matches!(outcome, Outcome::Popped(_) | Outcome::Settled(_))
             || matches!(command, Command::Abandon(_))
         {
-            self.ledger.note(&command, &outcome)?;
+            self.ledger.record_outcome(&command, &outcome)?;
         }
         self.look(0)
     }
@@ -177,7 +178,7 @@ impl<'a> Callers<'a> {
 
     fn push(&mut self) -> Verdict {
         let mut jobs: Vec<_> = (0..self.random.one(&[1, 1, 1, 3])).map(|_| self.job()).collect();
-        // Between two of one id nobody could look.
+        // Remove duplicate ids, because the state between two jobs of one push cannot be observed.
         jobs.sort_by(|one, other| one.job.id.cmp(&other.job.id));
         jobs.dedup_by(|one, other| one.job.id == other.job.id);
         self.send(&Command::push(jobs)).map(drop)
@@ -209,7 +210,7 @@ impl<'a> Callers<'a> {
         let consumer = name("w");
         let outcome = self.send(&Command::Pop { request, max, lease_ms, ack, consumer })?;
         let is_empty = matches!(outcome, Outcome::Popped(popped) if popped.jobs.is_empty());
-        if is_empty { self.ledger.found_none() } else { Ok(()) }
+        if is_empty { self.ledger.check_empty_pop() } else { Ok(()) }
     }
 
     fn pop(&mut self) -> Verdict {
@@ -228,7 +229,7 @@ impl<'a> Callers<'a> {
         self.send(&command).map(drop)
     }
 
-    /// Mostly one that holds.
+    /// Picks a receipt, which is usually one whose lease is still valid.
     fn receipt(&mut self) -> Option<Receipt> {
         let back = self.random.one(&[0, 0, 1, 2, 3]);
         let is_late = self.random.chance(15);
@@ -273,7 +274,7 @@ impl<'a> Callers<'a> {
         self.send(&Command::ChangeJob { id, change }).map(drop)
     }
 
-    fn move_dead(&mut self) -> Verdict {
+    fn redrive_or_purge_dead(&mut self) -> Verdict {
         let ids = (0..6).map(|_| self.id()).collect();
         let max = 10;
         let command = if self.random.chance(85) {
@@ -284,7 +285,7 @@ impl<'a> Callers<'a> {
         self.send(&command).map(drop)
     }
 
-    fn control(&mut self) -> Verdict {
+    fn control_queue(&mut self) -> Verdict {
         let command = match self.random.below(12) {
             0 => Command::Delete,
             1 => Command::Pause { reason: "a test".to_owned() },
@@ -292,11 +293,12 @@ impl<'a> Callers<'a> {
             _ => Command::Resume,
         };
         self.send(&command)?;
-        // The tokens of Redis follow from its clock, and a queue that was deleted has forgotten its own.
+        // Redis derives tokens from its clock, and a deleted queue forgets its last token, so time
+        // must advance.
         self.advance(1)
     }
 
-    fn operate(&mut self) -> Verdict {
+    fn change_settings(&mut self) -> Verdict {
         if self.operators.is_empty() || self.random.chance(30) {
             let random = &mut self.random;
             let mut change = SettingsChange::default();
@@ -341,8 +343,8 @@ impl<'a> Callers<'a> {
         Ok(())
     }
 
-    /// Exports the queue and imports it under another name. The history goes on there.
-    fn move_queue(&mut self) -> Verdict {
+    /// Exports the queue and imports it under another name. The history continues on the new queue.
+    fn export_and_import(&mut self) -> Verdict {
         let mut export = Export::new(&self.site, &self.ledger);
         while export.step(&mut self.site, &self.ledger)? {}
         let first = self.site.queue.as_str().split('.').next().unwrap_or_default().to_owned();
@@ -357,7 +359,7 @@ impl<'a> Callers<'a> {
         for command in &import {
             self.site.send(command, 0);
         }
-        // What the manual says is not exported.
+        // Forget the state that, according to the manual, is not exported.
         (self.repeatable, self.waiters, self.export, self.ledger.ends) = Default::default();
         let ledger = &mut self.ledger;
         (ledger.is_paused, ledger.imported) = (false, ledger.steps);
@@ -368,6 +370,6 @@ impl<'a> Callers<'a> {
         });
         let old = ledger.sight.clone();
         self.look(0)?;
-        same_queue(&old, &self.ledger.sight)
+        check_same_queue(&old, &self.ledger.sight)
     }
 }

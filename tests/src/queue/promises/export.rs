@@ -1,4 +1,4 @@
-//! An export, page by page as `dsctl` makes it, and what must be in it.
+//! Exports a queue page by page, as `dsctl` does, and checks that the export is complete.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -7,8 +7,8 @@ use dsync_core::queue::export::{Census, JobKey, submission_from_details};
 use dsync_core::queue::{IfExists, JobDetails, JobView, PushItem, Query, QueryResult, State};
 
 use super::ledger::{Fate, Ledger, Serial, Stage, serial_of};
-use super::store::{Sight, Site};
-use super::{Promise, Verdict, keeps};
+use super::store::{VisibleState, Site};
+use super::{Promise, Verdict, check_promise};
 
 #[derive(Debug)]
 enum Part {
@@ -23,9 +23,9 @@ enum Part {
 pub(super) struct Export {
     part: Part,
     pub(super) items: Vec<PushItem>,
-    /// Those that follow jobs which are left out.
+    /// The successors of jobs that are omitted from the export. They are written last.
     last: Vec<PushItem>,
-    /// The pushes that have been in the queue all the time.
+    /// The pushes that have been in the queue throughout the export.
     steady: BTreeSet<Serial>,
 }
 
@@ -47,7 +47,7 @@ impl Export {
         }
     }
 
-    /// Reads one page. False: it is over, and has been judged.
+    /// Reads one page. Returns false once the export has ended.
     pub(super) fn step(&mut self, site: &mut Site<'_>, ledger: &Ledger) -> Verdict<bool> {
         let stays = |serial: &Serial| {
             ledger.pushes.get(serial).is_some_and(|entry| {
@@ -61,7 +61,7 @@ impl Export {
         self.part = match std::mem::replace(&mut self.part, Part::Over) {
             Part::Census(mut census) => match census.query().map(|query| site.ask(query)) {
                 Some(QueryResult::Census(page)) => {
-                    // It may fail instead of missing a job.
+                    // An export is allowed to fail, but not to miss a job.
                     if census.read(page).is_err() {
                         return Ok(false);
                     }
@@ -72,7 +72,7 @@ impl Export {
             },
             Part::Fetch(keys) => self.fetch(site, keys, ledger.settings.max_per_group > 0),
             Part::Scan(states, cursor) => self.scan(site, states, cursor),
-            Part::Over => return self.judge().map(|()| false),
+            Part::Over => return self.check_complete().map(|()| false),
         };
         Ok(true)
     }
@@ -83,7 +83,7 @@ impl Export {
         let QueryResult::Fetched(page) = site.ask(query) else { panic!("no jobs") };
         keys.drain(..page.jobs.len());
         for job in page.jobs.into_iter().flatten() {
-            let next = follower(site, &job.details, job.is_leaving());
+            let next = successor_item(site, &job.details, job.is_leaving());
             if job.is_leaving() {
                 self.last.extend(next);
             } else {
@@ -102,7 +102,7 @@ impl Export {
         let query = Query::Scan { queue: site.queue.clone(), state, cursor, whole: true };
         let QueryResult::Scan { items, next } = site.ask(query) else { panic!("no jobs") };
         for job in items {
-            let next = follower(site, &job, job.is_cancelled);
+            let next = successor_item(site, &job, job.is_cancelled);
             self.items.extend((!job.is_cancelled).then(|| submission_from_details(job).into()));
             self.items.extend(next);
         }
@@ -110,24 +110,25 @@ impl Export {
         Part::Scan(states, next.unwrap_or_default())
     }
 
-    fn judge(&self) -> Verdict {
+    fn check_complete(&self) -> Verdict {
         let written: Vec<_> =
             self.items.iter().map(|item| serial_of(&item.submission.job.payload)).collect();
         let once = |serial: &Serial| written.iter().filter(|one| *one == serial).count() == 1;
         let is_whole = self.steady.iter().chain(&written).all(once);
-        keeps(Promise::WholeExport, is_whole, || format!("{written:?} of {:?}", self.steady))
+        check_promise(Promise::WholeExport, is_whole, || format!("{written:?} of {:?}", self.steady))
     }
 }
 
-fn follower(site: &mut Site<'_>, job: &JobDetails, is_leaving: bool) -> Option<PushItem> {
+fn successor_item(site: &mut Site<'_>, job: &JobDetails, is_leaving: bool) -> Option<PushItem> {
     let query = Query::Successor { queue: site.queue.clone(), id: job.view.id.clone() };
     let QueryResult::Successor(Some(mut next)) = site.ask(query) else { return None };
     next.options.if_exists = if is_leaving { IfExists::Keep } else { IfExists::Again };
     Some((*next).into())
 }
 
-/// Compares a queue with the one that it was exported from. The rest of the history shows what a peek does not.
-pub(super) fn same_queue(old: &Sight, new: &Sight) -> Verdict {
+/// Compares an imported queue with the original. The rest of the history checks the state that a
+/// peek does not show.
+pub(super) fn check_same_queue(old: &VisibleState, new: &VisibleState) -> Verdict {
     let back = |job: &JobView| new.jobs.iter().find(|again| again.payload == job.payload);
     for (job, again) in old.jobs.iter().filter_map(|job| Some((job, back(job)?))) {
         let delay = |job: &JobView| if job.state == State::Delayed { job.time_ms } else { 0 };
@@ -137,14 +138,15 @@ pub(super) fn same_queue(old: &Sight, new: &Sight) -> Verdict {
         };
         // A lease may have outlasted the time to live.
         let has_its_cause = job.cause == again.cause || job.state == State::Leased;
-        keeps(Promise::SameQueue, kept(job) == kept(again) && has_its_cause, || {
+        check_promise(Promise::SameQueue, kept(job) == kept(again) && has_its_cause, || {
             format!("{job:?} became {again:?}")
         })?;
     }
-    // Those of a group may come back in the order of their pushes instead.
+    // Jobs in a group may be imported in push order instead, so only the order of other jobs is
+    // compared.
     let is_plain = |job: &&JobView| job.headers.is_empty() && job.state != State::Leased;
     let before: Vec<_> = old.jobs.iter().filter(is_plain).map(|job| &job.payload).collect();
     let after: Vec<_> =
         new.jobs.iter().map(|job| &job.payload).filter(|one| before.contains(one)).collect();
-    keeps(Promise::SameQueue, before == after, || format!("the order {before:?} became {after:?}"))
+    check_promise(Promise::SameQueue, before == after, || format!("the order {before:?} became {after:?}"))
 }

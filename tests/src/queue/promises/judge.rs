@@ -1,28 +1,28 @@
-//! Holds deliveries, and all that is to be seen, against the ledger.
+//! Checks deliveries and the visible state of the queue against the ledger.
 
 use std::collections::BTreeSet;
 
 use dsync_core::queue::{Command, Delivery, JobId, JobView, Overflow, Popped, State};
 
 use super::ledger::{Entry, Fate, Lease, Ledger, Serial, Stage, serial_of};
-use super::store::Sight;
-use super::{Promise, Verdict, keeps};
+use super::store::VisibleState;
+use super::{Promise, Verdict, check_promise};
 
 fn was_pushed_before(one: &Entry, other: &Entry) -> bool {
     one.order.zip(other.order).is_some_and(|(one, other)| one < other)
 }
 
 impl Ledger {
-    pub(super) fn popped(&mut self, pop: &Command, popped: &Popped) -> Verdict {
+    pub(super) fn record_pop(&mut self, pop: &Command, popped: &Popped) -> Verdict {
         let Command::Pop { request, lease_ms, ack, .. } = *pop else { panic!("{pop:?} is no pop") };
         for job in &popped.jobs {
             // The pop was repeated.
             if self.receipts.contains(&job.receipt) {
                 continue;
             }
-            let serial = self.delivered(job)?;
+            let serial = self.check_delivery(job)?;
             if ack {
-                self.done(serial, None);
+                self.record_completion(serial, None);
             } else {
                 let group = self.entry(serial).sent.options.group.clone();
                 let until = self.now + lease_ms;
@@ -35,7 +35,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// The leases of a job's group, and the others of it that are in line without one.
+    /// Returns the number of leases in a job's group, and the group's other jobs that are due but
+    /// not leased.
     fn group_of(&self, serial: Serial, entry: &Entry) -> (usize, Vec<&Entry>) {
         let group = &entry.sent.options.group;
         let mates = self.pushes.iter().filter(|(other, mate)| {
@@ -66,31 +67,31 @@ impl Ledger {
         })
     }
 
-    fn delivered(&mut self, job: &Delivery) -> Verdict<Serial> {
+    fn check_delivery(&mut self, job: &Delivery) -> Verdict<Serial> {
         let serial = serial_of(&job.payload);
         let now = self.now;
         let entry = self.entry(serial).clone();
         let which = || format!("push {serial} is delivered: {entry:?}");
-        keeps(Promise::Replaced, entry.fate == Fate::Open, which)?;
-        keeps(Promise::InTime, (entry.not_before..entry.expires).contains(&now), which)?;
+        check_promise(Promise::Replaced, entry.fate == Fate::Open, which)?;
+        check_promise(Promise::InTime, (entry.not_before..entry.expires).contains(&now), which)?;
         let is_held = self
             .leases
             .iter()
             .any(|(other, lease)| other.id == job.receipt.id && lease.serial.is_some());
-        keeps(Promise::OneLease, !is_held, which)?;
+        check_promise(Promise::OneLease, !is_held, which)?;
         let overtaken = self.overtaken_by(&entry);
-        keeps(Promise::NotStarved, overtaken.is_none(), || {
+        check_promise(Promise::NotStarved, overtaken.is_none(), || {
             format!("push {serial} overtakes {overtaken:?}")
         })?;
         let limit = self.limit_for(&entry);
         if let Some(limit) = limit {
             let (leases, mates) = self.group_of(serial, &entry);
             let retries = mates.iter().filter(|mate| mate.holds_place && !entry.holds_place);
-            keeps(Promise::GroupLimit, leases + retries.count() < limit, which)?;
+            check_promise(Promise::GroupLimit, leases + retries.count() < limit, which)?;
             let overtakes = |mate: &&Entry| {
                 was_pushed_before(mate, &entry) && mate.holds_place >= entry.holds_place
             };
-            keeps(Promise::GroupOrder, limit > 1 || !mates.iter().any(overtakes), which)?;
+            check_promise(Promise::GroupOrder, limit > 1 || !mates.iter().any(overtakes), which)?;
         }
         self.entry(serial).holds_place = limit.is_some();
         self.receipts.push(job.receipt.clone());
@@ -98,8 +99,8 @@ impl Ledger {
         Ok(serial)
     }
 
-    /// A new pop has got nothing: every job that is due must have a reason to wait.
-    pub(super) fn found_none(&self) -> Verdict {
+    /// Checks, after a new pop has returned nothing, that every due job has a reason to wait.
+    pub(super) fn check_empty_pop(&self) -> Verdict {
         let in_flight = self.leases.values().filter(|lease| lease.serial.is_some()).count();
         let most = usize::try_from(self.limits.max_in_flight).unwrap_or(0);
         if self.is_paused || (1..=in_flight).contains(&most) {
@@ -123,28 +124,29 @@ impl Ledger {
                 };
                 leases + mates.iter().filter(may_come_first).count() >= limit
             });
-            keeps(Promise::NotStuck, is_held_up, || format!("push {serial} is due: {entry:?}"))?;
+            check_promise(Promise::NotStuck, is_held_up, || format!("push {serial} is due: {entry:?}"))?;
         }
         Ok(())
     }
 
-    /// The ids under which a job may follow another.
-    pub(super) fn followed(&self) -> impl Iterator<Item = JobId> + use<> {
+    /// Returns the ids that may have a successor job.
+    pub(super) fn ids_with_successors(&self) -> impl Iterator<Item = JobId> + use<> {
         let followers = self.pushes.values().filter(|entry| entry.stage == Stage::Following);
         followers.map(|entry| entry.sent.job.id.clone()).collect::<BTreeSet<_>>().into_iter()
     }
 
-    /// Compares what is to be seen after a step. `pushed`: the number of jobs that the step has tried to push.
-    pub(super) fn see(&mut self, sight: Sight, pushed: usize) -> Verdict {
+    /// Compares the visible state after a step with the ledger. `pushed` is the number of jobs that
+    /// the step tried to push.
+    pub(super) fn check_visible_state(&mut self, sight: VisibleState, pushed: usize) -> Verdict {
         let is_set = (&sight.limits, sight.settings) == (&self.limits, self.settings);
-        keeps(Promise::SettingStays, is_set, || {
+        check_promise(Promise::SettingStays, is_set, || {
             format!("{:?}, {:?}", sight.limits, sight.settings)
         })?;
         self.steps += 1;
         let may_drop =
             pushed > 0 && self.limits.max_jobs > 0 && self.limits.overflow == Overflow::DropOldest;
         for job in &sight.jobs {
-            self.see_job(job, may_drop)?;
+            self.check_visible_job(job, may_drop)?;
             if may_drop && pushed == 1 {
                 self.check_victim(job, &sight)?;
             }
@@ -158,11 +160,11 @@ impl Ledger {
         for serial in missing.map(|(serial, _)| *serial).collect::<Vec<_>>() {
             let entry = self.entry(serial).clone();
             let is_leased = self.is_leased(serial);
-            // A job that follows takes the place of a dead letter.
+            // A successor replaces its predecessor if that becomes a dead letter.
             let is_followed = self.last.get(&entry.sent.job.id) != Some(&serial);
             let may_go =
-                entry.fate >= Fate::Leaving || is_followed && (may_drop || self.has_cause(&entry));
-            keeps(Promise::NeverLost, may_go && !is_leased, || {
+                entry.fate >= Fate::Leaving || is_followed && (may_drop || self.has_reason_to_die(&entry));
+            check_promise(Promise::NeverLost, may_go && !is_leased, || {
                 format!("push {serial} is gone: {entry:?}")
             })?;
             self.entry(serial).stage = Stage::Gone;
@@ -171,34 +173,35 @@ impl Ledger {
         Ok(())
     }
 
-    fn has_cause(&self, entry: &Entry) -> bool {
+    fn has_reason_to_die(&self, entry: &Entry) -> bool {
         entry.fate == Fate::Rejected
             || entry.expires <= self.now
             || (1..=entry.failures).contains(&entry.sent.job.max_attempts)
     }
 
-    fn see_job(&mut self, job: &JobView, may_drop: bool) -> Verdict {
+    fn check_visible_job(&mut self, job: &JobView, may_drop: bool) -> Verdict {
         let serial = serial_of(&job.payload);
         let now = self.now;
         let steps = self.steps;
         let mut entry = self.entry(serial).clone();
         let is_leased = self.is_leased(serial);
         if entry.stage == Stage::Following && entry.fate == Fate::Open {
-            // A push may have dropped the job that it followed, before or after it added its own.
+            // A push may have dropped this job's predecessor before or after adding its own job, so
+            // the order is unknown.
             entry.order = entry.order.map(|_| steps).filter(|_| !may_drop);
-            entry.begin_life(now, entry.sent.job.delay_ms);
+            entry.start_lifetime(now, entry.sent.job.delay_ms);
         }
         let which = || format!("{job:?} is {entry:?}");
-        keeps(Promise::NeverLost, entry.stage != Stage::Gone && entry.fate != Fate::Ended, which)?;
-        keeps(Promise::OneLease, (job.state == State::Leased) == is_leased, which)?;
-        keeps(Promise::Replaced, entry.fate != Fate::Leaving || is_leased, which)?;
-        keeps(Promise::Attempts, job.attempts == entry.failures + u32::from(is_leased), which)?;
+        check_promise(Promise::NeverLost, entry.stage != Stage::Gone && entry.fate != Fate::Ended, which)?;
+        check_promise(Promise::OneLease, (job.state == State::Leased) == is_leased, which)?;
+        check_promise(Promise::Replaced, entry.fate != Fate::Leaving || is_leased, which)?;
+        check_promise(Promise::Attempts, job.attempts == entry.failures + u32::from(is_leased), which)?;
         if job.state == State::Dead {
-            let has_cause = entry.stage == Stage::Dead || may_drop || self.has_cause(&entry);
-            keeps(Promise::DiesForACause, has_cause, which)?;
+            let has_cause = entry.stage == Stage::Dead || may_drop || self.has_reason_to_die(&entry);
+            check_promise(Promise::DiesForACause, has_cause, which)?;
             entry.stage = Stage::Dead;
         } else {
-            keeps(Promise::NeverLost, entry.stage != Stage::Dead, which)?;
+            check_promise(Promise::NeverLost, entry.stage != Stage::Dead, which)?;
             if entry.not_before <= now {
                 entry.stage = Stage::InLine;
             }
@@ -207,8 +210,9 @@ impl Ledger {
         Ok(())
     }
 
-    /// If a push has dropped this job: no older one has waited for its group, unless that has a higher priority.
-    fn check_victim(&self, job: &JobView, sight: &Sight) -> Verdict {
+    /// If a push has dropped this job, checks that no job waiting for its group should have been
+    /// dropped first, for being older or having a lower priority.
+    fn check_victim(&self, job: &JobView, sight: &VisibleState) -> Verdict {
         let was_alive = self
             .sight
             .jobs
@@ -231,7 +235,7 @@ impl Ledger {
                     && has_age
                     && was_pushed_before(entry(other), entry(job))
         });
-        keeps(Promise::DropsOldest, older.is_none(), || {
+        check_promise(Promise::DropsOldest, older.is_none(), || {
             format!("{job:?} is dropped, and not {older:?}")
         })
     }

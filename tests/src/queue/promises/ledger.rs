@@ -1,4 +1,4 @@
-//! What callers were told, and so may rely on.
+//! The expected state of a queue, derived from the answers that callers have received.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use dsync_core::queue::{
     Settings, Settled, State, Submission,
 };
 
-use super::store::Sight;
-use super::{Promise, Verdict, keeps};
+use super::store::VisibleState;
+use super::{Promise, Verdict, check_promise};
 
 /// The number of a push, which is its payload.
 pub(super) type Serial = u64;
@@ -18,27 +18,27 @@ pub(super) fn serial_of(payload: &[u8]) -> Serial {
     String::from_utf8_lossy(payload).parse().expect("a payload is the number of its push")
 }
 
-/// Where a push is, as far as callers have seen.
+/// The stage of a pushed job, as far as callers have observed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// It follows another job.
+    /// The job waits for an earlier job with the same id to end.
     Following,
-    /// It has not been due since it was pushed or rescheduled.
+    /// The job has not been due since it was pushed or rescheduled.
     Ahead,
-    /// It has been due, and has not ended.
+    /// The job has become due, and has not ended.
     InLine,
     Dead,
     Gone,
 }
 
-/// What a command has said of a push, each more than the one before.
+/// What commands have decided about a job. Each variant overrides the ones before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fate {
     Open,
     Rejected,
-    /// It is replaced or cancelled: it ends with its lease.
+    /// The job was replaced or cancelled, and ends when its lease does.
     Leaving,
-    /// It must be gone.
+    /// The job must no longer be in the queue.
     Ended,
 }
 
@@ -47,21 +47,22 @@ pub(super) struct Entry {
     pub(super) sent: Submission,
     /// The first of the pushes that have replaced or followed each other.
     pub(super) lineage: Serial,
-    /// When it came into the queue, in steps; `None`: nobody can tell.
+    /// The step at which the job entered the queue, or `None` if that is unknown.
     pub(super) order: Option<u64>,
     pub(super) stage: Stage,
     pub(super) fate: Fate,
     pub(super) not_before: u64,
     pub(super) expires: u64,
     pub(super) failures: u32,
-    /// Its last delivery has ended with a delay.
+    /// Whether the job's last delivery ended with a delay.
     pub(super) has_returned_late: bool,
-    /// It was delivered under a limit, so it holds its place until it ends.
+    /// Whether the job was delivered under a group limit, and so keeps its slot in the group until
+    /// it ends.
     pub(super) holds_place: bool,
 }
 
 impl Entry {
-    pub(super) fn begin_life(&mut self, now: u64, delay_ms: u64) {
+    pub(super) fn start_lifetime(&mut self, now: u64, delay_ms: u64) {
         let ttl_ms = self.sent.job.ttl_ms;
         self.expires = if ttl_ms == 0 { u64::MAX } else { now + ttl_ms };
         (self.stage, self.not_before, self.failures) = (Stage::Ahead, now + delay_ms, 0);
@@ -72,7 +73,7 @@ impl Entry {
 
 #[derive(Debug, Clone)]
 pub(super) struct Lease {
-    /// `None`: its job was purged.
+    /// The leased job, or `None` if it was purged.
     pub(super) serial: Option<Serial>,
     pub(super) group: Option<Name>,
     pub(super) until: u64,
@@ -94,16 +95,16 @@ pub(super) struct Ledger {
     /// The step of the last import.
     pub(super) imported: u64,
     pub(super) pushes: BTreeMap<Serial, Entry>,
-    /// The last push that each id has taken.
+    /// The last accepted push of each id.
     pub(super) last: BTreeMap<JobId, Serial>,
     pub(super) leases: BTreeMap<Receipt, Lease>,
-    /// All that were ever given, in their order.
+    /// Every receipt that was issued, in order.
     pub(super) receipts: Vec<Receipt>,
     pub(super) ends: BTreeMap<Serial, End>,
     pub(super) limits: Limits,
     pub(super) settings: Settings,
     pub(super) is_paused: bool,
-    pub(super) sight: Sight,
+    pub(super) sight: VisibleState,
     pub(super) deliveries: u64,
 }
 
@@ -116,7 +117,7 @@ impl Ledger {
         self.leases.values().any(|lease| lease.serial == Some(serial))
     }
 
-    /// Moves the clock, by which leases end.
+    /// Advances the clock, and ends the leases that have expired.
     pub(super) fn pass_time(&mut self, now: u64) {
         self.now = now;
         let over = self.leases.iter().filter(|(_, lease)| lease.until <= now);
@@ -134,32 +135,33 @@ impl Ledger {
         Some(serial)
     }
 
-    /// Ends these leases as if they had never been given.
+    /// Ends the matching leases without counting an attempt, and returns how many jobs were
+    /// released.
     pub(super) fn release(&mut self, which: impl Fn(&Receipt, &Lease) -> bool) -> usize {
         let some = self.leases.iter().filter(|(receipt, lease)| which(receipt, lease));
         let receipts: Vec<_> = some.map(|(receipt, _)| receipt.clone()).collect();
         receipts.iter().filter_map(|receipt| self.end_lease(receipt, 0, 0)).count()
     }
 
-    /// Takes note of the first answer to a command.
-    pub(super) fn note(&mut self, command: &Command, outcome: &Outcome) -> Verdict {
+    /// Updates the ledger from the first answer to a command.
+    pub(super) fn record_outcome(&mut self, command: &Command, outcome: &Outcome) -> Verdict {
         match (command, outcome.clone().with_generation().0) {
             (Command::Enqueue(push), Outcome::Pushed(all)) => {
                 return push
                     .submissions()
                     .zip(&all)
-                    .try_for_each(|(one, how)| self.pushed(one, how, all.len()));
+                    .try_for_each(|(one, how)| self.record_push(one, how, all.len()));
             }
-            (Command::Pop { .. }, Outcome::Popped(popped)) => return self.popped(command, &popped),
-            (_, Outcome::Settled(all)) => return self.settled(command, &all),
+            (Command::Pop { .. }, Outcome::Popped(popped)) => return self.record_pop(command, &popped),
+            (_, Outcome::Settled(all)) => return self.record_settlement(command, &all),
             (Command::ChangeJob { id, change }, Outcome::JobChanged { is_changed: true, .. }) => {
-                self.changed(id, change);
+                self.record_change(id, change);
             }
             (Command::Abandon(pop), Outcome::Moved(count)) => {
                 let held =
                     self.release(|_, lease| lease.request == pop.request && lease.serial.is_some());
                 let is_all = usize::try_from(count) == Ok(held);
-                return keeps(Promise::GivenBack, is_all, || format!("{count} of {held}"));
+                return check_promise(Promise::GivenBack, is_all, || format!("{count} of {held}"));
             }
             (Command::Purge, _) => self.purge(|entry| entry.stage != Stage::Dead),
             (Command::PurgeDead { ids, .. }, _) => {
@@ -171,7 +173,7 @@ impl Ledger {
                 let now = self.now;
                 let dead = self.pushes.values_mut();
                 dead.filter(|entry| entry.stage == Stage::Dead && ids.contains(&entry.sent.job.id))
-                    .for_each(|entry| entry.begin_life(now, 0));
+                    .for_each(|entry| entry.start_lifetime(now, 0));
             }
             (Command::Delete, _) => {
                 self.purge(|_| true);
@@ -185,15 +187,15 @@ impl Ledger {
         Ok(())
     }
 
-    /// `batch`: the number of jobs in its push.
-    fn pushed(&mut self, sent: &Submission, how: &Pushed, batch: usize) -> Verdict {
+    /// Records the result of pushing one job. `batch` is the number of jobs in the same push.
+    fn record_push(&mut self, sent: &Submission, how: &Pushed, batch: usize) -> Verdict {
         if let Pushed::Refused(_) = how {
             let has_victim = self.sight.jobs.iter().any(|job| {
                 job.state == State::Ready || job.state == State::Delayed && job.time_ms == 0
             });
             let could_drop =
                 self.limits.overflow == Overflow::DropOldest && has_victim && batch == 1;
-            return keeps(Promise::DropsOldest, !could_drop, || "the push is refused".to_owned());
+            return check_promise(Promise::DropsOldest, !could_drop, || "the push is refused".to_owned());
         }
         if !how.is_accepted() {
             return Ok(());
@@ -233,14 +235,14 @@ impl Ledger {
             holds_place: false,
         };
         if !is_following {
-            entry.begin_life(self.now, sent.job.delay_ms);
+            entry.start_lifetime(self.now, sent.job.delay_ms);
         }
         self.pushes.insert(serial, entry);
         Ok(())
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "only these take receipts")]
-    fn settled(&mut self, command: &Command, all: &[Settled]) -> Verdict {
+    fn record_settlement(&mut self, command: &Command, all: &[Settled]) -> Verdict {
         let (receipts, failures, delay_ms) = match command {
             Command::Finish(ack) => (&ack.receipts, 0, 0),
             Command::Nack { receipts, delay_ms, .. } => (receipts, 1, delay_ms.unwrap_or(0)),
@@ -253,7 +255,7 @@ impl Ledger {
             let serial = self.leases.get(receipt).and_then(|lease| lease.serial);
             let is_stale = *answer == Settled::Stale;
             if let Command::Extend { lease_ms, .. } = command {
-                keeps(Promise::OneLease, is_stale || serial.is_some(), || {
+                check_promise(Promise::OneLease, is_stale || serial.is_some(), || {
                     format!("{receipt} is extended")
                 })?;
                 if let Some(lease) = self.leases.get_mut(receipt).filter(|_| !is_stale) {
@@ -261,12 +263,12 @@ impl Ledger {
                 }
                 continue;
             }
-            keeps(Promise::OneLease, !is_stale || serial.is_none(), || {
+            check_promise(Promise::OneLease, !is_stale || serial.is_none(), || {
                 format!("{receipt} is stale")
             })?;
             match (self.end_lease(receipt, failures, delay_ms), command) {
                 (Some(serial), Command::Finish(ack)) => {
-                    self.done(serial, ack.result.clone().map(|it| it.0));
+                    self.record_completion(serial, ack.result.clone().map(|it| it.0));
                 }
                 (Some(serial), Command::Reject { .. }) => {
                     self.entry(serial).fate = self.entry(serial).fate.max(Fate::Rejected);
@@ -277,7 +279,7 @@ impl Ledger {
         Ok(())
     }
 
-    pub(super) fn done(&mut self, serial: Serial, result: Option<Vec<u8>>) {
+    pub(super) fn record_completion(&mut self, serial: Serial, result: Option<Vec<u8>>) {
         let entry = self.entry(serial);
         entry.fate = Fate::Ended;
         let id = entry.sent.job.id.clone();
@@ -287,7 +289,7 @@ impl Ledger {
         }
     }
 
-    fn changed(&mut self, id: &JobId, change: &JobChange) {
+    fn record_change(&mut self, id: &JobId, change: &JobChange) {
         let now = self.now;
         if let JobChange::ForceRelease { .. } = change {
             self.release(|receipt, lease| receipt.id == *id && lease.serial.is_some());
@@ -321,7 +323,8 @@ impl Ledger {
         }
     }
 
-    /// Under a limit, the consumers of purged jobs count as at work until they say otherwise.
+    /// Removes the matching jobs. Under a group limit, their leases still count until the consumers
+    /// settle them.
     fn purge(&mut self, which: impl Fn(&Entry) -> bool) {
         self.end_all(which);
         let is_limited = self.settings.max_per_group > 0;

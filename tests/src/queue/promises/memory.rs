@@ -1,8 +1,10 @@
-//! The promise of a full cluster: once outside producers stop, healthy workers empty every queue
-//! without an operator. Then pushes are accepted again, if dead letters may be deleted for them.
+//! Checks that a full cluster recovers without an operator: once outside producers stop, healthy
+//! workers empty every queue.
 //!
-//! It holds however many jobs have failed before, if no queue is paused and each job has at most one
-//! follow-up, no larger than itself.
+//! Pushes are then accepted again, provided that dead letters may be deleted to make room.
+//!
+//! This holds however many jobs have failed before, if no queue is paused and each job has at most
+//! one follow-up, no larger than itself.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! Random histories of one queue, judged by what the manual promises.
+//! Random histories of one queue, checked against the guarantees in the manual.
 //!
-//! The judge sees what a caller sees: commands, their outcomes, and a peek after each. It keeps a ledger of
-//! the pushes, each of which has its number as its payload, and knows nothing of how a store works.
+//! The checker sees only what a caller sees: commands, their outcomes, and a peek after each. It
+//! keeps a ledger of the pushes, each of which has its number as its payload, and knows nothing
+//! about how a store works.
 
 mod callers;
 mod export;
@@ -13,7 +14,7 @@ mod waits;
 
 pub use store::{InMachine, InRedis, Store};
 
-/// What the manual promises.
+/// A guarantee that the manual gives for queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Promise {
     /// A job leaves only if a command says so, and never comes back.
@@ -26,15 +27,15 @@ pub enum Promise {
     OneLease,
     /// Only deliveries that failed or run count as attempts.
     Attempts,
-    /// The jobs of a pop that nobody has received come back.
+    /// The jobs of an abandoned pop return to the queue.
     GivenBack,
     /// A job that was replaced or cancelled is not delivered again.
     Replaced,
     /// At most K jobs of a group run or wait for a retry.
     GroupLimit,
-    /// One at a time, they run in the order of their pushes.
+    /// With a group limit of one, jobs run in the order of their pushes.
     GroupOrder,
-    /// A job that is due and has a place is delivered.
+    /// A due job is delivered unless a limit or a pause holds it back.
     NotStuck,
     /// A job that returns after a delay does not overtake the jobs of its priority that were ready
     /// before it. So a ready job is delivered after a bounded number of others.
@@ -43,28 +44,28 @@ pub enum Promise {
     DropsOldest,
     /// A setting that was confirmed stays until it is changed.
     SettingStays,
-    /// A wait ends with the end of its own push, or of a later one that replaced it.
+    /// A wait for a job ends when its own push ends, or a later push that replaced it.
     OwnEnd,
-    /// A result that is gone is no success.
+    /// A job whose result was discarded is not reported as a success.
     ResultOrError,
-    /// An export has each job once that was there all the time.
+    /// An export contains exactly once each job that was in the queue throughout.
     WholeExport,
-    /// The import of an export is the same queue.
+    /// Importing an export reproduces the queue.
     SameQueue,
 }
 
 /// A promise that a store has broken.
 #[derive(Debug)]
 pub struct Broken {
-    /// Which one.
+    /// The promise that was broken.
     pub promise: Promise,
-    /// How; from [`history`], with the commands before.
+    /// A description of the violation. [`history`] prepends the commands that led to it.
     pub text: String,
 }
 
 type Verdict<T = ()> = Result<T, Broken>;
 
-fn keeps(promise: Promise, holds: bool, how: impl FnOnce() -> String) -> Verdict {
+fn check_promise(promise: Promise, holds: bool, how: impl FnOnce() -> String) -> Verdict {
     if holds { Ok(()) } else { Err(Broken { promise, text: how() }) }
 }
 

@@ -1,4 +1,4 @@
-//! The stores under test, with their clocks in the hand of the test.
+//! The queue stores under test, with clocks that the test controls.
 
 use dsync_core::compat::format::Format;
 use dsync_core::protocol::name::Name;
@@ -13,15 +13,16 @@ use crate::process::Redis;
 use crate::queue::Scripts;
 use crate::queue::scripts::fence_all;
 
-/// What a node needs of a store.
+/// The operations that a node needs from a queue store.
 pub trait Store {
-    /// The active format.
+    /// Returns the active format.
     fn format(&self) -> Format;
 
-    /// Finishes an upgrade.
+    /// Upgrades the store to the latest format.
     fn raise(&mut self);
 
-    /// Carries out a command, or only what is due. Also says whether more is due.
+    /// Executes a command, or only the timers that are due if it is `None`. Also returns whether
+    /// more timers are due.
     fn run(&mut self, queue: &Name, command: Option<Command>, now: u64) -> (Option<Outcome>, bool);
 
     /// Answers queries.
@@ -33,7 +34,7 @@ pub trait Store {
 pub struct InMachine(pub(super) QueueMachine);
 
 impl InMachine {
-    /// One without queues.
+    /// Creates an empty state machine in the given format.
     pub fn new(format: Format) -> Self {
         let mut machine = QueueMachine::new();
         machine.set_format(format);
@@ -77,7 +78,7 @@ impl Store for InMachine {
 pub struct InRedis(pub(super) Scripts, Format);
 
 impl InRedis {
-    /// Loads them into an empty Redis.
+    /// Loads the scripts into an empty Redis.
     pub fn new(server: &Redis, format: Format) -> Self {
         let reads = [
             ("SCAN_PAGE = 250\n", "SCAN_PAGE = 2\n"),
@@ -86,7 +87,7 @@ impl InRedis {
         .iter()
         .fold(READS.to_owned(), |reads, (usual, small)| reads.replace(usual, small));
         let mut scripts = Scripts::load_these(server, &COMMANDS, &reads);
-        // Redis hands over a small hash in one piece.
+        // Disable the compact hash encoding, because Redis returns such a hash in a single page.
         let mut tables = redis::cmd("CONFIG");
         tables
             .arg(&["SET", "hash-max-ziplist-entries", "0"])
@@ -117,19 +118,19 @@ impl Store for InRedis {
     }
 }
 
-/// One queue at one time, as a node offers it.
+/// One queue in a store, with the current time and a log of its commands.
 pub(super) struct Site<'a> {
     store: &'a mut dyn Store,
     pub(super) queue: Name,
     pub(super) now: u64,
-    /// What was sent and answered.
+    /// The commands and their outcomes, for failure messages.
     pub(super) told: Vec<String>,
 }
 
-/// All that callers can see.
+/// The state of a queue that is visible to callers.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Sight {
-    /// Those of each state in their order.
+pub(super) struct VisibleState {
+    /// The jobs, grouped by state and in queue order within each state.
     pub(super) jobs: Vec<JobView>,
     /// The payloads of the jobs that follow others.
     pub(super) followers: Vec<Vec<u8>>,
@@ -146,12 +147,12 @@ impl<'a> Site<'a> {
         self.store.format()
     }
 
-    /// Lets all happen that is due.
+    /// Runs all timers that are due.
     pub(super) fn catch_up(&mut self) {
         while self.store.run(&self.queue, None, self.now).1 {}
     }
 
-    /// Sends a command under a request id, in the form that the format has.
+    /// Sends a command under a request id, converted to the store's format.
     pub(super) fn send(&mut self, command: &Command, request: u128) -> Outcome {
         let command = command.for_format(self.format()).unwrap_or_else(|| command.clone());
         loop {
@@ -169,8 +170,9 @@ impl<'a> Site<'a> {
         self.store.ask(&[query], self.now).pop().expect("a result")
     }
 
-    /// `followed`: the ids under which a job may follow another.
-    pub(super) fn look(&mut self, followed: impl Iterator<Item = JobId>) -> Sight {
+    /// Reads the visible state of the queue. `followed` lists the ids that may have a successor
+    /// job.
+    pub(super) fn look(&mut self, followed: impl Iterator<Item = JobId>) -> VisibleState {
         let queue = || self.queue.clone();
         let peeks = [State::Leased, State::Ready, State::Delayed, State::Dead]
             .map(|state| Query::Peek { queue: queue(), state, skip: 0, limit: 100 });
@@ -181,7 +183,7 @@ impl<'a> Site<'a> {
         ];
         let followers = followed.map(|id| Query::Successor { queue: queue(), id });
         let queries: Vec<_> = peeks.into_iter().chain(others).chain(followers).collect();
-        let mut sight = Sight::default();
+        let mut sight = VisibleState::default();
         for result in self.store.ask(&queries, self.now) {
             if let QueryResult::Jobs { items, .. } = result {
                 sight.jobs.extend(items);

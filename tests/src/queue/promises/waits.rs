@@ -4,26 +4,26 @@ use dsync_core::queue::{DEFAULT_RETENTION_MS, JobId, JobLookup, Query, QueryResu
 
 use super::ledger::{Ledger, Serial, Stage, serial_of};
 use super::store::Site;
-use super::{Promise, Verdict, keeps};
+use super::{Promise, Verdict, check_promise};
 
 #[derive(Debug)]
 pub(super) struct Waiter {
     pub(super) id: JobId,
-    /// What the answer to its push has told; 0: nothing.
+    /// The generation from the answer to the waiter's push, or 0 if there was none.
     pub(super) generation: u64,
-    /// That of its own push; `None`: it waits for whichever job has the id.
+    /// The lineage of the waiter's own push, or `None` if it waits for whichever job has the id.
     pub(super) lineage: Option<Serial>,
 }
 
 impl Ledger {
-    /// The lineage of the last push of an id.
+    /// Returns the lineage of the last push of an id.
     pub(super) fn lineage_of(&self, id: &JobId) -> Option<Serial> {
         Some(self.pushes.get(self.last.get(id)?)?.lineage)
     }
 }
 
 impl Waiter {
-    /// Looks once. True: it goes on waiting.
+    /// Polls the job once and checks the result. Returns whether the waiter keeps waiting.
     pub(super) fn look(&self, site: &mut Site<'_>, ledger: &Ledger) -> Verdict<bool> {
         let query = Query::lookup_awaited_job(site.queue.clone(), self.id.clone(), self.generation);
         let QueryResult::Lookup(found) = site.ask(query) else { panic!("no lookup") };
@@ -35,7 +35,7 @@ impl Waiter {
         match &found {
             JobLookup::Present(job) => {
                 let is_own = own().any(|(serial, _)| *serial == serial_of(&job.view.payload));
-                keeps(Promise::OwnEnd, is_own, how)?;
+                check_promise(Promise::OwnEnd, is_own, how)?;
                 return Ok(job.view.state != State::Dead);
             }
             JobLookup::Ended(told) => {
@@ -43,11 +43,11 @@ impl Waiter {
                 let is_lost = result.is_none()
                     && !told.is_cancelled
                     && end.is_some_and(|end| end.result.is_some());
-                keeps(Promise::ResultOrError, !is_lost, how)?;
+                check_promise(Promise::ResultOrError, !is_lost, how)?;
                 let is_same = |end: &super::ledger::End| {
                     (end.is_cancelled, end.result.as_ref()) == (told.is_cancelled, result)
                 };
-                keeps(Promise::OwnEnd, end.is_some_and(is_same), how)?;
+                check_promise(Promise::OwnEnd, end.is_some_and(is_same), how)?;
             }
             JobLookup::Unknown => {
                 let kept = own().map(|(_, entry)| {
@@ -55,7 +55,7 @@ impl Waiter {
                 });
                 let is_kept =
                     end.zip(kept.min()).is_some_and(|(end, kept)| ledger.now < end.at + kept);
-                keeps(Promise::OwnEnd, !(is_there || is_kept && self.lineage.is_some()), how)?;
+                check_promise(Promise::OwnEnd, !(is_there || is_kept && self.lineage.is_some()), how)?;
             }
         }
         Ok(false)

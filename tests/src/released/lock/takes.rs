@@ -1,17 +1,19 @@
-//! Commands of a shell: each takes its locks with one request, and many run inside others.
+//! Generates the requests of shell commands, which take their locks with one request and are often
+//! nested.
 
 use dsync_core::lock::{Command, LINE_MAX, LockSpec, Outcome, Request, RequestKey, SessionId};
 use rand::RngExt;
 
 use super::Locks;
 
-/// What sessions say about themselves. In format 2 the first two keep their levels until they end.
+/// The metadata of sessions. In format 2, the first two kinds keep their re-entry levels until they
+/// end.
 const LABELS: [&str; 4] =
     ["dsctl lock run", "dsctl lock acquire --keepalive", "dsctl lock acquire", "http"];
-/// Commands that are remembered.
+/// Number of shell commands that are remembered for later requests.
 const TAKERS: usize = 6;
 
-/// A command whose `Take` has a session.
+/// A shell command whose `Take` has created or joined a session.
 #[derive(Debug, Clone)]
 pub(super) struct Taker {
     pub(super) session: SessionId,
@@ -21,11 +23,11 @@ pub(super) struct Taker {
 }
 
 impl Locks {
-    /// A request of such a command: its `Take`, or what it does afterwards.
-    pub(super) fn of_a_shell(&mut self) -> (RequestKey, Command) {
-        let detached = self.detached();
+    /// Returns a request of a shell command: either its `Take` or a later request.
+    pub(super) fn shell_request(&mut self) -> (RequestKey, Command) {
+        let detached = self.detached_key();
         let seq = self.serial;
-        let taker = self.late(&self.takers.clone());
+        let taker = self.pick_recent(&self.takers.clone());
         let kind = self.rng.random_range(0..100);
         let Some(taker) = taker.clone().filter(|_| kind >= 60) else {
             return (detached, self.take(taker));
@@ -39,8 +41,8 @@ impl Locks {
                 let mut grants = self.held.clone();
                 grants.retain(|held| is_wanted(held.lock.clone()));
                 let kind = self.rng.random_range(69..100);
-                match self.late(&grants) {
-                    Some(held) => (detached, self.about(held, kind)),
+                match self.pick_recent(&grants) {
+                    Some(held) => (detached, self.command_on_grant(held, kind)),
                     None => (in_session, Command::CloseSession),
                 }
             }
@@ -51,7 +53,7 @@ impl Locks {
         let around = around.filter(|_| self.chance(75));
         let mut line = around.as_ref().map(|one| one.line.clone()).unwrap_or_default();
         match self.rng.random_range(0..100) {
-            // The same id as the other one, or none.
+            // Reuse the ids of the enclosing command, or use none.
             0..=19 => {}
             20 => line.extend((0..=LINE_MAX).map(|_| self.rng.random::<u128>())),
             _ => line.push(self.rng.random_range(1..1_000)),
@@ -60,17 +62,17 @@ impl Locks {
         Command::Take {
             wants: again.unwrap_or_else(|| self.wants()),
             owner: self.owner(),
-            meta: self.one(&LABELS).to_owned(),
-            ttl_ms: self.one(&[1_000, 2_000, 4_000, 9_000]),
-            waiting_ttl_ms: self.one(&[1_000, 3_000]),
-            wait_ms: self.one(&[0, 200, 1_000, 5_000, 5_000]),
+            meta: self.pick(&LABELS).to_owned(),
+            ttl_ms: self.pick(&[1_000, 2_000, 4_000, 9_000]),
+            waiting_ttl_ms: self.pick(&[1_000, 3_000]),
+            wait_ms: self.pick(&[0, 200, 1_000, 5_000, 5_000]),
             policy: self.policy(),
             line,
         }
     }
 
     /// Remembers a command that holds its locks, or waits for them.
-    pub(super) fn took(&mut self, request: &Request, outcome: &Outcome) {
+    pub(super) fn remember_taker(&mut self, request: &Request, outcome: &Outcome) {
         let (Command::Take { wants, line, .. }
         | Command::TakeAndKeep { wants, line, .. }
         | Command::TakeInSession { wants, line, .. }) = &request.command

@@ -18,7 +18,7 @@ use crate::history::SharedHistory;
 use crate::jobs::test_client::job;
 use crate::load::holdings::name;
 use crate::sim::cluster::recorder;
-use crate::sim::hosts::{CLIENTS, Hosts, together};
+use crate::sim::hosts::{CLIENTS, Hosts, spawn_clients};
 use crate::{cache, jobs, load, sim};
 
 const PAUSE: Duration = Duration::from_millis(100);
@@ -77,7 +77,7 @@ pub(super) fn require_service(sim: &mut Sim<'_>, hosts: &Hosts, at: usize) {
         };
         probe.boxed_local()
     });
-    together(sim, &host, probes.into());
+    spawn_clients(sim, &host, probes.into());
 }
 
 /// Overwrites a few large values, faster than a slow disk can follow, until `bytes` are written.
@@ -98,7 +98,7 @@ pub(super) fn write_in_bulk(sim: &mut Sim<'_>, hosts: &Hosts, bytes: usize) {
         };
         writer.boxed_local()
     });
-    together(sim, "bulk", writers.collect());
+    spawn_clients(sim, "bulk", writers.collect());
 }
 
 /// Clients of all roles, whose histories go to the usual checkers.
@@ -139,7 +139,7 @@ impl Workload {
             clients.push(work.boxed_local());
         }
         clients.push(process_jobs(hosts.client(CLIENTS), seed).boxed_local());
-        together(sim, CLIENTS, clients);
+        spawn_clients(sim, CLIENTS, clients);
         this
     }
 
