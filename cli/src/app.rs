@@ -28,7 +28,8 @@ pub(crate) fn main() -> ExitCode {
         Ok(parsed) => parsed,
         Err(error) => return report_parse_error(&error, &line, &early_output(&raw)).into(),
     };
-    let settings = match Settings::resolve(&cli.global, &process_vars, cli.command.settings_scope()) {
+    let settings = match Settings::resolve(&cli.global, &process_vars, cli.command.settings_scope())
+    {
         Ok(settings) => settings,
         Err(failure) => return report_failure(&failure, &early_output(&raw)).into(),
     };

@@ -342,11 +342,16 @@ impl Child {
             return;
         }
         let by_terminal = [Signal::INT, Signal::QUIT, Signal::WINCH].contains(&signal);
-        if signal == Signal::TSTP || (!self.has_group && by_terminal && terminal::is_in_foreground()) {
+        if signal == Signal::TSTP
+            || (!self.has_group && by_terminal && terminal::is_in_foreground())
+        {
             return;
         }
         // Unlike dsctl, the terminal is allowed to signal the processes of another user.
-        if by_terminal && self.check_signalable() == Err(Errno::PERM) && terminal::is_in_foreground() {
+        if by_terminal
+            && self.check_signalable() == Err(Errno::PERM)
+            && terminal::is_in_foreground()
+        {
             self.lend_terminal();
             if signal != Signal::WINCH {
                 self.out.note_in_background(

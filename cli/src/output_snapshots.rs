@@ -131,7 +131,7 @@ fn held_lock() -> LockView {
 }
 
 fn lock_with_truncated_lists() -> LockView {
-    LockView { more_holders: 3, more_waiters: 40, ..held() }
+    LockView { more_holders: 3, more_waiters: 40, ..held_lock() }
 }
 
 fn delayed_lock() -> LockView {
@@ -199,10 +199,21 @@ fn lock_command_output_matches_snapshots() {
     );
     record("lock-show", &Lock::of(&held_lock(), &holders_with_notes()).view());
     record("lock-show-more", &Lock::of(&lock_with_truncated_lists(), &Holders::default()).view());
-    record("lock-list-more", &LockList::of(&[lock_with_truncated_lists()], false, &holders_with_notes()).view());
+    record(
+        "lock-list-more",
+        &LockList::of(&[lock_with_truncated_lists()], false, &holders_with_notes()).view(),
+    );
     record("lock-deadlocks-more", &LockWaitGraph::of(&deadlock_cycle(), true).view());
     record("lock-show-delayed", &Lock::of(&delayed_lock(), &Holders::default()).view());
-    record("lock-list", &LockList::of(&[held_lock(), semaphore_lock(), delayed_lock()], false, &holders_with_notes()).view());
+    record(
+        "lock-list",
+        &LockList::of(
+            &[held_lock(), semaphore_lock(), delayed_lock()],
+            false,
+            &holders_with_notes(),
+        )
+        .view(),
+    );
     record("lock-list-empty", &LockList::of(&[], false, &holders_with_notes()).view());
     record("lock-deadlocks", &LockWaitGraph::of(&deadlock_cycle(), false).view());
     record("lock-deadlocks-empty", &LockWaitGraph::of(&[], false).view());

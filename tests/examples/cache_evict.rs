@@ -149,7 +149,11 @@ fn nodes_mib(nodes: &Nodes) -> f64 {
 }
 
 /// Sets `count` keys, numbered from `next`, and returns the writes per second.
-async fn write_keys(nodes: &Nodes, (next, count): (&AtomicU32, u32), set: impl Fn(u32) -> Set) -> f64 {
+async fn write_keys(
+    nodes: &Nodes,
+    (next, count): (&AtomicU32, u32),
+    set: impl Fn(u32) -> Set,
+) -> f64 {
     let begun = Instant::now();
     let end = next.load(Ordering::Relaxed) + count;
     let caches = [0, 1, 2].map(|node| nodes.client(node));

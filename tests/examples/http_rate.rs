@@ -37,10 +37,13 @@ async fn main() {
         let (mut own, mut web, mut peer) = (0.0, 0.0, 0.0);
         for _ in 0..3 {
             if let (Some(etcd), "lock") = (etcd, what) {
-                peer += measure_rate(clients, time, |at, until| run_on_etcd(etcd, at, until)).await / 3.0;
+                peer += measure_rate(clients, time, |at, until| run_on_etcd(etcd, at, until)).await
+                    / 3.0;
             }
-            own += measure_rate(clients, time, |at, until| run_with_library(&dev, what, at, until)).await;
-            web += measure_rate(clients, time, |at, until| run_over_http(&dev, what, at, until)).await;
+            own += measure_rate(clients, time, |at, until| run_with_library(&dev, what, at, until))
+                .await;
+            web +=
+                measure_rate(clients, time, |at, until| run_over_http(&dev, what, at, until)).await;
         }
         let own = own / 3.0;
         let web = web / 3.0;

@@ -125,8 +125,10 @@ async fn check_sentinel_addresses_are_reachable(compose: &Compose) {
 async fn killed_and_disconnected_containers_are_diagnosed_and_recover() {
     let compose = up().await;
     let lock = dsctl_json(&["lock", "acquire", "kept", "--ttl", "1h"]).await;
-    let leader =
-        dsctl_json(&["raft", "leader"]).await["leader"]["node"].as_str().expect("a name").to_owned();
+    let leader = dsctl_json(&["raft", "leader"]).await["leader"]["node"]
+        .as_str()
+        .expect("a name")
+        .to_owned();
     let service = leader.replace('-', "_");
     compose.run(&["kill", &service]);
     sleep(Duration::from_secs(3)).await;

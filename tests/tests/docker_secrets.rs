@@ -1,5 +1,5 @@
 //! Tests rotating the secret under Compose. It restarts containers for minutes, so only `tests/run
-//! --long` runs it. `process/secrets.rs` has the same steps without containers.
+//! --long` runs it. `process/security/secrets.rs` has the same steps without containers.
 
 use dsync::secure::ClusterSecret;
 use dsync_tests::process::compose::Compose;

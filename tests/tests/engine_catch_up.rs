@@ -48,7 +48,11 @@ fn assert_purged_past(view: &RaftStatus, index: u64) {
 
 /// Checks what watchers, holders and new clients see from a leader that was restored from a
 /// snapshot.
-async fn assert_serves_restored_state(client: &Client, watched: u64, held: &[holdings::LockSummary]) {
+async fn assert_serves_restored_state(
+    client: &Client,
+    watched: u64,
+    held: &[holdings::LockSummary],
+) {
     assert_eq!(picture(client).await, held, "holders, tokens and waiters");
     let (_, next, gap) = events(client, watched).await;
     assert!(gap, "events up to the snapshot are not known here");

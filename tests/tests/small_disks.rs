@@ -99,8 +99,9 @@ async fn nodes_killed_while_they_write_snapshots_lose_no_job() {
     let stop = Arc::<AtomicBool>::default();
     let weight =
         (0..2).map(|n| QueueTestClient::new(cluster.client("weight"), &format!("weight-{n}")));
-    let weight: Vec<_> =
-        weight.map(|client| tokio::spawn(generate_log_traffic(client, Arc::clone(&stop)))).collect();
+    let weight: Vec<_> = weight
+        .map(|client| tokio::spawn(generate_log_traffic(client, Arc::clone(&stop))))
+        .collect();
     let queue = Name::parse("queue", "judged").unwrap();
     let pause = Duration::from_millis(100);
     let mix = Mix { producers: 2, consumers: 3, jobs: 500, rough: true, pause };

@@ -69,7 +69,8 @@ pub(crate) fn parse(raw: &[OsString]) -> (Vec<OsString>, Result<ArgMatches, clap
 fn expand_command_alias(raw: &[OsString], error: &clap::Error) -> Option<Vec<OsString>> {
     let unknown = error.get(ContextKind::InvalidSubcommand)?.to_string();
     // Try longer aliases first, so that `endpoint status` is not matched as `status`.
-    let mut habits = COMMAND_ALIASES.map(|(typed, meant)| (typed.split(' ').collect::<Vec<_>>(), meant));
+    let mut habits =
+        COMMAND_ALIASES.map(|(typed, meant)| (typed.split(' ').collect::<Vec<_>>(), meant));
     habits.sort_by_key(|(typed, _)| std::cmp::Reverse(typed.len()));
     habits.iter().filter(|(typed, _)| typed.contains(&unknown.as_str())).find_map(
         |(typed, meant)| {

@@ -313,8 +313,8 @@ async fn open_sessions(
 /// case the remaining sessions end when their leases expire.
 async fn close_sessions(workers: Vec<Worker>, ctx: &Ctx, signals: &mut Signals) {
     let mut left = workers.len();
-    let mut closing =
-        futures::stream::iter(workers.into_iter().map(Worker::close)).buffer_unordered(SETUP_CONCURRENCY);
+    let mut closing = futures::stream::iter(workers.into_iter().map(Worker::close))
+        .buffer_unordered(SETUP_CONCURRENCY);
     let mut until = Instant::now() + CLEANUP_TIMEOUT;
     loop {
         tokio::select! {

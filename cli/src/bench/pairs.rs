@@ -73,7 +73,11 @@ async fn run_client(mut worker: Worker, lock: Name, plan: &Plan, measured: &Meas
 }
 
 /// Acquires the lock and releases it.
-async fn acquire_and_release(worker: &mut Worker, lock: &Name, plan: &Plan) -> std::result::Result<(), Fault> {
+async fn acquire_and_release(
+    worker: &mut Worker,
+    lock: &Name,
+    plan: &Plan,
+) -> std::result::Result<(), Fault> {
     let wait = if plan.contended { WAIT } else { Duration::ZERO };
     let wants = vec![LockSpec { lock: lock.clone(), mode: Mode::Exclusive }];
     let plain = Acquire::new(wants, Requester::Owner { owner: plan.owner.clone(), age: 0 });

@@ -96,7 +96,10 @@ mod tests {
     fn rates_are_computed_from_the_previous_sample() {
         let mut before = PreviousSample::default();
         let start = Instant::now();
-        assert!(before.rates(&[stats_reply("a", 10, 5)], start).is_empty(), "nothing to compare with");
+        assert!(
+            before.rates(&[stats_reply("a", 10, 5)], start).is_empty(),
+            "nothing to compare with"
+        );
         let later = start + Duration::from_secs(2);
         let rates = before.rates(&[stats_reply("a", 30, 6), stats_reply("new", 9, 9)], later);
         let found: Vec<_> = rates.iter().map(|(name, rate)| (name.as_str(), *rate)).collect();

@@ -160,7 +160,7 @@ fn inspect_output_matches_snapshots() {
         ttl_ms: None,
         tags: Vec::new(),
         lines: Vec::new(),
-        ..seen()
+        ..sample_inspection()
     };
     record("cache-inspect-nowhere", &CacheInspection::of(&key("user/17"), nowhere).view());
 }
@@ -213,7 +213,11 @@ fn lost_keys_output_matches_snapshots() {
     let a = one("user/17", 1_795_580_340_000, true);
     let b = one("user/18", 1_795_580_330_000, false);
     let less = LostKey { version: 7, certain: false, ..a.clone() };
-    let all = [node_reply(1, Ok(vec![a.clone()])), node_reply(2, Ok(vec![less, a, b])), connection_refused_reply(3)];
+    let all = [
+        node_reply(1, Ok(vec![a.clone()])),
+        node_reply(2, Ok(vec![less, a, b])),
+        connection_refused_reply(3),
+    ];
     record("cache-lost", &CacheLostList::of(&all, 1_795_580_345_000).view());
     record("cache-lost-none", &CacheLostList::of(&[node_reply(1, Ok(Vec::new()))], 0).view());
 }

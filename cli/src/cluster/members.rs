@@ -37,7 +37,11 @@ pub(crate) struct Add {
 
 impl Execute for Add {
     async fn execute(self, ctx: &Ctx) -> Result<Exit> {
-        wait_for_membership_change(request_membership_change(self.verb, DISCOVERY_TIMEOUT, ctx).await?, ctx).await
+        wait_for_membership_change(
+            request_membership_change(self.verb, DISCOVERY_TIMEOUT, ctx).await?,
+            ctx,
+        )
+        .await
     }
 }
 
@@ -56,13 +60,21 @@ pub(crate) struct Remove {
 
 impl Execute for Remove {
     async fn execute(self, ctx: &Ctx) -> Result<Exit> {
-        wait_for_membership_change(request_membership_change(self.verb, Duration::ZERO, ctx).await?, ctx).await
+        wait_for_membership_change(
+            request_membership_change(self.verb, Duration::ZERO, ctx).await?,
+            ctx,
+        )
+        .await
     }
 }
 
 /// Retries the membership request, which is idempotent, until a leader accepts it. If a node is not
 /// found, keeps retrying for up to `unknown_for`.
-async fn request_membership_change<V>(verb: V, unknown_for: Duration, ctx: &Ctx) -> Result<ClusterMembers>
+async fn request_membership_change<V>(
+    verb: V,
+    unknown_for: Duration,
+    ctx: &Ctx,
+) -> Result<ClusterMembers>
 where
     V: Operation<Answer = ClusterMembers> + Clone,
 {
@@ -111,8 +123,10 @@ async fn wait_for_membership_change(mut members: ClusterMembers, ctx: &Ctx) -> R
         }
         if ctx.left() <= POLL_INTERVAL * 5 {
             bar.finish_and_clear();
-            let hint =
-                members.stuck.map_or_else(|| IN_PROGRESS_HINT.to_owned(), |fix| format!("{fix}; {IN_PROGRESS_HINT}"));
+            let hint = members.stuck.map_or_else(
+                || IN_PROGRESS_HINT.to_owned(),
+                |fix| format!("{fix}; {IN_PROGRESS_HINT}"),
+            );
             let mut failure = Failure::new(
                 Code::Timeout,
                 format!("the membership change is not finished: {said}"),

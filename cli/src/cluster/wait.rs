@@ -126,11 +126,12 @@ async fn run(args: &Wait, ctx: &Ctx) -> Result<Exit> {
 async fn check_goal(args: &Wait, ctx: &Ctx) -> std::result::Result<String, Fault> {
     if args.goal == Goal::Leader {
         let groups = group::groups(ctx, args.of.role()).await;
-        return check_leaders(&groups.map_err(dsync_ops::Error::into_fault)?).map_err(Fault::unavailable);
+        return check_leaders(&groups.map_err(dsync_ops::Error::into_fault)?)
+            .map_err(Fault::unavailable);
     }
     let replies = survey::node_infos(ctx).await.map_err(dsync_ops::Error::into_fault)?;
-    let met =
-        check_serving_nodes(args.goal, &filter_by_role(replies.clone(), args.of.role())).map_err(Fault::unavailable)?;
+    let met = check_serving_nodes(args.goal, &filter_by_role(replies.clone(), args.of.role()))
+        .map_err(Fault::unavailable)?;
     if args.goal != Goal::AllUp {
         return Ok(met);
     }
@@ -183,7 +184,10 @@ fn check_no_voter_missing(
 
 /// Keeps only the nodes with `role`, and those whose role is unknown because they have never
 /// answered.
-fn filter_by_role(mut replies: Vec<NodeReply<NodeInfo>>, role: Option<Role>) -> Vec<NodeReply<NodeInfo>> {
+fn filter_by_role(
+    mut replies: Vec<NodeReply<NodeInfo>>,
+    role: Option<Role>,
+) -> Vec<NodeReply<NodeInfo>> {
     replies.retain(|one| role.is_none() || one.known.role.is_none() || one.known.role == role);
     replies
 }
@@ -211,7 +215,10 @@ fn check_leaders(groups: &[Group]) -> std::result::Result<String, String> {
 }
 
 /// Checks that enough nodes are serving to meet the goal, and returns a description of the result.
-fn check_serving_nodes(goal: Goal, replies: &[NodeReply<NodeInfo>]) -> std::result::Result<String, String> {
+fn check_serving_nodes(
+    goal: Goal,
+    replies: &[NodeReply<NodeInfo>],
+) -> std::result::Result<String, String> {
     let serves =
         |one: &NodeReply<NodeInfo>| one.answer.as_ref().is_ok_and(|i| i.state == "serving");
     let all = count_nodes(replies.iter().map(|one| &one.known));
@@ -299,7 +306,11 @@ mod tests {
         let locks = filter_by_role(replies.clone(), Some(Role::Lock));
         assert_eq!(check_serving_nodes(Goal::AllUp, &locks).unwrap(), "2 of 2 nodes serve");
         let queues = filter_by_role(replies.clone(), Some(Role::Queue));
-        assert!(check_serving_nodes(Goal::Nodes(1), &queues).unwrap_err().starts_with("0 of 1 nodes serve"));
+        assert!(
+            check_serving_nodes(Goal::Nodes(1), &queues)
+                .unwrap_err()
+                .starts_with("0 of 1 nodes serve")
+        );
         assert_eq!(filter_by_role(replies, None).len(), 3);
     }
 

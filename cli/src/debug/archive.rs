@@ -50,7 +50,9 @@ pub(super) fn write(file: &Path, bytes: &[u8]) -> Result<()> {
     written.map_err(|error| cannot(&error))?;
     match draft.persist_noclobber(file) {
         Ok(_) => Ok(()),
-        Err(refused) if refused.error.kind() == ErrorKind::AlreadyExists => Err(already_exists_error(file)),
+        Err(refused) if refused.error.kind() == ErrorKind::AlreadyExists => {
+            Err(already_exists_error(file))
+        }
         Err(refused) => Err(cannot(&refused.error)),
     }
 }

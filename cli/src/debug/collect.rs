@@ -150,8 +150,15 @@ async fn collect_from_node(ctx: &Ctx, known: &NodeRef, info: &NodeInfo) -> Colle
     one
 }
 
-async fn send_admin_request(ctx: &Ctx, way: &NodeRoute, request: AdminRequest) -> Answer<AdminReply> {
-    ctx.admin_within(way, request, REQUEST_TIMEOUT).await.map(|served| served.reply).map_err(Error::into_fault)
+async fn send_admin_request(
+    ctx: &Ctx,
+    way: &NodeRoute,
+    request: AdminRequest,
+) -> Answer<AdminReply> {
+    ctx.admin_within(way, request, REQUEST_TIMEOUT)
+        .await
+        .map(|served| served.reply)
+        .map_err(Error::into_fault)
 }
 
 fn admin_reply_to_json(reply: AdminReply) -> Value {

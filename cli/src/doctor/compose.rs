@@ -104,8 +104,14 @@ fn build(value: Option<&Value>) -> Option<Build> {
     let dockerfile = || "Dockerfile".to_owned();
     match value? {
         Value::Mapping(fields) => Some(Build {
-            context: fields.get("context").and_then(scalar_to_string).unwrap_or_else(|| ".".to_owned()),
-            dockerfile: fields.get("dockerfile").and_then(scalar_to_string).unwrap_or_else(dockerfile),
+            context: fields
+                .get("context")
+                .and_then(scalar_to_string)
+                .unwrap_or_else(|| ".".to_owned()),
+            dockerfile: fields
+                .get("dockerfile")
+                .and_then(scalar_to_string)
+                .unwrap_or_else(dockerfile),
         }),
         other => scalar_to_string(other).map(|context| Build { context, dockerfile: dockerfile() }),
     }
@@ -117,7 +123,8 @@ fn environment(value: Option<&Value>) -> BTreeMap<String, String> {
             .iter()
             .filter_map(|(key, value)| {
                 let key = scalar_to_string(key)?;
-                let value = scalar_to_string(value).unwrap_or_else(|| shell_variable_reference(&key));
+                let value =
+                    scalar_to_string(value).unwrap_or_else(|| shell_variable_reference(&key));
                 Some((key, value))
             })
             .collect(),
@@ -149,7 +156,10 @@ fn aliases(networks: Option<&Value>) -> Vec<String> {
 fn optional_env_files(value: Option<&Value>) -> Vec<String> {
     let Some(Value::Sequence(all)) = value else { return Vec::new() };
     let is_optional = |one: &&Value| one.get("required").and_then(Value::as_bool) == Some(false);
-    all.iter().filter(is_optional).filter_map(|one| one.get("path").and_then(scalar_to_string)).collect()
+    all.iter()
+        .filter(is_optional)
+        .filter_map(|one| one.get("path").and_then(scalar_to_string))
+        .collect()
 }
 
 /// Returns the `env_file` paths. The value may be a single path, or a list of paths and mappings.
@@ -169,7 +179,10 @@ fn volumes(value: Option<&Value>) -> Vec<String> {
     let named = all.iter().filter_map(|one| match one {
         Value::Mapping(fields) => {
             let kind = fields.get("type").and_then(scalar_to_string);
-            fields.get("source").and_then(scalar_to_string).filter(|_| kind.is_none_or(|kind| kind == "volume"))
+            fields
+                .get("source")
+                .and_then(scalar_to_string)
+                .filter(|_| kind.is_none_or(|kind| kind == "volume"))
         }
         other => scalar_to_string(other)?.split_once(':').map(|(source, _)| source.to_owned()),
     });
@@ -188,7 +201,10 @@ fn ports(value: Option<&Value>) -> Vec<Port> {
                 }
             }),
             target: fields.get("target").and_then(scalar_to_string)?,
-            protocol: fields.get("protocol").and_then(scalar_to_string).unwrap_or_else(|| "tcp".to_owned()),
+            protocol: fields
+                .get("protocol")
+                .and_then(scalar_to_string)
+                .unwrap_or_else(|| "tcp".to_owned()),
         }),
         other => {
             let text = scalar_to_string(other)?;
@@ -208,7 +224,10 @@ fn depends_on(value: Option<&Value>) -> Vec<(String, String)> {
         Some(Value::Mapping(all)) => all
             .iter()
             .filter_map(|(name, body)| {
-                Some((scalar_to_string(name)?, body.get("condition").and_then(scalar_to_string).unwrap_or_default()))
+                Some((
+                    scalar_to_string(name)?,
+                    body.get("condition").and_then(scalar_to_string).unwrap_or_default(),
+                ))
             })
             .collect(),
         other => string_list(other).into_iter().map(|name| (name, String::new())).collect(),

@@ -82,9 +82,11 @@ pub(super) async fn all() -> Vec<ContainerInfo> {
     let mut inspect = vec!["inspect", "--type", "container"];
     inspect.extend(ids.lines());
     match run_docker(&inspect).await {
-        DockerOutput::Success(text) => {
-            serde_json::from_str::<Vec<Value>>(&text).unwrap_or_default().iter().map(parse_container).collect()
-        }
+        DockerOutput::Success(text) => serde_json::from_str::<Vec<Value>>(&text)
+            .unwrap_or_default()
+            .iter()
+            .map(parse_container)
+            .collect(),
         DockerOutput::Failed(_) | DockerOutput::TimedOut(_) | DockerOutput::Missing => Vec::new(),
     }
 }
@@ -93,7 +95,10 @@ fn string_at(value: &Value, pointer: &str) -> String {
     value.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned()
 }
 
-fn array_items_at<'a>(value: &'a Value, pointer: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+fn array_items_at<'a>(
+    value: &'a Value,
+    pointer: &str,
+) -> impl Iterator<Item = &'a Value> + use<'a> {
     value.pointer(pointer).and_then(Value::as_array).into_iter().flatten()
 }
 
@@ -110,9 +115,12 @@ fn parse_container(all: &Value) -> ContainerInfo {
     let number = |pointer: &str| all.pointer(pointer).and_then(Value::as_u64).unwrap_or_default();
     let networks = || object_entries_at(all, "/NetworkSettings/Networks");
     let aliases = networks().flat_map(|(_, network)| array_items_at(network, "/Aliases"));
-    let bindings = object_entries_at(all, "/HostConfig/PortBindings").flat_map(|(_, port)| array_items_at(port, ""));
-    let variables = array_items_at(all, "/Config/Env").filter_map(|one| one.as_str()?.split_once('='));
-    let variables = variables.filter(|(name, _)| KEPT_VARIABLES.iter().any(|key| key.name() == *name));
+    let bindings = object_entries_at(all, "/HostConfig/PortBindings")
+        .flat_map(|(_, port)| array_items_at(port, ""));
+    let variables =
+        array_items_at(all, "/Config/Env").filter_map(|one| one.as_str()?.split_once('='));
+    let variables =
+        variables.filter(|(name, _)| KEPT_VARIABLES.iter().any(|key| key.name() == *name));
     let mount = |one: &Value| {
         let source = if string_at(one, "/Type") == "volume" { "/Name" } else { "/Source" };
         (string_at(one, "/Destination"), string_at(one, source))

@@ -111,7 +111,8 @@ pub(super) async fn run_docker(arguments: &[&str]) -> DockerOutput {
 pub(super) async fn log_of(container: &str) -> String {
     let mut command = Command::new("docker");
     command.args(["logs", "--tail", "30", container]).stdin(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(COMMAND_TIMEOUT, command.output()).await.ok().and_then(Result::ok);
+    let output =
+        tokio::time::timeout(COMMAND_TIMEOUT, command.output()).await.ok().and_then(Result::ok);
     let output = output.filter(|output| output.status.success());
     // A node writes to stderr, Redis to stdout.
     let both = output.map(|output| [output.stdout, output.stderr].concat()).unwrap_or_default();
@@ -122,7 +123,9 @@ async fn run(program: &str, arguments: &[&str]) -> DockerOutput {
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
     match tokio::time::timeout(COMMAND_TIMEOUT, command.output()).await {
-        Err(_) => DockerOutput::TimedOut(format!("no answer within {} s", COMMAND_TIMEOUT.as_secs())),
+        Err(_) => {
+            DockerOutput::TimedOut(format!("no answer within {} s", COMMAND_TIMEOUT.as_secs()))
+        }
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::NotFound => DockerOutput::Missing,
         Ok(Err(error)) => DockerOutput::Failed(error.to_string()),
         Ok(Ok(output)) => {
@@ -177,7 +180,9 @@ async fn query_docker(observed: &mut DockerObservation, file: &str) {
         DockerOutput::Failed(why) if why.contains("permission denied") => {
             observed.engine = Tool::Denied(why);
         }
-        DockerOutput::Failed(why) | DockerOutput::TimedOut(why) => observed.engine = Tool::Down(why),
+        DockerOutput::Failed(why) | DockerOutput::TimedOut(why) => {
+            observed.engine = Tool::Down(why)
+        }
         DockerOutput::Missing => return,
     }
     if matches!(observed.engine, Tool::There(_)) {

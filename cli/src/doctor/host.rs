@@ -23,13 +23,14 @@ pub(super) async fn examine(expected: &[Expected], access: Option<&Access>) -> H
         let mut resolved = address.to_socket_addrs().into_iter().flatten();
         resolved.any(|at| at.ip().is_loopback() || own.contains(&at.ip()))
     };
-    let ports =
-        join_all(local_listen_addresses(expected, is_here).into_iter().map(|(address, nodes)| async move {
+    let ports = join_all(local_listen_addresses(expected, is_here).into_iter().map(
+        |(address, nodes)| async move {
             let dial = dial(address, access).await;
             let (node, occupied) = classify_port(dial, &nodes);
             (address.to_owned(), node, occupied)
-        }))
-        .await;
+        },
+    ))
+    .await;
     let (disk_free, inodes_free) = free_disk_space(Path::new("."));
     HostObservation {
         ports,
@@ -66,7 +67,10 @@ fn addresses(routes: &str, interfaces: &str) -> Vec<IpAddr> {
 }
 
 /// Returns the local addresses that the node files need, each with the nodes that may listen there.
-fn local_listen_addresses(expected: &[Expected], is_here: impl Fn(&str) -> bool) -> BTreeMap<&str, Vec<&String>> {
+fn local_listen_addresses(
+    expected: &[Expected],
+    is_here: impl Fn(&str) -> bool,
+) -> BTreeMap<&str, Vec<&String>> {
     // The advertised address shows which machine a node file is for. Behind NAT no file matches
     // this machine, so the listen addresses of all files are considered.
     let mut own = expected.iter().filter(|one| one.listen.is_some());
@@ -86,7 +90,8 @@ fn local_listen_addresses(expected: &[Expected], is_here: impl Fn(&str) -> bool)
 /// only to authorised clients, but other programs can be identified only without TLS.
 async fn dial(address: &str, access: Option<&Access>) -> Option<Dial> {
     let client_hello = observe::client_hello();
-    let found = dsync::dial::check(&connect::network(access), address, &client_hello, observe::EACH).await;
+    let found =
+        dsync::dial::check(&connect::network(access), address, &client_hello, observe::EACH).await;
     if access.is_none() || found.node.is_some() {
         return observations::dial(found);
     }

@@ -23,7 +23,8 @@ pub(crate) fn junit(report: &Report) -> String {
 
 fn junit_test_case(check: &Check) -> String {
     let node = check.node.as_deref().unwrap_or("cluster");
-    let head = format!("  <testcase classname=\"{}\" name=\"{}\"", escape_xml(check.id), escape_xml(node));
+    let head =
+        format!("  <testcase classname=\"{}\" name=\"{}\"", escape_xml(check.id), escape_xml(node));
     let summary = escape_xml(&check.summary);
     let fix = check.fix.as_ref().map(ToString::to_string);
     let body = check.evidence.iter().chain(&fix).map(String::as_str).collect::<Vec<_>>();

@@ -268,7 +268,11 @@ async fn discover_nodes(ctx: &Ctx, met: &[ReachedNode]) -> Vec<DiscoveredNode> {
 
 /// Contacts the discovered nodes, directly if possible, or else through the node that reported
 /// them. A second round covers the nodes that these report in turn.
-async fn contact_discovered_nodes(ctx: &Ctx, reach: &mut Vec<DialResult>, met: &mut Vec<ReachedNode>) {
+async fn contact_discovered_nodes(
+    ctx: &Ctx,
+    reach: &mut Vec<DialResult>,
+    met: &mut Vec<ReachedNode>,
+) {
     for round in 0..2 {
         let (mut unmet, mut shut_off) = (Vec::new(), Vec::new());
         for discovered in discover_nodes(ctx, met).await {
@@ -318,7 +322,10 @@ async fn contact_via_peer(ctx: &Ctx, discovered: DiscoveredNode) -> Option<Reach
     Some(ReachedNode { route, reached: discovered.address, info })
 }
 
-async fn contact_discovered_node(ctx: &Ctx, discovered: DiscoveredNode) -> (DialResult, Option<ReachedNode>) {
+async fn contact_discovered_node(
+    ctx: &Ctx,
+    discovered: DiscoveredNode,
+) -> (DialResult, Option<ReachedNode>) {
     let DiscoveredNode { address, node, role, by: (by, route), .. } = discovered;
     let through = route.forwarding_to(&address);
     // Try both routes concurrently, because each may take a second.

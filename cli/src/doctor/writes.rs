@@ -50,7 +50,12 @@ pub(super) async fn probe(ctx: &Ctx, met: &[ReachedNode], until: Instant) -> Vec
             Ok(AdminReply::Probed(fault)) => fault.map(released::convert_legacy_probe_fault),
             _ => return None,
         };
-        Some(ClientProbe { by: one.info.node.clone(), role, fault, is_hurried: within < PROBE_TIMEOUT })
+        Some(ClientProbe {
+            by: one.info.node.clone(),
+            role,
+            fault,
+            is_hurried: within < PROBE_TIMEOUT,
+        })
     });
     join_all(probes).await.into_iter().flatten().collect()
 }

@@ -60,7 +60,11 @@ async fn run(args: Acquire, ctx: &Ctx) -> Result<Exit> {
     if let Err(failure) = print_grants(ctx, &options.ask, &held) {
         return Err(release_unprinted(ctx, &held, failure, &mut signals).await);
     }
-    if args.keepalive { hold_until_interrupted(ctx, &held, &mut signals).await } else { Ok(Exit::Done) }
+    if args.keepalive {
+        hold_until_interrupted(ctx, &held, &mut signals).await
+    } else {
+        Ok(Exit::Done)
+    }
 }
 
 fn print_grants(ctx: &Ctx, ask: &AcquireRequest, held: &Acquired) -> Result<()> {

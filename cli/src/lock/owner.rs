@@ -44,6 +44,10 @@ mod tests {
         let one = owner_chain("", Some(&deploy), 1);
         assert_eq!(one, owner_chain("", Some(&deploy), 2));
         assert_ne!(one, owner_chain("", Some(&other), 1));
-        assert_eq!(owner_chain(&format_chain(&one), Some(&deploy), 3), one, "inside its own command");
+        assert_eq!(
+            owner_chain(&format_chain(&one), Some(&deploy), 3),
+            one,
+            "inside its own command"
+        );
     }
 }

@@ -61,7 +61,8 @@ async fn run(args: Run, ctx: &Ctx) -> Result<Exit> {
         if !args.again || !is_retried_with_again(failure) || is_told_to_end || has_waited_enough {
             return ended;
         }
-        ctx.out.note_in_background(format!("{}; waiting for the lock again", failure.fault.message));
+        ctx.out
+            .note_in_background(format!("{}; waiting for the lock again", failure.fault.message));
         tokio::select! {
             signal = signals.next_ending() => return Err(interrupted(signal)),
             () = prepare_next_attempt(ctx, options.unconfirmed.get()) => ctx.renew_time(),
@@ -225,7 +226,8 @@ mod tests {
         let names: Vec<_> = one.wants.iter().map(|want| want.lock.as_str()).collect();
         assert_eq!(names, ["b", "a"]);
         assert_eq!(one.wait, ms(DAY_MS));
-        let two = parse_request(&["dsctl", "lock", "run", "a", "--no-wait", "--", "true"]).unwrap().ask;
+        let two =
+            parse_request(&["dsctl", "lock", "run", "a", "--no-wait", "--", "true"]).unwrap().ask;
         assert_eq!(two.wait, ms(0));
     }
 
@@ -237,7 +239,8 @@ mod tests {
 
     #[test]
     fn a_name_given_twice_or_too_many_names_are_refused() {
-        let twice = parse_request(&["dsctl", "lock", "run", "a", "b", "a", "--", "true"]).unwrap_err();
+        let twice =
+            parse_request(&["dsctl", "lock", "run", "a", "b", "a", "--", "true"]).unwrap_err();
         assert_eq!((twice.exit, twice.fault.message.as_str()), (Exit::Usage, "a is named twice"));
         let many: Vec<_> = (0..65).map(|n| n.to_string()).collect();
         let words = ["dsctl", "lock", "run"]

@@ -47,7 +47,10 @@ pub(super) async fn supervise(
         if now >= schedule.stop_at && !child.is_stopping() {
             child.stop(grace);
             loss = Some(if now < schedule.deadline {
-                ctx.out.note_in_background(format!("{}; stopping the command (TERM)", loss_reason(&state)));
+                ctx.out.note_in_background(format!(
+                    "{}; stopping the command (TERM)",
+                    loss_reason(&state)
+                ));
                 lock_lost_error(&state)
             } else {
                 lost_while_suspended_error(&state, args)

@@ -66,7 +66,12 @@ async fn discover_new_nodes(known: &[String], ctx: &Ctx) -> Vec<Source> {
 }
 
 /// Reads the log of one node, also across restarts.
-async fn follow_node_log(mut source: Source, filter: LogFilter, to: &mpsc::Sender<Vec<Logged>>, ctx: &Ctx) {
+async fn follow_node_log(
+    mut source: Source,
+    filter: LogFilter,
+    to: &mpsc::Sender<Vec<Logged>>,
+    ctx: &Ctx,
+) {
     loop {
         // This runs until it is stopped, so the time limit applies to each request.
         ctx.renew_time();

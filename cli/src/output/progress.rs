@@ -55,8 +55,13 @@ pub(crate) fn steps(out: &Output, total: u64, text: String) -> ProgressBar {
 
 /// Creates a progress bar that runs for the duration `total`.
 pub(crate) fn time(out: &Output, total: Duration, text: String) -> ProgressBar {
-    styled_bar(out, super::human::millis(total), "{prefix} [{bar:30}] {elapsed} {msg}", String::new())
-        .with_prefix(text)
+    styled_bar(
+        out,
+        super::human::millis(total),
+        "{prefix} [{bar:30}] {elapsed} {msg}",
+        String::new(),
+    )
+    .with_prefix(text)
 }
 
 fn styled_bar(out: &Output, total: u64, template: &str, text: String) -> ProgressBar {

@@ -102,7 +102,8 @@ fn draw(table: &Table, color: bool) -> String {
         if color { cell.add_attribute(comfy_table::Attribute::Bold) } else { cell }
     }));
     for row in &table.rows {
-        drawing.add_row(row.iter().enumerate().map(|(at, cell)| styled_cell(cell, side(at), color)));
+        drawing
+            .add_row(row.iter().enumerate().map(|(at, cell)| styled_cell(cell, side(at), color)));
     }
     render_with_padding(drawing)
 }
@@ -120,7 +121,10 @@ pub(crate) fn right_columns(table: &Table) -> Vec<bool> {
 fn draw_fields(fields: &[(&'static str, Cell)], color: bool) -> String {
     let mut drawing = new_borderless_table(color);
     for (name, cell) in fields {
-        drawing.add_row([Drawn::new(format!("{name}:")), styled_cell(cell, CellAlignment::Left, color)]);
+        drawing.add_row([
+            Drawn::new(format!("{name}:")),
+            styled_cell(cell, CellAlignment::Left, color),
+        ]);
     }
     render_with_padding(drawing)
 }

@@ -53,7 +53,8 @@ impl Execute for Import {
         if are_nodes_old {
             from = Box::new(LegacyExportReader::new(from, Arc::clone(&left_out)));
         }
-        let mut rest = MetadataImporter { ctx, queue, are_nodes_old, left_out, limits: None, is_open: false };
+        let mut rest =
+            MetadataImporter { ctx, queue, are_nodes_old, left_out, limits: None, is_open: false };
         let pushed = push_lines(ctx, queue, &self.fields, from, &mut rest).await;
         if let Err(failure) = rest.set_limits().await {
             ctx.out.note(&format!(

@@ -178,7 +178,10 @@ impl Stream<'_> {
                 Some(Ok(line)) if others.claims(&line) => {
                     self.flush().await?;
                     self.ctx.renew_time();
-                    others.take(&line).await.map_err(|why| self.with_line_numbers(&[number], why))?;
+                    others
+                        .take(&line)
+                        .await
+                        .map_err(|why| self.with_line_numbers(&[number], why))?;
                     continue;
                 }
                 Some(Ok(line)) => match read_job(&line, template, self.id_bits(&line, number)) {
@@ -254,7 +257,12 @@ impl Stream<'_> {
     }
 
     /// Counts the outcomes of a batch. A refused job ends the command.
-    fn count_outcomes(&mut self, numbers: &[u64], sent: &[SentJob], states: &[Pushed]) -> Result<()> {
+    fn count_outcomes(
+        &mut self,
+        numbers: &[u64],
+        sent: &[SentJob],
+        states: &[Pushed],
+    ) -> Result<()> {
         let mut refused = None;
         for ((number, job), state) in numbers.iter().zip(sent).zip(states) {
             match job.refusal(self.queue, state) {

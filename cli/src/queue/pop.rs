@@ -81,7 +81,8 @@ async fn poll_for_jobs(args: &queue::Pop, ctx: &Ctx) -> Result<QueueJobList> {
                 doubt.add(begun - start, &failure.fault.clone().into());
                 // A briefly unreachable node does not end the wait. Retry the same request, as long
                 // as the nodes will still remember its id when the retry times out.
-                let is_known = doubt.may_repeat(start.elapsed() + RETRY_DELAY + ctx.settings.timeout);
+                let is_known =
+                    doubt.may_repeat(start.elapsed() + RETRY_DELAY + ctx.settings.timeout);
                 if !is_known || !should_keep_waiting(args, ctx, &failure, heard) || left.is_zero() {
                     let (fault, cause) =
                         doubt.worst(CausedFault::join(failure.fault, failure.cause)).split();
@@ -105,9 +106,15 @@ async fn poll_for_jobs(args: &queue::Pop, ctx: &Ctx) -> Result<QueueJobList> {
 
 /// Returns whether to keep waiting after a failure, which requires that a node has answered
 /// recently and that a retry cannot take effect twice.
-fn should_keep_waiting(args: &queue::Pop, ctx: &Ctx, failure: &Failure, heard: Option<Instant>) -> bool {
+fn should_keep_waiting(
+    args: &queue::Pop,
+    ctx: &Ctx,
+    failure: &Failure,
+    heard: Option<Instant>,
+) -> bool {
     let twice = args.ack && failure.fault.effect == Effect::Unknown;
-    let lately = heard.is_some_and(|at: Instant| at.elapsed() < ctx.settings.timeout + LONG_POLL_TIMEOUT);
+    let lately =
+        heard.is_some_and(|at: Instant| at.elapsed() < ctx.settings.timeout + LONG_POLL_TIMEOUT);
     failure.fault.retryable && lately && !twice
 }
 
@@ -123,7 +130,10 @@ async fn reached_limit(args: &queue::Pop, ctx: &Ctx) -> Option<String> {
     if stats.ready == 0 && stats.delayed == 0 {
         return None;
     }
-    describe_blocking_limit(&stats, &details(ctx, &args.queue).await.ok().flatten().unwrap_or_default())
+    describe_blocking_limit(
+        &stats,
+        &details(ctx, &args.queue).await.ok().flatten().unwrap_or_default(),
+    )
 }
 
 /// Describes the limit that explains why a pop returned no job, if any.

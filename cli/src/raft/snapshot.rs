@@ -254,7 +254,8 @@ pub(crate) async fn upload(
         }
         let request = AdminRequest::SnapshotWrite { id, offset, data, done };
         let answer = send_and_pin_route(&mut route, request, ctx).await;
-        let (reply, served_by) = answer.map_err(|failure| chunk_upload_error(failure, offset, done))?;
+        let (reply, served_by) =
+            answer.map_err(|failure| chunk_upload_error(failure, offset, done))?;
         let AdminReply::Done(report) = reply else { return Err(unexpected(&served_by)) };
         offset += length;
         bar.set_position(offset);

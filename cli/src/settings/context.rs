@@ -79,7 +79,8 @@ impl Contexts {
         let _held = lock_file(file)?;
         let mut contexts = Self::read(file)?;
         let done = with(&mut contexts)?;
-        let text = serde_json::to_string_pretty(&contexts).map_err(|error| invalid_file_error(file, &error))?;
+        let text = serde_json::to_string_pretty(&contexts)
+            .map_err(|error| invalid_file_error(file, &error))?;
         replace(file, &text, FileMode::Owner)?;
         Ok(done)
     }

@@ -73,9 +73,11 @@ pub(crate) fn read(file: &Path) -> Result<Option<String>> {
 
 /// Creates a file with this text. An existing file is kept.
 pub(crate) fn create(file: &Path, text: &str, file_mode: FileMode<'_>) -> Result<()> {
-    let made = write_temp_file(file, text, file_mode).and_then(|draft| match draft.persist_noclobber(file) {
-        Err(error) if error.error.kind() != io::ErrorKind::AlreadyExists => Err(error.error),
-        _ => Ok(()),
+    let made = write_temp_file(file, text, file_mode).and_then(|draft| {
+        match draft.persist_noclobber(file) {
+            Err(error) if error.error.kind() != io::ErrorKind::AlreadyExists => Err(error.error),
+            _ => Ok(()),
+        }
     });
     made.map_err(|error| file_error("written", file, &error))
 }

@@ -110,17 +110,20 @@ impl Settings {
                 find_access(global, vars, context_file.as_deref(), &place.endpoints)?
             }
         };
-        let timeout = match (global.timeout, parse_variable(vars, "DSCTL_TIMEOUT", parse::duration)?) {
-            (Some(flag), _) => flag,
-            (None, Some(variable)) => variable,
-            (None, None) => place.timeout.unwrap_or(TIMEOUT),
-        };
+        let timeout =
+            match (global.timeout, parse_variable(vars, "DSCTL_TIMEOUT", parse::duration)?) {
+                (Some(flag), _) => flag,
+                (None, Some(variable)) => variable,
+                (None, None) => place.timeout.unwrap_or(TIMEOUT),
+            };
         if timeout.is_zero() {
             return Err(Failure::usage("--timeout 0 leaves no time for an answer")
                 .hint("use a positive timeout, or omit it for the default of 5s"));
         }
-        let output = global.output.or(parse_variable(vars, "DSCTL_OUTPUT", parse_enum_value::<Format>)?);
-        let color = global.color.or(parse_variable(vars, "DSCTL_COLOR", parse_enum_value::<Color>)?);
+        let output =
+            global.output.or(parse_variable(vars, "DSCTL_OUTPUT", parse_enum_value::<Format>)?);
+        let color =
+            global.color.or(parse_variable(vars, "DSCTL_COLOR", parse_enum_value::<Color>)?);
         Ok(Self {
             timeout,
             output: output.unwrap_or_default(),
@@ -408,7 +411,8 @@ fn parse_bool_variable(vars: Vars<'_>, name: &str) -> Result<bool> {
 
 /// Returns the verbosity. `--quiet` takes precedence over `--verbose`, and flags over variables.
 fn verbosity(global: &Global, vars: Vars<'_>) -> Result<Verbosity> {
-    let variables = (parse_bool_variable(vars, "DSCTL_QUIET")?, parse_bool_variable(vars, "DSCTL_VERBOSE")?);
+    let variables =
+        (parse_bool_variable(vars, "DSCTL_QUIET")?, parse_bool_variable(vars, "DSCTL_VERBOSE")?);
     let (quiet, verbose) = match (global.quiet, global.verbose) {
         (false, false) => variables,
         flags => flags,

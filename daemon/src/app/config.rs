@@ -158,7 +158,10 @@ fn finish_loading(resolved: Resolved) -> Loaded {
     let mut warnings = resolved.warnings.clone();
     for (key, file) in config::secret_files(&resolved.settings) {
         if security::file_mode(file).is_some_and(config::is_exposed) {
-            let why = format!("all users of this machine can read {file}: {}", restrict_to_owner_command(file));
+            let why = format!(
+                "all users of this machine can read {file}: {}",
+                restrict_to_owner_command(file)
+            );
             warnings.push(Warning::new(key, why));
         }
     }

@@ -43,7 +43,8 @@ pub(super) fn record(mut config: NodeConfig, why: Explanation) {
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
         return;
     };
-    runtime.block_on(async { tokio::join!(write_note(&config, &why), notify_peers(&config, &why)) });
+    runtime
+        .block_on(async { tokio::join!(write_note(&config, &why), notify_peers(&config, &why)) });
     // Do not wait for a DNS lookup that is still running.
     runtime.shutdown_background();
 }
@@ -86,7 +87,8 @@ async fn write_note(config: &NodeConfig, why: &Explanation) -> Option<()> {
     let (net, hail): (Net, _) = (Arc::new(TcpNetwork), OwnHello::new(node_id).hail(Plane::Client));
     // Write no note if another process has the port, because the note would be mistaken for the
     // exit reason of that process.
-    let there = dsync::dial::check(&net, &format!("127.0.0.1:{port}"), &hail, PORT_CHECK_TIMEOUT).await;
+    let there =
+        dsync::dial::check(&net, &format!("127.0.0.1:{port}"), &hail, PORT_CHECK_TIMEOUT).await;
     (there.class == DialClass::Refused.as_str()).then_some(())?;
     make_folder();
     let node = node_id.clone();

@@ -171,7 +171,10 @@ fn removal_explanation(node: &RunningNode) -> Explanation {
 }
 
 /// Runs a node until a signal or a failure, then stops it.
-async fn run_until_stopped(node: RunningNode, signals: &mut Signals) -> Result<ExitCode, CannotStart> {
+async fn run_until_stopped(
+    node: RunningNode,
+    signals: &mut Signals,
+) -> Result<ExitCode, CannotStart> {
     match wait_for_stop_reason(&node, signals).await {
         StopReason::Asked(signal) => {
             tracing::info!(
@@ -191,12 +194,18 @@ async fn run_until_stopped(node: RunningNode, signals: &mut Signals) -> Result<E
             stop(node, signals).await;
             Err(CannotStart::new(exit::REMOVED, what))
         }
-        StopReason::AddressChanged(address) => Err(restart_with_address(node, signals, &address).await),
+        StopReason::AddressChanged(address) => {
+            Err(restart_with_address(node, signals, &address).await)
+        }
     }
 }
 
 /// Replaces this process by a new one, so that nothing uses the old address any more.
-async fn restart_with_address(node: RunningNode, signals: &mut Signals, address: &str) -> CannotStart {
+async fn restart_with_address(
+    node: RunningNode,
+    signals: &mut Signals,
+    address: &str,
+) -> CannotStart {
     tracing::info!(
         "the other nodes know this node as {address}: restarting with that address (set \
          NODE_ADVERTISE={address} to avoid this)"

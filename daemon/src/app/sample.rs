@@ -45,11 +45,15 @@ const QUEUES: [(&str, f64, u32, u32); 4] = [
 /// Runs all sample workloads forever.
 pub(super) async fn run(nodes: &[String], caches: &[String]) {
     let client = &client_of(nodes);
-    let mut parts = vec![restart_forever(|| schedule(client).boxed()), restart_forever(|| deploy(client).boxed())];
+    let mut parts = vec![
+        restart_forever(|| schedule(client).boxed()),
+        restart_forever(|| deploy(client).boxed()),
+    ];
     parts.extend(HOLDERS.map(|holder| restart_forever(move || hold(client, holder).boxed())));
     for (queue, rate, workers, takes_ms) in QUEUES {
         parts.push(restart_forever(move || produce(client, queue, rate).boxed()));
-        let worker = |number| restart_forever(move || work(client, queue, number, takes_ms).boxed());
+        let worker =
+            |number| restart_forever(move || work(client, queue, number, takes_ms).boxed());
         parts.extend((1..=workers).map(worker));
     }
     parts.extend(caches.iter().map(|node| restart_forever(move || browse(node).boxed())));

@@ -35,9 +35,11 @@ pub fn start(args: Args) -> ExitCode {
 fn execute(args: Args) -> ExitCode {
     match args.command {
         None => run_node_command(&args.node),
-        Some(Command::Dev(dev)) => run_cluster_command("info", config::log_level(), async |recent| {
-            Box::pin(dev::run(&dev, recent)).await
-        }),
+        Some(Command::Dev(dev)) => {
+            run_cluster_command("info", config::log_level(), async |recent| {
+                Box::pin(dev::run(&dev, recent)).await
+            })
+        }
         Some(Command::Demo) => run_cluster_command("error", None, demo::run),
         Some(Command::Backup(args)) => backup(&args),
         Some(Command::Healthcheck(check)) => crate::app::healthcheck::run(&check),

@@ -154,7 +154,8 @@ impl Discovery {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn meet(&self, address: &str, me: &Hello) -> PeerAnswer {
-        let answer = self.exchange_hellos(address, None, me).await.inspect(|(_, hello)| self.heard(hello));
+        let answer =
+            self.exchange_hellos(address, None, me).await.inspect(|(_, hello)| self.heard(hello));
         let format = answer.as_ref().map_or(Format::FIRST, |(connection, _)| connection.format());
         let hello = answer.map(|(_, hello)| hello).map_err(|error| error.detail);
         PeerAnswer { address: address.to_owned(), hello, format }

@@ -202,7 +202,13 @@ impl Forwarder {
         self.keep_open(address, node, within).await
     }
 
-    async fn check_connection(&self, address: &str, node: &str, kind: Kind, until: Instant) -> bool {
+    async fn check_connection(
+        &self,
+        address: &str,
+        node: &str,
+        kind: Kind,
+        until: Instant,
+    ) -> bool {
         let route = self.route_to(address, kind);
         let was_used =
             route.answered.swap(false, Ordering::Relaxed) && route.connection.usable().is_some();

@@ -200,7 +200,9 @@ impl RoleService {
             }
             AdminRequest::RaftProbe => Box::pin(raft()?.probe(within)).await.map(AdminReply::Probe),
             AdminRequest::RaftTransfer { to } => {
-                Box::pin(raft()?.transfer(&self.resolve_node_name(to), within)).await.map(AdminReply::Done)
+                Box::pin(raft()?.transfer(&self.resolve_node_name(to), within))
+                    .await
+                    .map(AdminReply::Done)
             }
             AdminRequest::RaftReplace { node } => {
                 Box::pin(self.replace(node)).await.map(AdminReply::Done)

@@ -16,7 +16,7 @@ use futures::future::BoxFuture;
 use futures::future::join;
 use tokio::time::Instant;
 
-use super::hidden::{Listing as _, reserved_name_fault, reserved_key_fault, without_probes};
+use super::hidden::{Listing as _, reserved_key_fault, reserved_name_fault, without_probes};
 use super::refused::Reply;
 use super::{RoleService, RunningRole};
 use crate::roles::cache::{CacheRole, CacheState, Hit};

@@ -13,7 +13,9 @@ use dsync_core::queue::{Query, QueryResult};
 
 /// Returns an error if one of `names` is reserved for the doctor's probes, which would take the
 /// client's jobs or overwrite its values.
-pub(super) fn reserved_name_fault(mut names: impl Iterator<Item = impl AsRef<str>>) -> Option<CausedFault> {
+pub(super) fn reserved_name_fault(
+    mut names: impl Iterator<Item = impl AsRef<str>>,
+) -> Option<CausedFault> {
     let name = names.find(|name| is_probe(name.as_ref()))?;
     let name = name.as_ref();
     let text = format!("the name {name} is reserved for `dsctl doctor`");
@@ -56,7 +58,11 @@ pub(super) async fn without_probes<R: Listing, F: Future<Output = NodeAnswer<R::
 }
 
 /// Removes the probes from a page; returns its last item if nothing is left.
-fn remove_probes_from_page<T: Clone>(items: &mut Vec<T>, more: bool, name: impl Fn(&T) -> &str) -> Option<T> {
+fn remove_probes_from_page<T: Clone>(
+    items: &mut Vec<T>,
+    more: bool,
+    name: impl Fn(&T) -> &str,
+) -> Option<T> {
     let last = items.last().filter(|last| more && is_probe(name(last))).cloned();
     items.retain(|item| !is_probe(name(item)));
     last.filter(|_| items.is_empty())

@@ -134,10 +134,12 @@ impl Probe<'_> {
     async fn lock(&self) -> Result<(), CausedFault> {
         // Take the lock in shared mode, because the probes of all nodes run at once.
         let wants = vec![LockSpec { lock: self.name.clone(), mode: Mode::Shared }];
-        let session = NewSession { owner: self.name.clone(), meta: String::new(), ttl_ms: PROBE_TTL_MS };
+        let session =
+            NewSession { owner: self.name.clone(), meta: String::new(), ttl_ms: PROBE_TTL_MS };
         let requester =
             Requester::Take { session: Some(session), line: Vec::new(), self_renewing: false };
-        let take = Acquire { waiting_ttl_ms: PROBE_TTL_MS, ..Acquire::new(wants, requester) }.into();
+        let take =
+            Acquire { waiting_ttl_ms: PROBE_TTL_MS, ..Acquire::new(wants, requester) }.into();
         let token = match self.lock_command(take).await? {
             lock::Outcome::Taken { grants, .. } => grants.first().map(|grant| grant.token),
             // The lease of an earlier probe has just run out.

@@ -72,9 +72,12 @@ impl RoleService {
         mistakes.retain(|what| Some(&what.condition) != back.as_ref());
         let at_start = |what| Problem { since_ms, ..Problem::warning("DS-CONF-002", what) };
         let mut local_problems: Vec<Problem> = mistakes.into_iter().map(at_start).collect();
-        local_problems.extend(self.missing_log_problem(&disk).into_iter().chain(self.resource_limit_warnings(&disk)));
-        local_problems
-            .extend(self.outdated_config_problem().into_iter().chain(self.unreachable_role_problems()));
+        local_problems.extend(
+            self.missing_log_problem(&disk).into_iter().chain(self.resource_limit_warnings(&disk)),
+        );
+        local_problems.extend(
+            self.outdated_config_problem().into_iter().chain(self.unreachable_role_problems()),
+        );
         let of_certificates = parts.security.iter().flat_map(|it| [it.problem(), it.expiry()]);
         local_problems.extend(of_certificates.flatten());
         local_problems.extend(parts.counters.refusals.problems());
@@ -163,7 +166,9 @@ impl RoleService {
             let cause = format!("the node may open only {files} files, and each client needs one");
             found.push(Problem::warning("DS-HOST-002", cause).fix(Fix::restart(MORE_FILES)));
         }
-        if clients.saturating_mul(100) >= u64::try_from(most).unwrap_or(0).saturating_mul(NEAR_LIMIT_PERCENT) {
+        if clients.saturating_mul(100)
+            >= u64::try_from(most).unwrap_or(0).saturating_mul(NEAR_LIMIT_PERCENT)
+        {
             let (limit, fix) = if most < parts.me.config.limits.clients {
                 ("its limit of open files", Fix::restart(MORE_FILES))
             } else {

@@ -146,9 +146,10 @@ impl<M: Machine> Engine<M> {
     /// If the future is dropped, the command may or may not be executed.
     pub async fn propose(&self, command: &M::Command) -> Result<M::Response, ProposeError> {
         match self.core.write(encode(Kind::Command, command)?).await? {
-            Response::Command(response) => {
-                response.downcast().map(|response| *response).map_err(|_| core::unexpected_response())
-            }
+            Response::Command(response) => response
+                .downcast()
+                .map(|response| *response)
+                .map_err(|_| core::unexpected_response()),
             Response::Restore(_) | Response::Noted => Err(core::unexpected_response()),
         }
     }

@@ -73,7 +73,18 @@ impl Members {
         let waiting_reason = Mutex::new(String::new());
         let changing = Arc::default();
         let (request_lock, driver_lock, pending_voter) = <_>::default();
-        Self { engine, identity, role, seed, noop, waiting_reason, changing, request_lock, driver_lock, pending_voter }
+        Self {
+            engine,
+            identity,
+            role,
+            seed,
+            noop,
+            waiting_reason,
+            changing,
+            request_lock,
+            driver_lock,
+            pending_voter,
+        }
     }
 
     /// Returns true once the log contains a membership.
@@ -115,18 +126,24 @@ impl Members {
         }
         match formation::decide(me, peers) {
             Decision::Wait(why) => self.set_waiting_reason(why),
-            Decision::LeaveTo(first) => self.set_waiting_reason(format!("{first} forms the cluster")),
+            Decision::LeaveTo(first) => {
+                self.set_waiting_reason(format!("{first} forms the cluster"))
+            }
             Decision::Join(member) => {
                 let text = join_text(me, peers, &member, self.identity.lock().dir());
                 self.set_waiting_reason(text);
             }
-            Decision::Initialize if self.engine.transport().was_other_instance_called(EXISTING_CLUSTER_TIMEOUT) => {
+            Decision::Initialize
+                if self.engine.transport().was_other_instance_called(EXISTING_CLUSTER_TIMEOUT) =>
+            {
                 self.set_waiting_reason(format!(
                     "an existing cluster has a member called {}: not forming a second cluster",
                     me.node
                 ));
             }
-            Decision::Initialize if peers.is_empty() && self.engine.uptime() < STARTUP_LISTEN_TIME => {
+            Decision::Initialize
+                if peers.is_empty() && self.engine.uptime() < STARTUP_LISTEN_TIME =>
+            {
                 self.set_waiting_reason(
                     "this node has no JOIN and no peers: waiting in case an existing cluster contacts it"
                         .to_owned(),

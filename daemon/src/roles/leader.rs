@@ -45,8 +45,10 @@ pub trait LeaderCall: Sync {
     }
 
     /// Serves the request at this node, which is the leader.
-    fn serve_locally(&self, until: Instant)
-    -> impl Future<Output = Result<Self::Reply, CausedFault>> + Send;
+    fn serve_locally(
+        &self,
+        until: Instant,
+    ) -> impl Future<Output = Result<Self::Reply, CausedFault>> + Send;
 
     /// Forwards the request to the leader at this address.
     fn forward_to(
@@ -297,7 +299,11 @@ impl<M: Machine> LeaderClient<M> {
 
     /// Waits until a node other than `leader` is the leader, possibly this node. Keeps waiting
     /// while there is no leader.
-    async fn wait_until_deposed(&self, leader: RaftId, leadership: &mut watch::Receiver<Leadership>) {
+    async fn wait_until_deposed(
+        &self,
+        leader: RaftId,
+        leadership: &mut watch::Receiver<Leadership>,
+    ) {
         loop {
             match self.route() {
                 Route::To(now, _) if now == leader => {}

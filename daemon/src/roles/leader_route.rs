@@ -72,7 +72,9 @@ async fn keep_connections_open(engine: Core, forwarder: Arc<Forwarder>) {
         let forwarder = &forwarder;
         let others = other_members(&engine).into_iter().filter(|(id, _)| Some(*id) != leader);
         join_few(others.map(|(_, other)| async move {
-            forwarder.keep_open(&forwarder.address_of(&other), &other.node, KEEP_OPEN_INTERVAL).await
+            forwarder
+                .keep_open(&forwarder.address_of(&other), &other.node, KEEP_OPEN_INTERVAL)
+                .await
         }))
         .await;
     }

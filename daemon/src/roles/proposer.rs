@@ -363,7 +363,8 @@ impl<M: Batched> Task<M> {
         let tick = t.is_some_and(|t| {
             self.ticks.is_due(deadline, t, now_ms) || self.ticks.is_unnoted(deadline, t)
         });
-        let by_itself = [self.lingering_until, self.term_opening_time(term)].into_iter().flatten().min();
+        let by_itself =
+            [self.lingering_until, self.term_opening_time(term)].into_iter().flatten().min();
         let is_due =
             by_itself.is_some_and(|at| at <= Instant::now()) | self.check_memory_if_due(term);
         if self.waiting.is_empty() && !is_due && !tick {
@@ -398,7 +399,9 @@ impl<M: Batched> Task<M> {
     /// entry is then needed: expired answers are only dropped when an entry is applied, and refused
     /// requests create no entries.
     fn check_memory_if_due(&mut self, term: Option<u64>) -> bool {
-        if self.last_memory_check.elapsed() < CLEANUP_INTERVAL || self.next_memory_check(term).is_none() {
+        if self.last_memory_check.elapsed() < CLEANUP_INTERVAL
+            || self.next_memory_check(term).is_none()
+        {
             return false;
         }
         self.last_memory_check = Instant::now();

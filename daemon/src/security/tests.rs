@@ -33,7 +33,10 @@ fn security(node: &str, now: u8, before: Option<u8>) -> Arc<Security> {
 
 /// Runs a TLS handshake. Returns the member that the server sees, and the member or error that the
 /// client sees.
-async fn handshake(server: &Security, client: Net) -> (Option<Member>, Result<Option<Member>, String>) {
+async fn handshake(
+    server: &Security,
+    client: Net,
+) -> (Option<Member>, Result<Option<Member>, String>) {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let listener = TcpNetwork.listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();

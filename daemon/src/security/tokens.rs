@@ -225,9 +225,9 @@ fn remaining_validity(
     match entry.map(|entry| entry.ends_s) {
         None => Validity::Nothing,
         Some(None) => Validity::Forever,
-        Some(Some(end)) => {
-            Validity::AtLeast(Duration::from_secs(end.saturating_sub(now_s)).min(CLOCK_CHECK_INTERVAL))
-        }
+        Some(Some(end)) => Validity::AtLeast(
+            Duration::from_secs(end.saturating_sub(now_s)).min(CLOCK_CHECK_INTERVAL),
+        ),
     }
 }
 
@@ -315,7 +315,10 @@ mod tests {
         );
         assert_eq!(at(998), Validity::AtLeast(Duration::from_secs(2)));
         assert_eq!([at(1_000), at(90_000)], [Validity::Nothing; 2]);
-        assert_eq!(remaining_validity(&list, &[2; 32], Right::Writer, &[], u64::MAX), Validity::Forever);
+        assert_eq!(
+            remaining_validity(&list, &[2; 32], Right::Writer, &[], u64::MAX),
+            Validity::Forever
+        );
         // The token was recreated with another right, or removed.
         assert_eq!(remaining_validity(&list, &[2; 32], Right::Admin, &[], 0), Validity::Nothing);
         assert_eq!(remaining_validity(&list, &[3; 32], Right::Writer, &[], 0), Validity::Nothing);

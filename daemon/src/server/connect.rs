@@ -67,7 +67,8 @@ pub(super) async fn connect<N: NodeHandler, P: PeerHandler>(
                 placement.count(role);
                 Placement::default()
             });
-            async move { serve_rpc_connection(&server, *rpc, from, connection, placed).await }.boxed()
+            async move { serve_rpc_connection(&server, *rpc, from, connection, placed).await }
+                .boxed()
         }
         Accepted::Resp(resp) => {
             placed.count(Role::Cache);
@@ -181,7 +182,11 @@ struct RpcConnection {
 
 /// Reads the handshake, and accepts the connection if it is valid, the caller is authorised, and
 /// there is a free slot.
-async fn perform_handshake<N, P>(shared: &Shared<N, P>, stream: Stream, from: SocketAddr) -> Option<Accepted> {
+async fn perform_handshake<N, P>(
+    shared: &Shared<N, P>,
+    stream: Stream,
+    from: SocketAddr,
+) -> Option<Accepted> {
     let local = local_address(&stream);
     let handshake = tokio::select! {
         handshake = receive(shared, stream) => handshake,
@@ -273,7 +278,8 @@ async fn receive<N, P>(
         let Some(head) = timeout(limit, handshake::first_bytes(&mut stream)).await? else {
             return Ok((None, HandshakeResult::Gone));
         };
-        let handshake = Box::pin(lock.turns.run(handshake::accept_tls(&lock.acceptor, head, stream)));
+        let handshake =
+            Box::pin(lock.turns.run(handshake::accept_tls(&lock.acceptor, head, stream)));
         stream = match timeout(limit, handshake).await? {
             Ok(stream) => stream,
             Err(handshake) => return Ok((None, handshake)),

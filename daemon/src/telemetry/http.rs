@@ -241,7 +241,9 @@ impl Pages {
     async fn metrics(&self) -> Page {
         self.telemetry.refresh().await;
         match self.telemetry.encode() {
-            Ok(text) => with_header(page(StatusCode::OK, text), (header::CONTENT_TYPE, OPEN_METRICS)),
+            Ok(text) => {
+                with_header(page(StatusCode::OK, text), (header::CONTENT_TYPE, OPEN_METRICS))
+            }
             Err(error) => page(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
         }
     }
@@ -352,7 +354,8 @@ impl Limited {
                     let Ok(slot) = self.silent.enter(from.ip()) else { continue };
                     let acceptor = self.acceptor.clone();
                     let speaking = Arc::clone(&self.speaking);
-                    self.beginning.push(Box::pin(prepare_connection(acceptor, stream, slot, speaking, from)));
+                    self.beginning
+                        .push(Box::pin(prepare_connection(acceptor, stream, slot, speaking, from)));
                 }
                 Err(error) => {
                     tracing::debug!(%error, "metrics: accept failed");

@@ -270,7 +270,8 @@ mod tests {
 
     #[test]
     fn the_notice_of_dropped_lines_has_the_fields_of_other_json_lines() {
-        let (text, _) = capture_logs(&[("LOG_FORMAT", "json")], || tracing::warn!(dropped = 7, "any"));
+        let (text, _) =
+            capture_logs(&[("LOG_FORMAT", "json")], || tracing::warn!(dropped = 7, "any"));
         let fields = |line: &str| {
             let event: serde_json::Map<_, _> = serde_json::from_str(line).unwrap();
             event.keys().cloned().collect::<std::collections::BTreeSet<String>>()
@@ -295,15 +296,18 @@ mod tests {
 
     #[test]
     fn a_filter_may_name_the_released_path_of_a_moved_module() {
-        let (text, _) =
-            capture_logs(&[("LOG_LEVEL", "info,dsd::raft::log=debug,dsd::raft::election=off")], || {
+        let (text, _) = capture_logs(
+            &[("LOG_LEVEL", "info,dsd::raft::log=debug,dsd::raft::election=off")],
+            || {
                 tracing::debug!(target: "dsd::raft::storage::log::writer", "selected");
                 tracing::warn!(target: "dsd::raft::leadership::election", "switched off");
-            });
+            },
+        );
         assert!(text.contains("selected") && text.lines().count() == 1, "{text}");
-        let (text, _) = capture_logs(&[("LOG_LEVEL", "off,dsd::roles::cache::deletes=warn")], || {
-            tracing::warn!(target: "dsd::roles::cache::directory::abandoned", "selected");
-        });
+        let (text, _) =
+            capture_logs(&[("LOG_LEVEL", "off,dsd::roles::cache::deletes=warn")], || {
+                tracing::warn!(target: "dsd::roles::cache::directory::abandoned", "selected");
+            });
         assert!(text.contains("selected"), "{text}");
     }
 

@@ -28,7 +28,9 @@ pub fn version(_: TokenStream) -> TokenStream {
     let folder = PathBuf::from(variable("CARGO_MANIFEST_DIR"));
     let is_fit = |letter: char| letter.is_ascii_alphanumeric() || ".-".contains(letter);
     let code = if given.len() > COMMIT_MAX || !given.chars().all(is_fit) {
-        format!(r#"compile_error!("{COMMIT_VARIABLE} must be at most {COMMIT_MAX} letters, digits, . and -")"#)
+        format!(
+            r#"compile_error!("{COMMIT_VARIABLE} must be at most {COMMIT_MAX} letters, digits, . and -")"#
+        )
     } else if !given.is_empty() {
         version_expression(Some(&given), &[])
     } else if let Some(commit) = commit_from_package(&folder) {

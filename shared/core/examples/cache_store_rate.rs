@@ -39,7 +39,8 @@ fn measure(policy: Policy, entries: usize) {
     let counted = shard.bytes() / 1024;
     let all = measure_hits(&mut shard, &keys, &random_indexes(|unit| unit * entries as f64));
     // Invert the cumulative sum of 1/x to get a Zipf distribution with exponent 1.
-    let zipf = measure_hits(&mut shard, &keys, &random_indexes(|unit| (entries as f64).powf(unit) - 1.0));
+    let zipf =
+        measure_hits(&mut shard, &keys, &random_indexes(|unit| (entries as f64).powf(unit) - 1.0));
     let misses = measure_misses(&mut shard);
     println!(
         "{policy:?}, {entries} entries: {all:.1} M hits/s of all alike, {zipf:.1} M of Zipf 1; \

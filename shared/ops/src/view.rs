@@ -151,7 +151,9 @@ impl Cell {
                 None => Self::or_none(number.as_f64(), |number| Self::Decimal(number, 1)),
             },
             Value::String(text) => match text.parse() {
-                Ok(number) if LONG_FIELD_SUFFIXES.iter().any(|long| name.ends_with(long)) => Self::Number(number),
+                Ok(number) if LONG_FIELD_SUFFIXES.iter().any(|long| name.ends_with(long)) => {
+                    Self::Number(number)
+                }
                 _ => Self::text(text),
             },
             Value::Array(all) if all.is_empty() => Self::None,

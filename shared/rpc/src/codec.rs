@@ -112,7 +112,9 @@ impl<Req: Serialize, Resp> Encoder<ClientMessage<Req>> for ClientCodec<Req, Resp
                 io::ErrorKind::FileTooLarge,
                 format!("the request has {size} bytes, the limit is {}", self.frame_max),
             ),
-            PutError::Codec(error) => invalid_data(format!("the request cannot be encoded: {error}")),
+            PutError::Codec(error) => {
+                invalid_data(format!("the request cannot be encoded: {error}"))
+            }
         })
     }
 }
@@ -122,7 +124,8 @@ impl<Req, Resp: DeserializeOwned + Reply> Decoder for ClientCodec<Req, Resp> {
     type Error = io::Error;
     fn decode(&mut self, from: &mut BytesMut) -> io::Result<Option<Self::Item>> {
         let Some(frame) = next_frame(from, self.frame_max)? else { return Ok(None) };
-        let decoded = verified_body(from, &frame).and_then(|bytes| decode_response(bytes, self.peer_format));
+        let decoded =
+            verified_body(from, &frame).and_then(|bytes| decode_response(bytes, self.peer_format));
         from.advance(HEADER + frame.length);
         decoded.map(|message| Some(Inbound::Message(message)))
     }
@@ -226,7 +229,9 @@ fn verified_body<'a>(from: &'a BytesMut, frame: &Frame) -> io::Result<&'a [u8]> 
     if crc32c::crc32c(body) == frame.checksum {
         Ok(body)
     } else {
-        Err(invalid_data("a frame was corrupted on its way: its checksum does not match".to_owned()))
+        Err(invalid_data(
+            "a frame was corrupted on its way: its checksum does not match".to_owned(),
+        ))
     }
 }
 

@@ -207,8 +207,10 @@ fn error_cause_is_transmitted_independently_of_the_message() {
 
 #[test]
 fn cause_is_inferred_from_the_message_only_for_old_peers() {
-    let frame =
-        error_frame(CausedFault::unavailable(cut_off_cause().to_string()), Rule::ErrorCauses.since());
+    let frame = error_frame(
+        CausedFault::unavailable(cut_off_cause().to_string()),
+        Rule::ErrorCauses.since(),
+    );
     assert_eq!(decode_cause(frame.clone(), Rule::ErrorCauses.since()), None);
     assert_eq!(decode_cause(frame, Format(3)), Some(cut_off_cause()));
 }

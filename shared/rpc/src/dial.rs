@@ -147,7 +147,9 @@ async fn try_dial(
         match connect_and_handshake(net, one, &line, share).await {
             Ok(greeted) => return Ok(greeted),
             // Prefer the error from an address that answered over one from an address that did not.
-            Err(error) if failed.as_ref().is_none_or(|(class, ..)| !implies_peer_answered(*class)) => {
+            Err(error)
+                if failed.as_ref().is_none_or(|(class, ..)| !implies_peer_answered(*class)) =>
+            {
                 failed = Some(error);
             }
             Err(_) => {}
@@ -159,7 +161,10 @@ async fn try_dial(
     if matches!(failed.0, Class::Timeout | Class::Unreachable)
         && let Some(LookUp::Failed(_, why)) = net.look_up(address, Duration::ZERO).await
     {
-        return Err(dns_failure(address, format!("{why}; at its last known address: {}", failed.1)));
+        return Err(dns_failure(
+            address,
+            format!("{why}; at its last known address: {}", failed.1),
+        ));
     }
     Err(failed)
 }

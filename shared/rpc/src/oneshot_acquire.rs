@@ -284,7 +284,10 @@ impl AcquireRequest {
             }
             // An earlier attempt with this key needed no ticket and has already made the request,
             // which keeps its key.
-            answer => self.pending_from_outcome(service, key, answer).await.inspect(|to| opened(to.session)),
+            answer => self
+                .pending_from_outcome(service, key, answer)
+                .await
+                .inspect(|to| opened(to.session)),
         }
     }
 

@@ -218,13 +218,15 @@ impl Greeting {
         let role = need(role, "role")?;
         let cluster = need(cluster, "cluster")?;
         let proto = need(proto, "proto")?;
-        let (low, high) =
-            proto.split_once("..").ok_or_else(|| malformed("the greeting's proto is not a range"))?;
+        let (low, high) = proto
+            .split_once("..")
+            .ok_or_else(|| malformed("the greeting's proto is not a range"))?;
         let number =
             |text: &str| text.parse().map_err(|_| malformed("the greeting's proto is not a range"));
         Ok(Self {
             id: need(id, "id")?,
-            role: Role::parse(&role).ok_or_else(|| malformed(format!("there is no role {role:?}")))?,
+            role: Role::parse(&role)
+                .ok_or_else(|| malformed(format!("there is no role {role:?}")))?,
             cluster: parse_cluster(&cluster)?,
             proto: (number(low)?, number(high)?),
             version: need(version, "ver")?,
@@ -338,8 +340,9 @@ fn parse_fields(text: &str) -> Result<Vec<(&str, String)>, Malformed> {
     text.split(' ')
         .filter(|part| !part.is_empty())
         .map(|part| {
-            let (key, value) =
-                part.split_once('=').ok_or_else(|| malformed(format!("{part:?} is not key=value")))?;
+            let (key, value) = part
+                .split_once('=')
+                .ok_or_else(|| malformed(format!("{part:?} is not key=value")))?;
             Ok((key, unescape(value)?))
         })
         .collect()

@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use tokio::time::timeout;
 
 use super::journal::{Journal, Observed};
-use super::load::{Mix, increment, delete, write_and_observe};
+use super::load::{Mix, delete, increment, write_and_observe};
 use super::test_client::{CacheTestClient, set, set_if};
 
 /// Number of concurrent changes of one key.
@@ -36,7 +36,8 @@ impl Impatient<'_> {
                 join_all((0..BURST).map(|_| self.record(key, increment(user, key)))).await;
             }
             0..=2 => {
-                let writing = timeout(patience, write_and_observe(user, key, value.clone(), set(&value)));
+                let writing =
+                    timeout(patience, write_and_observe(user, key, value.clone(), set(&value)));
                 let unknown = vec![Observed::Perhaps(value), Observed::PerhapsDeleted];
                 self.record(key, async { writing.await.unwrap_or(unknown) }).await;
             }
@@ -56,7 +57,10 @@ impl Impatient<'_> {
                     let value = format!("{value}.{number}");
                     let condition =
                         if number % 2 == 0 { Condition::Always } else { Condition::Absent };
-                    self.record(key, write_and_observe(user, key, value.clone(), set_if(&value, condition)))
+                    self.record(
+                        key,
+                        write_and_observe(user, key, value.clone(), set_if(&value, condition)),
+                    )
                 };
                 join_all((0..BURST).map(write)).await;
             }

@@ -57,7 +57,13 @@ pub struct Work {
 
 /// Sends random reads and writes until `work.stop` is set. Each request goes through a random
 /// client from `connections`.
-pub async fn work(number: u32, seed: u64, mix: Mix, connections: Vec<CacheTestClient>, work: Arc<Work>) {
+pub async fn work(
+    number: u32,
+    seed: u64,
+    mix: Mix,
+    connections: Vec<CacheTestClient>,
+    work: Arc<Work>,
+) {
     let mut rng = StdRng::seed_from_u64(seed ^ u64::from(number));
     let client = format!("client-{number}");
     let mut serial = 0_u64;
@@ -109,7 +115,13 @@ pub async fn work(number: u32, seed: u64, mix: Mix, connections: Vec<CacheTestCl
 
 /// Reads from one node with short pauses until `work.stop` is set. This catches a node that serves
 /// a stale value right after a write elsewhere.
-pub async fn read_at_one_node(number: u32, seed: u64, mix: Mix, user: CacheTestClient, work: Arc<Work>) {
+pub async fn read_at_one_node(
+    number: u32,
+    seed: u64,
+    mix: Mix,
+    user: CacheTestClient,
+    work: Arc<Work>,
+) {
     let mut rng = StdRng::seed_from_u64(seed ^ u64::from(number) << 8);
     let client = format!("client-{number}");
     while !work.stop.load(Ordering::Relaxed) {

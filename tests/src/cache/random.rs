@@ -242,7 +242,9 @@ impl Random {
                 let next = now.epoch + self.below(3);
                 Command::Replace { epoch, view: self.view(next) }
             }
-            1 | 2 => Command::TakeOver { epoch: self.epoch_near(now.epoch), skip: self.version_skip() },
+            1 | 2 => {
+                Command::TakeOver { epoch: self.epoch_near(now.epoch), skip: self.version_skip() }
+            }
             3 => Command::Fence {
                 partition: partition_of(&self.key()),
                 node: name(self.pick(&NODES)),

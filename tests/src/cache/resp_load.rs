@@ -85,7 +85,13 @@ fn classify_error(reply: &Value) -> Option<Failure> {
 }
 
 /// Sends random commands until `work.stop` is set, as [`super::load::work`] does.
-pub async fn work(number: u32, seed: u64, mix: Mix, mut connections: Vec<RespClient>, work: Arc<Work>) {
+pub async fn work(
+    number: u32,
+    seed: u64,
+    mix: Mix,
+    mut connections: Vec<RespClient>,
+    work: Arc<Work>,
+) {
     let mut rng = StdRng::seed_from_u64(seed ^ u64::from(number) << 16);
     let client = format!("{NAME}-{number}");
     let mut pinned = Vec::new();
@@ -108,7 +114,10 @@ pub async fn work(number: u32, seed: u64, mix: Mix, mut connections: Vec<RespCli
             let change = Change::choose(&mut rng, ttl_ms, mix.deletes);
             change.execute(user, &name, value).await.into_iter().for_each(|seen| note(&name, seen));
         } else if !mix.evicts || pinned.contains(&which) {
-            increment(user, &name, rng.random()).await.into_iter().for_each(|seen| note(&name, seen));
+            increment(user, &name, rng.random())
+                .await
+                .into_iter()
+                .for_each(|seen| note(&name, seen));
         } else if user.send::<Value>(&[&format!("SET {name} 0 NX EX 3600")]).await.is_ok() {
             // The counter now looks like a lock, so it is not evicted.
             pinned.push(which);
@@ -170,8 +179,12 @@ impl Change {
                 seen.extend(ttl_ms.map(ends));
                 let (flag, if_met, if_not) = match only {
                     SetCondition::Always => ("", None, None),
-                    SetCondition::IfAbsent => (" NX", Some(Content::Nothing), Some(Content::Something)),
-                    SetCondition::IfPresent => (" XX", Some(Content::Something), Some(Content::Nothing)),
+                    SetCondition::IfAbsent => {
+                        (" NX", Some(Content::Nothing), Some(Content::Something))
+                    }
+                    SetCondition::IfPresent => {
+                        (" XX", Some(Content::Something), Some(Content::Nothing))
+                    }
                 };
                 let ttl = ttl_ms.map(|ttl_ms| format!(" PX {ttl_ms}")).unwrap_or_default();
                 user.send(&[&format!("SET {name} {value}{flag}{ttl}")]).await.map(|is_met| {

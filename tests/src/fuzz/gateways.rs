@@ -183,5 +183,7 @@ pub fn http_requests(bytes: &[u8]) {
 
 /// Fuzzes the SQS gateway. The first line of each request is its action.
 pub fn sqs_requests(bytes: &[u8]) {
-    send_http_requests(bytes, |action| format!("POST / HTTP/1.1\r\nX-Amz-Target: AmazonSQS.{action}"));
+    send_http_requests(bytes, |action| {
+        format!("POST / HTTP/1.1\r\nX-Amz-Target: AmazonSQS.{action}")
+    });
 }

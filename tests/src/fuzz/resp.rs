@@ -70,7 +70,8 @@ pub fn redis_commands(bytes: &[u8]) {
         assert!(reply.starts_with(b"+PONG\r\n"));
     });
     for command in found {
-        let reply = command.and_then(|words| parse_and_plan_command(&words, first % keys::DATABASES));
+        let reply =
+            command.and_then(|words| parse_and_plan_command(&words, first % keys::DATABASES));
         if let Err(error @ Reply::Error(_)) = reply {
             let mut line = Vec::new();
             error.write(Version::Resp2, &mut line);

@@ -92,10 +92,26 @@ pub fn frames(bytes: &[u8]) {
     let stream = if first & 1 == 0 { rest.to_vec() } else { frame_bodies(rest) };
     // Also cover the first format, in which a peer's errors are recognized by their text.
     let format = if piece % 2 == 0 { Format::FIRST } else { Format::LATEST };
-    decode_in_chunks(&mut ServerCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX, format), &stream, piece);
-    decode_in_chunks(&mut ClientCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX, format), &stream, piece);
-    decode_in_chunks(&mut ServerCodec::<PeerRequest, PeerResponse>::new(FRAME_MAX, format), &stream, piece);
-    decode_in_chunks(&mut ClientCodec::<PeerRequest, PeerResponse>::new(FRAME_MAX, format), &stream, piece);
+    decode_in_chunks(
+        &mut ServerCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX, format),
+        &stream,
+        piece,
+    );
+    decode_in_chunks(
+        &mut ClientCodec::<NodeRequest, NodeResponse>::new(FRAME_MAX, format),
+        &stream,
+        piece,
+    );
+    decode_in_chunks(
+        &mut ServerCodec::<PeerRequest, PeerResponse>::new(FRAME_MAX, format),
+        &stream,
+        piece,
+    );
+    decode_in_chunks(
+        &mut ClientCodec::<PeerRequest, PeerResponse>::new(FRAME_MAX, format),
+        &stream,
+        piece,
+    );
 }
 
 /// Wraps length-prefixed bodies in frames with valid checksums.

@@ -53,7 +53,7 @@ fn stale_waiters(history: &History) -> Vec<Violation> {
 mod tests {
     use dsync_core::lock::Mode;
 
-    use super::super::sample::{S, acquire, asked, violated_invariants, grants, history, op};
+    use super::super::sample::{S, acquire, asked, grants, history, op, violated_invariants};
     use super::*;
 
     #[test]

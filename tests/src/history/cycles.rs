@@ -57,8 +57,11 @@ impl<'a> View<'a> {
             return Err("that is no cycle with the victim in it".to_owned());
         }
         for (at, edge) in edges.iter().enumerate() {
-            let waits =
-                if at == 0 { vec![victim] } else { self.possible_waiters(&edge.waiter, edge, victim) };
+            let waits = if at == 0 {
+                vec![victim]
+            } else {
+                self.possible_waiters(&edge.waiter, edge, victim)
+            };
             if waits.is_empty() {
                 return Err(format!("{} does not wait for {}", edge.waiter, edge.lock));
             }
@@ -111,7 +114,8 @@ impl<'a> View<'a> {
     /// Reports cycles of requests that certainly waited for each other for longer than the limit.
     fn unreported_cycles(&self) -> Vec<Violation> {
         let nodes: Vec<Node<'_>> = self.history.ops.iter().filter_map(Node::of).collect();
-        let edges: Vec<Vec<Wait>> = nodes.iter().map(|node| self.edges_from(node, &nodes)).collect();
+        let edges: Vec<Vec<Wait>> =
+            nodes.iter().map(|node| self.edges_from(node, &nodes)).collect();
         let mut found = Vec::new();
         for start in 0..nodes.len() {
             let mut path = vec![start];
@@ -128,8 +132,9 @@ impl<'a> View<'a> {
     fn edges_from(&self, node: &Node<'_>, nodes: &[Node<'_>]) -> Vec<Wait> {
         let mut found = Vec::new();
         for (lock, mode) in node.op.wants() {
-            let clash =
-                |h: &&Hold| h.lock == lock && h.owner != node.op.owner && modes_conflict(h.mode, mode);
+            let clash = |h: &&Hold| {
+                h.lock == lock && h.owner != node.op.owner && modes_conflict(h.mode, mode)
+            };
             for hold in self.chains.iter().flatten().filter(clash) {
                 let from = node.from.max(hold.from);
                 let until = node.until.min(hold.until);
@@ -178,7 +183,9 @@ impl<'a> View<'a> {
             // Each cycle is found once, from its first member.
             let new = wait.to > first && !path.contains(&wait.to);
             let allowed = DETECTION_LIMIT + self.history.outage_within(from, until.max(from));
-            if until <= from + allowed || (wait.to != first && (!new || path.len() == CYCLE_LENGTH_MAX)) {
+            if until <= from + allowed
+                || (wait.to != first && (!new || path.len() == CYCLE_LENGTH_MAX))
+            {
                 continue;
             }
             if wait.to == first {
@@ -217,7 +224,7 @@ struct Wait {
 
 #[cfg(test)]
 mod tests {
-    use super::super::sample::{S, violated_invariants, grants, history, op, wants};
+    use super::super::sample::{S, grants, history, op, violated_invariants, wants};
     use super::*;
 
     const E: Mode = Mode::Exclusive;

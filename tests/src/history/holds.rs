@@ -18,7 +18,8 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
         let mut open: Vec<Hold> = Vec::new();
         for hold in holds {
             open.retain(|earlier| earlier.until > hold.from);
-            let clash = open.iter().find(|e| e.token != hold.token && modes_conflict(e.mode, hold.mode));
+            let clash =
+                open.iter().find(|e| e.token != hold.token && modes_conflict(e.mode, hold.mode));
             if let Some(earlier) = clash {
                 let text = format!("{}, and {}", describe_hold(earlier), describe_hold(&hold));
                 found.push(Violation::new("L2", text));
@@ -186,7 +187,9 @@ impl Lease {
 
 #[cfg(test)]
 mod tests {
-    use super::super::sample::{S, acquire, violated_invariants, convert, granted, history, release};
+    use super::super::sample::{
+        S, acquire, convert, granted, history, release, violated_invariants,
+    };
     use super::*;
 
     #[test]

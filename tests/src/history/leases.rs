@@ -25,7 +25,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::sample::{S, acquire, violated_invariants, history};
+    use super::super::sample::{S, acquire, history, violated_invariants};
 
     #[test]
     fn a_lease_that_expires_early_is_found() {

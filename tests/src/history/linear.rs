@@ -230,7 +230,7 @@ impl<'a> Operations<'a> {
 mod tests {
     use super::super::ObservedHolder;
     use super::super::sample::{
-        S, acquire, asked, violated_invariants, convert, granted, history, op, release, wants,
+        S, acquire, asked, convert, granted, history, op, release, violated_invariants, wants,
     };
     use super::*;
 
@@ -265,7 +265,10 @@ mod tests {
     fn a_read_with_the_wrong_mode_or_reentry_depth_is_found() {
         let mut h = history();
         let name = "c1/1000000";
-        h.ops = vec![granted(1, S, S + 1, 1, Mode::Shared), read_holders(2 * S, &[(name, Mode::Shared, 1)])];
+        h.ops = vec![
+            granted(1, S, S + 1, 1, Mode::Shared),
+            read_holders(2 * S, &[(name, Mode::Shared, 1)]),
+        ];
         let mut up = convert(1, 3 * S, 3 * S + 1, (1, 2), E);
         up.owner = name.to_owned();
         h.ops.extend([up, read_holders(4 * S, &[(name, E, 1)])]);

@@ -115,11 +115,16 @@ impl Model for Lock {
                 sees(state.keys().filter(|holder| *holder != owner).eq(by.iter()))
             }
             Step::Released { owner, remaining, all } => {
-                let next = after_release(state, *owner, *all).filter(|(_, depth)| depth == remaining);
+                let next =
+                    after_release(state, *owner, *all).filter(|(_, depth)| depth == remaining);
                 next.map(|(next, _)| next)
             }
-            Step::MaybeReleased { owner } => may(after_release(state, *owner, true).map(|(next, _)| next)),
-            Step::MaybeReleasedLevel { owner } => may(after_release(state, *owner, false).map(|(next, _)| next)),
+            Step::MaybeReleased { owner } => {
+                may(after_release(state, *owner, true).map(|(next, _)| next))
+            }
+            Step::MaybeReleasedLevel { owner } => {
+                may(after_release(state, *owner, false).map(|(next, _)| next))
+            }
             Step::NotHolder { owner } => sees(!state.contains_key(owner)),
             Step::Holders(seen) => sees(state == seen),
         }

@@ -210,8 +210,13 @@ mod tests {
     #[test]
     fn only_shared_modes_and_permits_within_the_limit_are_compatible() {
         let permits = |take| Mode::Permits { take, of: 3 };
-        assert!(!modes_conflict(Mode::Shared, Mode::Shared) && !modes_conflict(permits(1), permits(2)));
+        assert!(
+            !modes_conflict(Mode::Shared, Mode::Shared) && !modes_conflict(permits(1), permits(2))
+        );
         assert!(modes_conflict(permits(2), permits(2)) && modes_conflict(permits(1), Mode::Shared));
-        assert!(modes_conflict(Mode::Exclusive, Mode::Shared) && modes_conflict(permits(1), Mode::Exclusive));
+        assert!(
+            modes_conflict(Mode::Exclusive, Mode::Shared)
+                && modes_conflict(permits(1), Mode::Exclusive)
+        );
     }
 }

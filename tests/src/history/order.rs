@@ -66,7 +66,9 @@ fn non_atomic_groups(history: &History) -> Vec<Violation> {
 mod tests {
     use dsync_core::lock::Mode;
 
-    use super::super::sample::{S, acquire, violated_invariants, granted, grants, history, op, release, wants};
+    use super::super::sample::{
+        S, acquire, granted, grants, history, op, release, violated_invariants, wants,
+    };
 
     #[test]
     fn a_waiter_that_is_overtaken_is_found() {

@@ -162,7 +162,8 @@ mod tests {
                 let mut rest = left.to_vec();
                 let op = rest.remove(at);
                 Some(op.called) <= first_return
-                    && Register::step(&state, &op.step).is_some_and(|after| brute_force(&rest, after))
+                    && Register::step(&state, &op.step)
+                        .is_some_and(|after| brute_force(&rest, after))
             })
     }
 

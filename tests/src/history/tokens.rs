@@ -108,7 +108,9 @@ mod tests {
     use dsync_core::lock::Mode;
 
     use super::super::Answer;
-    use super::super::sample::{S, acquire, violated_invariants, convert, granted, grants, history, release};
+    use super::super::sample::{
+        S, acquire, convert, granted, grants, history, release, violated_invariants,
+    };
     use super::*;
 
     #[test]

@@ -49,7 +49,9 @@ impl<'a> Tenure<'a> {
             owner: &hold.owner,
             session: hold.session,
             exclusive: hold.mode == Mode::Exclusive,
-            opened: down.filter(|h| h.mode == Mode::Shared).and_then(|h| history.conversion_answered_at(h)),
+            opened: down
+                .filter(|h| h.mode == Mode::Shared)
+                .and_then(|h| history.conversion_answered_at(h)),
             free: hold.freed.unwrap_or_else(|| history.latest_expiry(hold.session)),
         }
     }
@@ -163,7 +165,7 @@ impl History {
 mod tests {
     use super::super::Action;
     use super::super::sample::{
-        S, acquire, asked, violated_invariants, granted, grants, history, op, release, wants,
+        S, acquire, asked, granted, grants, history, op, release, violated_invariants, wants,
     };
     use super::*;
 

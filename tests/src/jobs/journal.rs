@@ -111,7 +111,10 @@ impl Journal {
             self.add_violation(format!("Q2: the payload of {id} came back changed"));
         }
         if job.max_attempts > 0 && attempt > job.max_attempts {
-            self.add_violation(format!("Q6: {id} was delivered {attempt} times of {}", job.max_attempts));
+            self.add_violation(format!(
+                "Q6: {id} was delivered {attempt} times of {}",
+                job.max_attempts
+            ));
         }
         let early = job.not_before.map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
         if early >= TICK {

@@ -150,7 +150,12 @@ async fn run_round(session: &Session, ledger: &Ledger, owner: &str, random: &mut
 
 /// Holds a lock briefly, and releases it in a randomly chosen way. Returns whether the release was
 /// confirmed.
-async fn hold_and_release(session: &Session, ledger: &Ledger, guard: LockGuard, random: &mut SmallRng) -> bool {
+async fn hold_and_release(
+    session: &Session,
+    ledger: &Ledger,
+    guard: LockGuard,
+    random: &mut SmallRng,
+) -> bool {
     ledger.enter(session, &guard);
     sleep(Duration::from_millis(random.random_range(0..8))).await;
     ledger.leave(&guard);

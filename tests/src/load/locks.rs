@@ -151,7 +151,13 @@ impl Session {
     }
 
     /// Sends a command that may have to wait, waits for its outcome, and records the answer.
-    async fn send_and_record(&self, owner: &str, action: Action, command: Command, way: WaitMode) -> Decided {
+    async fn send_and_record(
+        &self,
+        owner: &str,
+        action: Action,
+        command: Command,
+        way: WaitMode,
+    ) -> Decided {
         let seq = self.next_seq();
         let pending = self.record_call(seq, owner, action);
         let request = self.request(seq, seq, command);

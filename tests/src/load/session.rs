@@ -166,7 +166,8 @@ async fn send_with_retries(
 ) -> Option<LockReply> {
     let deadline = Instant::now() + patience;
     while Instant::now() < deadline {
-        let options = CallOptions { timeout: ATTEMPT_TIMEOUT, request_id, ..CallOptions::default() };
+        let options =
+            CallOptions { timeout: ATTEMPT_TIMEOUT, request_id, ..CallOptions::default() };
         let call = timeout_at(deadline, client.lock(request.clone(), options)).await.ok()?;
         match call.and_then(|answer| answer.result) {
             Ok(reply) => return Some(reply),

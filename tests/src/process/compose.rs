@@ -55,7 +55,11 @@ impl Compose {
     /// If the command fails.
     pub fn run(&self, arguments: &[&str]) -> String {
         let output = self.output(arguments);
-        assert!(output.status.success(), "docker-compose {arguments:?}\n{}", format_output(&output));
+        assert!(
+            output.status.success(),
+            "docker-compose {arguments:?}\n{}",
+            format_output(&output)
+        );
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
@@ -85,7 +89,11 @@ impl Compose {
             nameless.extend(names.split_whitespace().filter(drawn).map(str::to_owned));
         }
         let down = self.output(&[&["down"], arguments].concat());
-        assert!(down.status.success() || std::thread::panicking(), "down\n{}", format_output(&down));
+        assert!(
+            down.status.success() || std::thread::panicking(),
+            "down\n{}",
+            format_output(&down)
+        );
         for volume in &nameless {
             docker(&["volume", "rm", volume]);
         }

@@ -134,7 +134,12 @@ impl Proxy {
             loop {
                 match listener.accept().await {
                     Ok((stream, _)) => {
-                        let carry = forward_connection(stream, node.clone(), target.clone(), faults.clone());
+                        let carry = forward_connection(
+                            stream,
+                            node.clone(),
+                            target.clone(),
+                            faults.clone(),
+                        );
                         connections.spawn(carry);
                     }
                     Err(_) => sleep(Duration::from_millis(50)).await,
@@ -161,9 +166,15 @@ async fn forward_connection(mut dialer: TcpStream, node: String, target: String,
     }
     let (dialer_in, dialer_out) = dialer.into_split();
     let (server_in, server_out) = server.into_split();
-    let there = forward_bytes(faults.clone(), (from.clone(), node.clone()), first, dialer_in, server_out);
-    let back =
-        forward_bytes(faults.clone(), (node.clone(), from.clone()), Vec::new(), server_in, dialer_out);
+    let there =
+        forward_bytes(faults.clone(), (from.clone(), node.clone()), first, dialer_in, server_out);
+    let back = forward_bytes(
+        faults.clone(),
+        (node.clone(), from.clone()),
+        Vec::new(),
+        server_in,
+        dialer_out,
+    );
     tokio::select! {
         biased;
         () = wait_until_closed(&faults, &from, &node) => {}

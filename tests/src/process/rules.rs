@@ -98,7 +98,8 @@ impl Watch {
                 let new = now.as_ref().and_then(|page| page.get(series));
                 let new = new.map_or("stale".to_owned(), |new| {
                     let before = before.get(of).and_then(Option::as_ref);
-                    let before = before.and_then(|page| page.get(series)).filter(|_| is_counter(series));
+                    let before =
+                        before.and_then(|page| page.get(series)).filter(|_| is_counter(series));
                     let rise = before.map_or(0.0, |before| (new - before).max(0.0));
                     format!("{new:.9}+{rise:.9}x{AFTER}")
                 });

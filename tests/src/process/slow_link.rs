@@ -30,7 +30,12 @@ impl SlowLink {
         let accepting = tokio::spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {
-                connections.spawn(forward_connection(client, target, bytes_a_second, Arc::clone(&free_at)));
+                connections.spawn(forward_connection(
+                    client,
+                    target,
+                    bytes_a_second,
+                    Arc::clone(&free_at),
+                ));
             }
         });
         Ok(Self { port, accepting })

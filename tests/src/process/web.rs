@@ -149,7 +149,9 @@ impl Web {
                 self.read.drain(..at + word.len());
                 return text.split_at(at + word.len()).0.to_owned();
             }
-            self.read_more().await.unwrap_or_else(|| panic!("{word:?} does not come after {text:?}"));
+            self.read_more()
+                .await
+                .unwrap_or_else(|| panic!("{word:?} does not come after {text:?}"));
         }
     }
 

@@ -37,7 +37,11 @@ pub struct Differential<'a> {
 }
 
 /// Returns an error that shows both values if they differ.
-fn ensure_equal<T: PartialEq + std::fmt::Debug>(what: &str, machine: &T, redis: &T) -> Result<(), String> {
+fn ensure_equal<T: PartialEq + std::fmt::Debug>(
+    what: &str,
+    machine: &T,
+    redis: &T,
+) -> Result<(), String> {
     if machine == redis {
         return Ok(());
     }
@@ -76,7 +80,8 @@ impl<'a> Differential<'a> {
             .map(|command| Request { queue: self.queue.clone(), command: command.clone() })
             .collect();
         let applied = self.machine.apply(at, &Batch { requests });
-        let translated: Vec<Command> = commands.iter().map(|one| self.with_redis_tokens(one)).collect();
+        let translated: Vec<Command> =
+            commands.iter().map(|one| self.with_redis_tokens(one)).collect();
         let mut done = self.scripts.run(&self.queue, &translated, Some(self.now))?;
         self.finish_cleanup(&translated, &mut done)?;
         self.compare(commands, &applied, &mut done)?;
@@ -85,7 +90,11 @@ impl<'a> Differential<'a> {
 
     /// Repeats the script call until Redis has removed its stale entries, as a node does. A pop is
     /// sent again if such entries hid a job from it.
-    fn finish_cleanup(&mut self, commands: &[Command], done: &mut ScriptResult) -> Result<(), String> {
+    fn finish_cleanup(
+        &mut self,
+        commands: &[Command],
+        done: &mut ScriptResult,
+    ) -> Result<(), String> {
         let due = self.machine.next_deadline().is_some_and(|at| at <= self.now);
         for _ in 0..CALLS {
             if due || done.next_due_ms != Some(0) {
@@ -121,7 +130,11 @@ impl<'a> Differential<'a> {
         ensure_equal("outcomes", &applied.outcomes.len(), &done.outcomes.len())?;
         let due = self.machine.next_deadline().map(|at| at.saturating_sub(self.now));
         ensure_equal("next due", &due, &done.next_due_ms)?;
-        ensure_equal("ready", &self.machine.ready(&self.queue), &usize::try_from(done.ready).unwrap_or(0))?;
+        ensure_equal(
+            "ready",
+            &self.machine.ready(&self.queue),
+            &usize::try_from(done.ready).unwrap_or(0),
+        )?;
         ensure_equal("woken", &applied.woken.contains(&self.queue), &done.woken)?;
         ensure_equal("alarm", &self.machine.next_alarm(), &done.alarm_ms)?;
         ensure_equal("time", &self.now, &done.now_ms)

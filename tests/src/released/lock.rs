@@ -359,7 +359,11 @@ impl Locks {
         }
     }
 
-    fn command_on_grant(&mut self, HeldGrant { owner, lock, token, .. }: HeldGrant, kind: u32) -> Command {
+    fn command_on_grant(
+        &mut self,
+        HeldGrant { owner, lock, token, .. }: HeldGrant,
+        kind: u32,
+    ) -> Command {
         match kind {
             62..=68 => {
                 Command::Release { lock, token: None, owner: Some(owner), all: self.chance(50) }

@@ -297,7 +297,11 @@ pub fn run_cache(setup: CacheSetup) -> CacheRun {
         let hands = test_clients(&hosts, &format!("client-{number}"), patience);
         work(number, setup.seed, setup.mix, hands, Arc::clone(&shared)).boxed_local()
     });
-    spawn_clients(&mut sim, CLIENTS, clients.chain(read_only_clients(&hosts, setup, &shared)).collect());
+    spawn_clients(
+        &mut sim,
+        CLIENTS,
+        clients.chain(read_only_clients(&hosts, setup, &shared)).collect(),
+    );
     let views = watch_views(&mut sim, &hosts, &shared);
     let changes = add_outsiders(&mut sim, &hosts, setup.seed);
     let mut figures = CacheRunStats { seeds: 1, ..CacheRunStats::default() };
@@ -387,7 +391,12 @@ fn watch_views(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, shared: &Arc<Work>) ->
 
 /// Runs the final checks: all nodes must serve in one view, agree on every key, and have the same
 /// Raft state.
-fn run_final_checks(sim: &mut turmoil::Sim<'_>, hosts: &Hosts, shared: &Arc<Work>, seed: u64) -> End {
+fn run_final_checks(
+    sim: &mut turmoil::Sim<'_>,
+    hosts: &Hosts,
+    shared: &Arc<Work>,
+    seed: u64,
+) -> End {
     let end = Arc::new(Mutex::new(End::default()));
     let hands = test_clients(hosts, "asker", RECOVERY);
     let any = hosts.client("asker");

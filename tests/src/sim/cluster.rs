@@ -136,8 +136,11 @@ pub fn run(setup: Setup) -> Run {
     let stop = Arc::new(AtomicBool::new(false));
     let clients = (0..setup.clients).map(|number| {
         let host = format!("client-{number}");
-        let client =
-            if number % 2 == 0 { world.hosts.client(&host) } else { world.hosts.gateway_client(&host) };
+        let client = if number % 2 == 0 {
+            world.hosts.client(&host)
+        } else {
+            world.hosts.gateway_client(&host)
+        };
         let recorder = Arc::clone(&recorder);
         let stop = Arc::clone(&stop);
         work(client, recorder, number, setup.seed, setup.mix, stop).boxed_local()

@@ -15,8 +15,12 @@ pub(super) fn damage(disk: &SimFs, seed: u64) {
         within.max().cloned()
     };
     match random.random_range(0..4) {
-        0 => newest("/log/log-").into_iter().for_each(|file| truncate_randomly(disk, &file, &mut random)),
-        1 => newest("/snapshots/snap-").into_iter().for_each(|file| truncate_randomly(disk, &file, &mut random)),
+        0 => newest("/log/log-")
+            .into_iter()
+            .for_each(|file| truncate_randomly(disk, &file, &mut random)),
+        1 => newest("/snapshots/snap-")
+            .into_iter()
+            .for_each(|file| truncate_randomly(disk, &file, &mut random)),
         2 => newest("/log/log-").into_iter().for_each(|file| remove(disk, &file)),
         _ => {
             let Some(file) = files.get(random.random_range(0..files.len().max(1))) else { return };

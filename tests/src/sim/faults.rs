@@ -418,7 +418,11 @@ pub fn links_schedule(seed: u64, nodes: usize, until_ms: u64) -> Vec<(u64, Fault
 
 /// Simulates packet loss between two nodes by repeatedly holding back their messages until a
 /// retransmission.
-fn packet_loss(random: &mut SmallRng, (a, b): (usize, usize), when: Range<u64>) -> Vec<(u64, Fault)> {
+fn packet_loss(
+    random: &mut SmallRng,
+    (a, b): (usize, usize),
+    when: Range<u64>,
+) -> Vec<(u64, Fault)> {
     let mut plan = Vec::new();
     let mut at = when.start;
     while at < when.end {

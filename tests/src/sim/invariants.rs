@@ -234,7 +234,11 @@ mod tests {
 
     #[test]
     fn an_index_that_goes_back_is_found_unless_the_node_restarted() {
-        assert!(!violates_invariants(&[(0, at(5, 5, 1, 9)), (0, at(6, 5, 1, 9)), (0, at(7, 7, 1, 9))]));
+        assert!(!violates_invariants(&[
+            (0, at(5, 5, 1, 9)),
+            (0, at(6, 5, 1, 9)),
+            (0, at(7, 7, 1, 9))
+        ]));
         assert!(violates_invariants(&[(0, at(5, 5, 1, 9)), (0, at(4, 5, 1, 9))]));
         assert!(violates_invariants(&[(0, at(5, 5, 1, 9)), (0, at(5, 4, 1, 9))]));
         assert!(!violates_invariants(&[(0, at(5, 5, 1, 9)), (0, None), (0, at(0, 3, 1, 2))]));
@@ -242,11 +246,18 @@ mod tests {
 
     #[test]
     fn nodes_that_disagree_at_an_index_and_decreasing_tokens_are_found() {
-        assert!(!violates_invariants(&[(0, at(5, 5, 1, 9)), (1, at(5, 5, 1, 9)), (2, at(0, 2, 1, 3))]));
+        assert!(!violates_invariants(&[
+            (0, at(5, 5, 1, 9)),
+            (1, at(5, 5, 1, 9)),
+            (2, at(0, 2, 1, 3))
+        ]));
         assert!(violates_invariants(&[(0, at(5, 5, 1, 9)), (1, at(5, 5, 2, 9))]), "another entry");
         assert!(violates_invariants(&[(0, at(5, 5, 1, 9)), (1, at(5, 5, 1, 8))]), "another token");
         assert!(violates_invariants(&[(0, at(5, 5, 1, 9)), (1, at(5, 6, 1, 8))]), "falls");
-        assert!(violates_invariants(&[(0, at(5, 5, 1, 9)), (1, at(5, 4, 1, 10))]), "was larger before");
+        assert!(
+            violates_invariants(&[(0, at(5, 5, 1, 9)), (1, at(5, 4, 1, 10))]),
+            "was larger before"
+        );
     }
 
     #[test]

@@ -258,7 +258,11 @@ impl AsyncRead for Traced {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.accepted.as_ref().is_some_and(|by| by.conditions.drops_packets(&by.host, cx.waker())) {
+        if self
+            .accepted
+            .as_ref()
+            .is_some_and(|by| by.conditions.drops_packets(&by.host, cx.waker()))
+        {
             return Poll::Pending;
         }
         let this = self.get_mut();

@@ -47,14 +47,23 @@ async fn check_invalid_requests_have_no_effect(on_redis: bool) {
     }
     // One invalid change fails the whole request, before any change is applied.
     let changes = vec![(key("k"), set("two")), (key("l"), set_with(1, 0, Some(0)))];
-    assert_rejected_without_effect(&client.ask(CacheRequest::Do { changes }).await.unwrap_err(), Code::InvalidArgument);
+    assert_rejected_without_effect(
+        &client.ask(CacheRequest::Do { changes }).await.unwrap_err(),
+        Code::InvalidArgument,
+    );
     let keys = |count: usize| (0..count).map(|n| key(&format!("k{n}"))).collect::<Vec<_>>();
     for count in [0, KEYS_MAX + 1] {
         let request = CacheRequest::Get { keys: keys(count), max_stale_ms: None };
-        assert_rejected_without_effect(&client.ask(request).await.unwrap_err(), Code::InvalidArgument);
+        assert_rejected_without_effect(
+            &client.ask(request).await.unwrap_err(),
+            Code::InvalidArgument,
+        );
         let changes = keys(count).into_iter().map(|key| (key, set("x"))).collect();
         let request = CacheRequest::Do { changes };
-        assert_rejected_without_effect(&client.ask(request).await.unwrap_err(), Code::InvalidArgument);
+        assert_rejected_without_effect(
+            &client.ask(request).await.unwrap_err(),
+            Code::InvalidArgument,
+        );
     }
     // An invalid key is rejected before a request can be built.
     for text in ["", &"k".repeat(NAME_MAX + 1), "a\nb"] {

@@ -107,7 +107,11 @@ async fn check_dirty_keys_are_listed_as_lost(on_redis: bool) {
     stopped.signal(Signal::TERM);
     assert_eq!(stopped.exit_code(Duration::from_secs(8)).await, 0);
     nodes.all_serve(2).await;
-    assert_eq!((list_lost_keys(&nodes, 0).await, list_lost_keys(&nodes, 2).await), before, "it wrote what it had");
+    assert_eq!(
+        (list_lost_keys(&nodes, 0).await, list_lost_keys(&nodes, 2).await),
+        before,
+        "it wrote what it had"
+    );
     let read = nodes.at(2).get("k/0").await.unwrap();
     assert_eq!(read.as_deref(), Some("written when it stops"));
 }

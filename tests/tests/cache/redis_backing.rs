@@ -58,9 +58,11 @@ fn own_member() -> Member {
 }
 
 async fn send_heartbeat(backing: &BackingStore, count: u64) -> Result<HeartbeatReply, CausedFault> {
-    let reply =
-        ask(backing, StoreRequest::Live(HeartbeatRequest { member: own_member(), count, leaves: false }))
-            .await?;
+    let reply = ask(
+        backing,
+        StoreRequest::Live(HeartbeatRequest { member: own_member(), count, leaves: false }),
+    )
+    .await?;
     let StoreReply::Seen(heartbeat_reply) = reply else { panic!("{reply:?}") };
     Ok(heartbeat_reply)
 }
@@ -86,13 +88,20 @@ async fn command_succeeds(backing: &BackingStore, command: Command) -> bool {
 
 /// Installs and takes over a view for the Redis run ID `run`, in the epoch that follows `after`.
 async fn install_view(backing: &BackingStore, after: u64, run: &str) {
-    let view =
-        View { epoch: after + 1, run: run.to_owned(), members: vec![own_member()], ..View::default() };
+    let view = View {
+        epoch: after + 1,
+        run: run.to_owned(),
+        members: vec![own_member()],
+        ..View::default()
+    };
     assert!(command_succeeds(backing, Command::Replace { epoch: after, view }).await);
     assert!(command_succeeds(backing, Command::TakeOver { epoch: after + 1, skip: 0 }).await);
 }
 
-async fn poll_until<T, F: Future<Output = Option<T>>>(what: &str, mut look: impl FnMut() -> F) -> T {
+async fn poll_until<T, F: Future<Output = Option<T>>>(
+    what: &str,
+    mut look: impl FnMut() -> F,
+) -> T {
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
         if let Some(found) = look().await {

@@ -23,7 +23,11 @@ const ASKED: usize = 400;
 /// How often each kind of reply occurred.
 type OutcomeCounts = BTreeMap<String, u64>;
 
-fn run_history(seed: u64, both: &mut Differential, result: &mut OutcomeCounts) -> Result<(), String> {
+fn run_history(
+    seed: u64,
+    both: &mut Differential,
+    result: &mut OutcomeCounts,
+) -> Result<(), String> {
     both.begin();
     // Every other history also uses the commands that formats 3 and 4 add.
     let is_later = seed % 2 == 1;
@@ -257,8 +261,8 @@ async fn injected_script_bugs_are_detected() {
     for (fault, line, instead) in FAULTS {
         assert_eq!(COMMANDS.matches(line).count(), 1, "{fault}: the script has no such line");
         let mut both = Differential::with(&server, &COMMANDS.replace(line, instead));
-        let caught =
-            (0..seeds()).find(|seed| run_history(*seed, &mut both, &mut OutcomeCounts::new()).is_err());
+        let caught = (0..seeds())
+            .find(|seed| run_history(*seed, &mut both, &mut OutcomeCounts::new()).is_err());
         println!("{fault}: seen by seed {caught:?}");
         assert!(caught.is_some(), "{fault}: not seen by {} seeds", seeds());
     }
@@ -342,7 +346,10 @@ async fn heartbeats_are_dropped_when_a_node_leaves_or_falls_silent() {
         result.beats.iter().map(|beat| (beat.member.node.to_string(), beat.count)).collect()
     };
     assert_eq!(nodes(&heartbeat_request("a", 1, false)), [("a".to_owned(), 1)]);
-    assert_eq!(nodes(&heartbeat_request("b", 7, false)), [("a".to_owned(), 1), ("b".to_owned(), 7)]);
+    assert_eq!(
+        nodes(&heartbeat_request("b", 7, false)),
+        [("a".to_owned(), 1), ("b".to_owned(), 7)]
+    );
     assert_eq!(nodes(&heartbeat_request("a", 2, true)), [("b".to_owned(), 7)]);
     // Backdate the heartbeat of `b`, which is in no view, by more than a minute.
     let old = redis::cmd("HGET").arg("dsync:{dsync-cache}:b").arg("b").clone();
@@ -353,7 +360,9 @@ async fn heartbeats_are_dropped_when_a_node_leaves_or_falls_silent() {
     let mut put = redis::cmd("HSET");
     put.arg("dsync:{dsync-cache}:b").arg("b").arg(older);
     put.exec(both.connection()).unwrap();
-    let StoreReply::Seen(result) = both.redis(&heartbeat_request("c", 1, false)).unwrap() else { panic!() };
+    let StoreReply::Seen(result) = both.redis(&heartbeat_request("c", 1, false)).unwrap() else {
+        panic!()
+    };
     assert_eq!(result.beats.len(), 1, "{result:?}");
 }
 

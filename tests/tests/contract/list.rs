@@ -18,7 +18,14 @@ macro_rules! rule {
 }
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
-    [request_scenarios(), failover_scenarios(), lock_scenarios(), job_scenarios(), redis_protocol_scenarios()].concat()
+    [
+        request_scenarios(),
+        failover_scenarios(),
+        lock_scenarios(),
+        job_scenarios(),
+        redis_protocol_scenarios(),
+    ]
+    .concat()
 }
 
 fn request_scenarios() -> Vec<Scenario> {

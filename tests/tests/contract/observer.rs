@@ -26,7 +26,8 @@ impl Observer {
     /// Sends a request, such as `POST lock/renew`, and retries until a node serves it.
     pub(crate) async fn ask(&self, verb: &str, name: &str, query: &str, body: &str) -> Answer {
         let (method, path) = verb.split_once(' ').unwrap();
-        let name = if name.is_empty() { String::new() } else { format!("/{}", percent_encode(name)) };
+        let name =
+            if name.is_empty() { String::new() } else { format!("/{}", percent_encode(name)) };
         let line = format!("{method} /v1/{path}{name}?{query}");
         let key = rand::random::<u128>().to_string();
         let headers = if method == "GET" { vec![] } else { vec![("Idempotency-Key", &*key)] };
@@ -152,7 +153,8 @@ impl Observer {
 
     pub(crate) async fn await_counts(&self, queue: &str, wanted: &[(&'static str, u64)]) {
         let what = format!("the counts of {queue} to be {wanted:?}");
-        poll_until(&what, async || self.counts(queue, wanted).await, |counts| counts == wanted).await;
+        poll_until(&what, async || self.counts(queue, wanted).await, |counts| counts == wanted)
+            .await;
     }
 
     /// Returns the first job of `queue` that is in `state`.

@@ -165,7 +165,10 @@ impl World {
 
     /// Closes all client connections and discards their held traffic. New connections work.
     pub(crate) async fn break_connections(&self) {
-        self.set_client_rule(|client, node| (client, node), Rule { closed: true, ..Rule::default() });
+        self.set_client_rule(
+            |client, node| (client, node),
+            Rule { closed: true, ..Rule::default() },
+        );
         // Yield to the proxies, which run on this thread and check their rules more often than
         // this.
         sleep(Duration::from_millis(50)).await;

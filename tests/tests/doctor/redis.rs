@@ -117,7 +117,8 @@ async fn nodes_pointed_at_a_replica_are_diagnosed() {
 
 #[tokio::test]
 async fn nodes_on_different_redis_servers_are_diagnosed() {
-    let (one, other) = (Redis::start(durable_redis_plan()).await, Redis::start(durable_redis_plan()).await);
+    let (one, other) =
+        (Redis::start(durable_redis_plan()).await, Redis::start(durable_redis_plan()).await);
     let mut cluster = prepare_nodes(one.port());
     let port = |redis: &Redis| format!("REDIS_PORT={}\n", redis.port());
     cluster.nodes[1].edit(&port(&one), &port(&other));

@@ -134,7 +134,11 @@ async fn check_queues_blocked_by_limits(queues: &Queues) {
     );
     queues.run("job cancel fifo c").await;
     queues
-        .check_warning_and_fix("fifo", ("group", "in group g, dead-host has had job a"), "max-per-group")
+        .check_warning_and_fix(
+            "fifo",
+            ("group", "in group g, dead-host has had job a"),
+            "max-per-group",
+        )
         .await;
 
     queues.fill("slow", "--rate 1/1h").await;
@@ -163,7 +167,9 @@ async fn check_rejected_and_failing_jobs(on_redis: bool) {
     for _ in 0..3 {
         assert_ne!(queues.cluster.dsctl(&["queue", "push", "full", "x"]).await.code, 0);
     }
-    queues.check_warning_and_fix("full", ("full", "the queue is full (max jobs 3)"), "max-jobs").await;
+    queues
+        .check_warning_and_fix("full", ("full", "the queue is full (max jobs 3)"), "max-jobs")
+        .await;
 
     check_dead_jobs_and_short_leases(&queues).await;
 }

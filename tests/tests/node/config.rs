@@ -73,8 +73,14 @@ fn a_valid_configuration_exits_0_with_a_one_line_summary() {
     assert_eq!(run(dir.path(), &CHECK), (0, VALID.to_owned(), String::new()));
     let (code, stdout, stderr) = run(dir.path(), &PRINT);
     assert_eq!((code, stderr.as_str()), (0, ""));
-    assert_eq!(printed_setting(&stdout, "NODE_ID"), ("lock-node-1".to_owned(), "node.env:1".to_owned()));
-    assert_eq!(printed_setting(&stdout, "NODE_TYPE"), ("lock".to_owned(), "flag --node-type".to_owned()));
+    assert_eq!(
+        printed_setting(&stdout, "NODE_ID"),
+        ("lock-node-1".to_owned(), "node.env:1".to_owned())
+    );
+    assert_eq!(
+        printed_setting(&stdout, "NODE_TYPE"),
+        ("lock".to_owned(), "flag --node-type".to_owned())
+    );
     assert_eq!(printed_setting(&stdout, "STORE"), ("raft".to_owned(), "default".to_owned()));
     assert_eq!(printed_setting(&stdout, "METRICS_ADDR"), (String::new(), "default".to_owned()));
     assert_eq!(stdout.lines().count(), Key::ALL.len() + 1);
@@ -171,7 +177,8 @@ fn starting_without_configuration_suggests_how_to_get_started() {
 
 #[test]
 fn flags_override_the_environment_which_overrides_files() {
-    let dir = dir_with_env_file(format!("{NODE}LOG_FORMAT=json\nLOG_LEVEL=warn\nDATA_DIR=from-file\n"));
+    let dir =
+        dir_with_env_file(format!("{NODE}LOG_FORMAT=json\nLOG_LEVEL=warn\nDATA_DIR=from-file\n"));
     let mut command = dsd(dir.path(), &PRINT);
     command.args(["--data-dir", "from-flag"]);
     command.env("DATA_DIR", "from-environment").env("LOG_LEVEL", "debug").env("LOG_FORMAT", "");
@@ -230,7 +237,8 @@ fn an_automatic_node_id_is_generated_once_and_then_reused() {
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "a check writes nothing");
 
     let data = dir.path().join("data-dir");
-    let flags = || vec![lock_role_flag(), flag("--data-dir", Key::DataDir, data.display().to_string())];
+    let flags =
+        || vec![lock_role_flag(), flag("--data-dir", Key::DataDir, data.display().to_string())];
     let files = [dir.path().join("node.env")];
     let load = || dsd::app::config::load(&files, flags());
     let id = load().unwrap().config.node_id;

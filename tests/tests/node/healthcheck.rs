@@ -54,7 +54,11 @@ fn handshake_reply(id: &str) -> Vec<u8> {
 fn a_node_that_completes_the_handshake_is_alive() {
     for host in ["127.0.0.1", "0.0.0.0", "localhost"] {
         let (port, thread) = serve_once(handshake_reply("node-1"));
-        assert_eq!(run_healthcheck(port, &[], &[("NODE_HOST", host)]), (0, String::new()), "{host}");
+        assert_eq!(
+            run_healthcheck(port, &[], &[("NODE_HOST", host)]),
+            (0, String::new()),
+            "{host}"
+        );
         let asked = String::from_utf8(thread.join().unwrap()).unwrap();
         assert!(asked.starts_with("DSYNC/1 plane=client id=healthcheck ver="), "{asked}");
         assert!(asked.ends_with("\r\n"), "{asked:?}");

@@ -50,7 +50,10 @@ async fn inspect_cache(cache: &CacheClient) -> Result<(), CacheError> {
     Ok(())
 }
 
-async fn fences_expiry_and_loads(cache: &CacheClient, token: Token) -> Result<(), LoadError<std::io::Error>> {
+async fn fences_expiry_and_loads(
+    cache: &CacheClient,
+    token: Token,
+) -> Result<(), LoadError<std::io::Error>> {
     let minute = Duration::from_secs(60);
     cache.clone().fenced(token).set("report", Set::new("x").keep_ttl()).await?;
     let _got: [Option<Changed>; 3] =

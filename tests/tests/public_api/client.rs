@@ -58,7 +58,11 @@ async fn call_agree(client: &Client) -> Result<(), Fault> {
 }
 
 /// Opens a connection to a single node and calls each service over it.
-async fn call_over_node_connection(net: &Net, hail: &ClientHello, limit: Duration) -> Result<bool, CallError> {
+async fn call_over_node_connection(
+    net: &Net,
+    hail: &ClientHello,
+    limit: Duration,
+) -> Result<bool, CallError> {
     let opened: Result<NodeConnection, ConnectError> =
         NodeConnection::open(net, "127.0.0.1:8001", hail, limit).await;
     let Ok(node) = opened else { return Err(CallError::NotSent) };
@@ -79,13 +83,19 @@ async fn is_usable<C>(connection: &Connection<C>) -> bool {
     connection.is_same(connection)
 }
 
-async fn open_peer_connection(client: &Client, limit: Duration) -> Result<PeerConnection, DialReport> {
+async fn open_peer_connection(
+    client: &Client,
+    limit: Duration,
+) -> Result<PeerConnection, DialReport> {
     let hail = ClientHello { plane: Plane::Peer, ..client.hail().clone() };
     let opened = PeerConnection::open(client.net(), "127.0.0.1:8001", &hail, limit).await;
     opened.map_err(|error: ConnectError| error.report())
 }
 
-fn encode_handshake_lines(hail: &ClientHello, greeting: &Greeting) -> Result<(String, String), Malformed> {
+fn encode_handshake_lines(
+    hail: &ClientHello,
+    greeting: &Greeting,
+) -> Result<(String, String), Malformed> {
     let line: String = hail.encode()?;
     let again: ClientHello = ClientHello::parse(line.as_bytes())?;
     if line.len() > LINE_MAX {

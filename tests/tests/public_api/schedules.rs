@@ -13,7 +13,9 @@ use dsync::{Client, Name};
 
 use super::any;
 
-async fn manage_schedules(client: &Client) -> Result<(ScheduleStatus, JobId, Vec<ScheduleView>), QueueError> {
+async fn manage_schedules(
+    client: &Client,
+) -> Result<(ScheduleStatus, JobId, Vec<ScheduleView>), QueueError> {
     let schedules = Schedules::new(client, "reports")?;
     let nightly = Recurring::cron("0 3 * * *", "UTC", Job::new("sales")).missed(Missed::Skip);
     let status = schedules.add("nightly", nightly.no_overlap()).await?;

@@ -218,8 +218,10 @@ async fn a_wrong_password_is_reported_but_not_logged() {
 /// A node refuses to start if Redis may evict jobs, or if its node ID is in use.
 #[tokio::test]
 async fn a_node_exits_78_on_an_unsafe_redis_or_a_duplicate_node_id() {
-    let plan =
-        RedisPlan { args: vec!["--maxmemory-policy".into(), "allkeys-lru".into()], ..durable_redis_plan() };
+    let plan = RedisPlan {
+        args: vec!["--maxmemory-policy".into(), "allkeys-lru".into()],
+        ..durable_redis_plan()
+    };
     let redis = Redis::start(plan).await;
     let mut cluster = prepare(&redis, 1, "");
     cluster.spawn_all().await;

@@ -15,7 +15,7 @@ use futures::future::join_all;
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-use super::redis_topologies::{NONE, redis_settings, queue_client, start};
+use super::redis_topologies::{NONE, queue_client, redis_settings, start};
 
 /// A node and a traced Redis server, whose syncs are delayed enough to expose a reply that is sent
 /// during a sync.
@@ -256,7 +256,8 @@ async fn confirmed_jobs_are_on_the_replica_and_queues_share_the_wait() {
     let cluster = start(1, redis_settings(&redis)).await;
     let push = async |queue: String| {
         let push = Command::Push { jobs: vec![job("a", "")] };
-        let done = queue_client(&cluster, &queue).try_do(push, NONE, Some(Durability::Replica)).await;
+        let done =
+            queue_client(&cluster, &queue).try_do(push, NONE, Some(Durability::Replica)).await;
         done.map(|(_, reached)| reached)
     };
     let is_ready = async || {

@@ -115,7 +115,11 @@ async fn planned_failovers_by_sentinel_lose_nothing() {
         done.store(true, Ordering::Relaxed);
     };
     let hand = queue_client(&cluster, "q");
-    tokio::join!(operate, push_and_pop_until_done(&hand, &done), set_keys_until_done(&cache, &done));
+    tokio::join!(
+        operate,
+        push_and_pop_until_done(&hand, &done),
+        set_keys_until_done(&cache, &done)
+    );
     for node in &cluster.nodes {
         let log = node.logged();
         // Valkey closes its client connections in a coordinated failover.

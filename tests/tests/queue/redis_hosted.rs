@@ -4,7 +4,7 @@
 use dsync_tests::process::redis_sets::{Sentinel, lines_of};
 use dsync_tests::process::{Redis, RedisPlan};
 
-use super::redis_topologies::{redis_settings, prepare, start};
+use super::redis_topologies::{prepare, redis_settings, start};
 
 fn plan_with_args(words: &[&str]) -> RedisPlan {
     let args = words.iter().map(|word| (*word).to_owned()).collect();
@@ -27,7 +27,8 @@ async fn an_acl_user_connects_through_sentinels_with_or_without_requirepass() {
 /// The first sentinel in the list still points at a server that has been replaced.
 #[tokio::test]
 async fn a_sentinel_that_names_a_dead_master_is_ignored() {
-    let (mut old, new) = (Redis::start(plan_with_args(&[])).await, Redis::start(plan_with_args(&[])).await);
+    let (mut old, new) =
+        (Redis::start(plan_with_args(&[])).await, Redis::start(plan_with_args(&[])).await);
     let sentinels = [&old, &new].map(|redis| Sentinel::start_with(redis.port(), ""));
     old.kill9();
     let lines = lines_of(&sentinels.each_ref());

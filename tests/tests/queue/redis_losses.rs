@@ -10,7 +10,7 @@ use dsync_tests::process::{Cluster, Node, Redis, RedisPlan};
 use dsync_tests::source::root;
 use tempfile::TempDir;
 
-use super::redis_topologies::{LONG, NONE, redis_settings, queue_client, start};
+use super::redis_topologies::{LONG, NONE, queue_client, redis_settings, start};
 
 const LOST: &str = "has lost all its data";
 

@@ -52,7 +52,11 @@ fn select_format(setup: Setup, of: u64, scripts: &mut Scripts) -> Setup {
 
 /// Runs one history. If Redis and the state machine disagree, returns the difference and the
 /// commands that led up to it.
-fn run_history(setup: Setup, scripts: &mut Scripts, seen: &mut OutcomeCounts) -> Result<(), String> {
+fn run_history(
+    setup: Setup,
+    scripts: &mut Scripts,
+    seen: &mut OutcomeCounts,
+) -> Result<(), String> {
     let Setup { seed, .. } = setup;
     let mut random = Random::new(seed);
     let mut both = Differential::new(&format!("queue-{seed}"), BEGIN_MS + seed, scripts);
@@ -279,7 +283,8 @@ async fn compare_with_options(step: usize) -> OutcomeCounts {
     fence_all(scripts.connection(), Format(3));
     let mut seen = OutcomeCounts::new();
     for seed in (0..seeds()).step_by(step) {
-        let setup = select_format(Setup { options: true, ..default_setup(seed) }, seeds(), &mut scripts);
+        let setup =
+            select_format(Setup { options: true, ..default_setup(seed) }, seeds(), &mut scripts);
         if let Err(why) = run_history(setup, &mut scripts, &mut seen) {
             panic!("{why}");
         }
@@ -384,8 +389,9 @@ async fn injected_script_bugs_are_detected() {
         assert_eq!(COMMANDS.matches(line).count(), 1, "{fault}: the script has no such line");
         let mut scripts = Scripts::load_these(&server, &COMMANDS.replace(line, instead), READS);
         redis::cmd("FLUSHDB").exec(scripts.connection()).unwrap();
-        let caught = (0..seeds())
-            .find(|seed| run_history(default_setup(*seed), &mut scripts, &mut OutcomeCounts::new()).is_err());
+        let caught = (0..seeds()).find(|seed| {
+            run_history(default_setup(*seed), &mut scripts, &mut OutcomeCounts::new()).is_err()
+        });
         println!("{fault}: seen by seed {caught:?}");
         assert!(caught.is_some(), "{fault}: not seen by {} seeds", seeds());
     }

@@ -10,7 +10,9 @@ use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
 use futures::future::join_all;
 use tokio::time::sleep;
 
-use super::redis_topologies::{LONG, NONE, SOON, redis_settings, queue_client, queue_client_at, prepare, start};
+use super::redis_topologies::{
+    LONG, NONE, SOON, prepare, queue_client, queue_client_at, redis_settings, start,
+};
 
 /// Each replica of a scaled service generates its own node ID, and discovers the others.
 #[tokio::test]
@@ -40,7 +42,10 @@ async fn scaled_replicas_find_each_other() {
     assert_eq!(cluster.node(0).exit_code(Duration::from_secs(15)).await, 0);
     wait_for_ring(&cluster, 2).await;
     for queue in &queues {
-        assert_eq!(queue_client_at(&cluster, 1, queue).take(LONG, SOON).await.receipt.id.as_str(), "a");
+        assert_eq!(
+            queue_client_at(&cluster, 1, queue).take(LONG, SOON).await.receipt.id.as_str(),
+            "a"
+        );
         queue_client_at(&cluster, 2, queue).create([job("b", "")]).await;
     }
     // Scale up again. The node comes back under its old name.
@@ -50,7 +55,10 @@ async fn scaled_replicas_find_each_other() {
     let live = again.iter().filter(|one| one.live).map(|one| one.node.as_str()).collect();
     assert_eq!(names, live);
     for queue in &queues {
-        assert_eq!(queue_client_at(&cluster, 0, queue).take(LONG, SOON).await.receipt.id.as_str(), "b");
+        assert_eq!(
+            queue_client_at(&cluster, 0, queue).take(LONG, SOON).await.receipt.id.as_str(),
+            "b"
+        );
     }
 }
 

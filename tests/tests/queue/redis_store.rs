@@ -106,7 +106,10 @@ async fn batches_of_the_maximum_size_are_applied() {
     run_and_compare(&mut twins, push(jobs(0)));
     let first = receipts(&run_and_compare(&mut twins, pop(1, 1_000, 1_000)));
     run_and_compare(&mut twins, Command::Extend { receipts: first.clone(), lease_ms: 2_000 });
-    run_and_compare(&mut twins, Command::Nack { receipts: first, delay_ms: None, error: "no".into() });
+    run_and_compare(
+        &mut twins,
+        Command::Nack { receipts: first, delay_ms: None, error: "no".into() },
+    );
     twins.now += 60_000;
     run_and_compare(&mut twins, Command::Resume);
     run_and_compare(&mut twins, pop(2, 1_000, 1_000));
@@ -165,7 +168,10 @@ async fn acknowledged_ids_are_freed_after_the_dedup_window() {
     let mut scripts = Scripts::load(&server);
     let mut twins = Differential::new("window", BEGIN_MS, &mut scripts);
     for (round, dedup_ms) in [5_000, 5_000, 700, 60_000, 0, 1, 5_000].into_iter().enumerate() {
-        run_and_compare(&mut twins, Command::Limit { limits: Limits { dedup_ms, ..Limits::default() } });
+        run_and_compare(
+            &mut twins,
+            Command::Limit { limits: Limits { dedup_ms, ..Limits::default() } },
+        );
         for step in 0..30_u64 {
             let number = u64::try_from(round).unwrap() * 100 + step;
             run_and_compare(&mut twins, push([job(number), job(number.saturating_sub(7))]));

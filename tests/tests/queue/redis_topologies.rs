@@ -98,7 +98,9 @@ async fn sentinel_fails_over_and_nothing_replicated_is_lost() {
     let cluster = start(3, watched.lines()).await;
     let told = Arc::<Confirmations>::default();
     let producers: Vec<_> = (0..4)
-        .map(|number| tokio::spawn(produce(queue_client(&cluster, "safe"), number, Arc::clone(&told))))
+        .map(|number| {
+            tokio::spawn(produce(queue_client(&cluster, "safe"), number, Arc::clone(&told)))
+        })
         .collect();
     for _ in 0..2 {
         sleep(Duration::from_secs(2)).await;
@@ -178,7 +180,9 @@ async fn jobs_survive_the_restart_of_a_redis_cluster_master() {
     sleep(Duration::from_millis(500)).await;
     queue_client_at(&cluster, 2, "q-0").create([job("c", "")]).await;
     assert_eq!(waiting.await.unwrap().receipt.id.as_str(), "c");
-    let fault = push_with_durability(&queue_client(&cluster, "q-1"), "x", Durability::Replica).await.unwrap_err();
+    let fault = push_with_durability(&queue_client(&cluster, "q-1"), "x", Durability::Replica)
+        .await
+        .unwrap_err();
     assert!(fault.message.contains("Redis Cluster"), "{fault:?}");
 }
 
@@ -333,7 +337,8 @@ async fn nodes_on_different_redis_servers_report_it_and_reject_jobs() {
     // Neither node has a majority, and workers at the other one would never see the job.
     for node in 0..2 {
         let push = Command::Push { jobs: vec![job("a", "")] };
-        let fault = queue_client_at(&cluster, node, "q-0").try_do(push, NONE, None).await.unwrap_err();
+        let fault =
+            queue_client_at(&cluster, node, "q-0").try_do(push, NONE, None).await.unwrap_err();
         assert!(fault.message.contains("serves no jobs"), "{fault:?}");
         assert_eq!(fault.effect, dsync_core::Effect::None);
     }

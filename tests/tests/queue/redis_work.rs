@@ -122,7 +122,8 @@ impl Bench {
 
     /// Returns the numbers of ready jobs and of dead letters.
     fn counts(&mut self) -> (u64, u64) {
-        let QueryResult::Stats(Some(stats)) = self.run_query(Query::Stats { queue: self.queue.clone() })
+        let QueryResult::Stats(Some(stats)) =
+            self.run_query(Query::Stats { queue: self.queue.clone() })
         else {
             panic!()
         };
@@ -301,7 +302,9 @@ async fn listing_queues_and_counting_large_jobs_does_bounded_work() {
         bench.push(&jobs(0..1, 1, 0));
     }
     let all = || Query::Queues { prefix: String::new(), after: None, limit: 1_000 };
-    assert!(matches!(bench.run_query(all()), QueryResult::Queues { items, .. } if items.len() == 256));
+    assert!(
+        matches!(bench.run_query(all()), QueryResult::Queues { items, .. } if items.len() == 256)
+    );
     bench.check("a list of queues");
     for (priority, job) in (1..).zip(jobs(0..7, PAYLOAD_MAX, 0)) {
         bench.push(&[NewJob { priority, ..job }]);

@@ -180,7 +180,8 @@ async fn runs_missed_in_a_full_outage_follow_the_missed_policy(mut nodes: Nodes)
     };
     assert_eq!(Missed::ALL.map(hours), [vec![3], vec![], vec![1, 2, 3]]);
     let is_counted = async || {
-        ([nodes.event_count("fired").await, nodes.event_count("missed").await] == [4, 5]).then_some(())
+        ([nodes.event_count("fired").await, nodes.event_count("missed").await] == [4, 5])
+            .then_some(())
     };
     nodes.cluster.wait_until("the metrics", is_counted).await;
 }
@@ -284,7 +285,10 @@ async fn no_overlap_skips_runs_until_the_previous_job_has_ended(nodes: Nodes) {
     assert_eq!(counts_after_a_skip().await, [0, 0, 1, 0], "while the job runs");
     nodes.user.ack(vec![first.receipt.clone()]).await;
     let second = nodes.next_job().await;
-    assert!(scheduled_time(&second) > scheduled_time(&first) + 2, "skipped runs are not made up for");
+    assert!(
+        scheduled_time(&second) > scheduled_time(&first) + 2,
+        "skipped runs are not made up for"
+    );
     nodes.cluster.dsctl(&["queue", "reject", "q", &second.receipt.to_string()]).await.expect(0);
     nodes.next_job().await;
     assert_eq!(

@@ -50,16 +50,11 @@ fn check_group_blocked_by_retry_is_reported(store: &mut dyn Store) {
 
 #[test]
 fn a_group_blocked_by_a_retry_is_reported_by_the_state_machine() {
-    check_group_blocked_by_retry_is_reported(&mut InMachine::new(
-        Format::LATEST,
-    ));
+    check_group_blocked_by_retry_is_reported(&mut InMachine::new(Format::LATEST));
 }
 
 #[tokio::test]
 async fn a_group_blocked_by_a_retry_is_reported_by_redis() {
     let server = Redis::start(RedisPlan::default()).await;
-    check_group_blocked_by_retry_is_reported(&mut InRedis::new(
-        &server,
-        Format::LATEST,
-    ));
+    check_group_blocked_by_retry_is_reported(&mut InRedis::new(&server, Format::LATEST));
 }

@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::cluster::{Deployment, LONG, NONE, SOON};
-use crate::library::{Library, short_lease_options, consumer, job};
+use crate::library::{Library, consumer, job, short_lease_options};
 
 pub(crate) async fn waiting_jobs_can_be_cancelled_and_rescheduled(place: &Deployment) {
     let it = Library::of(place);
@@ -167,7 +167,9 @@ pub(crate) async fn a_replacement_takes_over_when_the_running_job_fails(place: &
     }
 }
 
-pub(crate) async fn a_release_with_a_delay_postpones_the_job_without_using_an_attempt(place: &Deployment) {
+pub(crate) async fn a_release_with_a_delay_postpones_the_job_without_using_an_attempt(
+    place: &Deployment,
+) {
     let it = Library::of(place);
     it.push(job("x", "").max_attempts(1)).await;
     it.take("x").await.release_after(LONG).await.unwrap();

@@ -138,7 +138,9 @@ pub(crate) async fn a_rejected_job_becomes_a_dead_letter_immediately(place: &Dep
     assert_eq!((dead.cause.as_deref(), dead.errors), (Some("rejected"), vec!["never".to_owned()]));
 }
 
-pub(crate) async fn a_job_past_its_ttl_becomes_a_dead_letter_unless_it_is_leased(place: &Deployment) {
+pub(crate) async fn a_job_past_its_ttl_becomes_a_dead_letter_unless_it_is_leased(
+    place: &Deployment,
+) {
     let [one, two, three] = place.clients();
     let ttl = |id| NewJob { ttl_ms: 2_000, ..job(id, "") };
     one.create([ttl("held")]).await;
@@ -156,7 +158,9 @@ pub(crate) async fn a_job_past_its_ttl_becomes_a_dead_letter_unless_it_is_leased
     assert_eq!(one.nack(&held, Some(0), "late").await, Settled::Dead);
 }
 
-pub(crate) async fn redriven_dead_letters_go_to_the_tail_with_their_attempts_reset(place: &Deployment) {
+pub(crate) async fn redriven_dead_letters_go_to_the_tail_with_their_attempts_reset(
+    place: &Deployment,
+) {
     let [one, two, three] = place.clients();
     create_dead_letters(&one).await;
     let redrive = Command::Redrive { ids: job_ids(&["c", "c", "nobody", "live"]), max: 10 };

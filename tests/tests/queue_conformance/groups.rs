@@ -25,7 +25,13 @@ fn group_job(group: &str, id: &str) -> Job {
 
 pub(crate) async fn a_group_limit_of_one_delivers_jobs_serially_in_push_order(place: &Deployment) {
     let it = with_group_limit(place, 1).await;
-    let jobs = [group_job("g", "a"), group_job("g", "b"), group_job("g", "c").priority(9), group_job("g", "d"), group_job("g", "e")];
+    let jobs = [
+        group_job("g", "a"),
+        group_job("g", "b"),
+        group_job("g", "c").priority(9),
+        group_job("g", "d"),
+        group_job("g", "e"),
+    ];
     it.producer.push_many(&jobs).await.unwrap();
     let first = it.take("a").await;
     assert_eq!(first.group(), Some("g"));
@@ -98,7 +104,9 @@ pub(crate) async fn a_large_group_does_not_hold_up_a_small_one(place: &Deploymen
     assert_eq!(ids, ["0", "small", "none"]);
 }
 
-pub(crate) async fn a_group_limit_also_applies_to_jobs_that_failed_before_it_was_set(place: &Deployment) {
+pub(crate) async fn a_group_limit_also_applies_to_jobs_that_failed_before_it_was_set(
+    place: &Deployment,
+) {
     // Set the limit after every job has failed once, while the last one still waits for its retry.
     let it = with_group_limit(place, 0).await;
     let ids = ["1", "2", "3", "4", "5"];
@@ -121,7 +129,11 @@ pub(crate) async fn a_group_limit_also_applies_to_jobs_that_failed_before_it_was
     a_purged_lease_still_blocks_its_group(place, &it, running).await;
 }
 
-async fn a_purged_lease_still_blocks_its_group(place: &Deployment, it: &Library, running: JobGuard) {
+async fn a_purged_lease_still_blocks_its_group(
+    place: &Deployment,
+    it: &Library,
+    running: JobGuard,
+) {
     place.at(0).moved(Command::Purge).await;
     it.push(group_job("g", "after")).await;
     assert!(it.has_none_ready().await, "the consumer of the purged job is still at work");

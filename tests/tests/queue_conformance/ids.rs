@@ -62,7 +62,9 @@ pub(crate) async fn jobs_with_equal_payloads_are_settled_independently(place: &D
 
 /// Any payload up to the size limit is delivered unchanged. The error for a larger one names the
 /// job.
-pub(crate) async fn all_bytes_round_trip_and_oversized_or_invalid_jobs_are_refused(place: &Deployment) {
+pub(crate) async fn all_bytes_round_trip_and_oversized_or_invalid_jobs_are_refused(
+    place: &Deployment,
+) {
     let [one, two, three] = place.clients();
     let every: Vec<u8> = (0..=u8::MAX).collect();
     let largest: Vec<u8> = every.iter().copied().cycle().take(PAYLOAD_MAX).collect();

@@ -50,7 +50,9 @@ pub(crate) async fn a_repeated_pop_gives_the_same_jobs(place: &Deployment) {
     assert_eq!(ids(&clients[2].pop(9, LONG, NONE).await), ["d"], "another request, another job");
 }
 
-pub(crate) async fn giving_back_a_pop_requeues_its_jobs_unless_the_pop_was_retried(place: &Deployment) {
+pub(crate) async fn giving_back_a_pop_requeues_its_jobs_unless_the_pop_was_retried(
+    place: &Deployment,
+) {
     let [one, two, three] = place.clients();
     one.create(["a", "b", "c"].map(|id| job(id, ""))).await;
     let taken = one.popped(QueueTestClient::pop_command(1, 2, LONG, false), NONE).await.jobs;

@@ -25,7 +25,9 @@ pub(crate) async fn a_full_queue_refuses_new_jobs(place: &Deployment) {
     assert_eq!(one.stats().await.totals.refused, 1);
 }
 
-pub(crate) async fn a_full_queue_with_drop_oldest_dead_letters_the_oldest_ready_job(place: &Deployment) {
+pub(crate) async fn a_full_queue_with_drop_oldest_dead_letters_the_oldest_ready_job(
+    place: &Deployment,
+) {
     let [one, two, three] = place.clients();
     let high = |id| NewJob { priority: 9, ..job(id, "") };
     one.create([NewJob { delay_ms: 60_000, ..job("delayed", "") }, high("b"), job("a", "")]).await;
@@ -75,7 +77,9 @@ pub(crate) async fn rate_and_in_flight_limits_throttle_delivery(place: &Deployme
 }
 
 /// Each waiting consumer gets a job as soon as the rate limit allows it.
-pub(crate) async fn waiting_consumers_are_served_as_fast_as_the_rate_limit_allows(place: &Deployment) {
+pub(crate) async fn waiting_consumers_are_served_as_fast_as_the_rate_limit_allows(
+    place: &Deployment,
+) {
     let [one, two, three] = place.clients();
     one.limit(Limits { rate_per_s: 10, burst: 1, ..Limits::default() }).await;
     let wait = |client: &QueueTestClient| {

@@ -16,7 +16,9 @@ use crate::cluster::{Deployment, LONG, NONE, SLACK, SOON};
 /// Time allowed for a pop to reach its node and start waiting.
 const ENQUEUE_TIME: Duration = Duration::from_millis(500);
 
-fn spawn_waiting_consumer(client: &QueueTestClient) -> tokio::task::JoinHandle<(String, u32, Instant)> {
+fn spawn_waiting_consumer(
+    client: &QueueTestClient,
+) -> tokio::task::JoinHandle<(String, u32, Instant)> {
     let client = client.clone();
     tokio::spawn(async move {
         let job = client.take(LONG, SOON).await;

@@ -69,7 +69,8 @@ fn php(program: &str) -> Command {
 
 async fn every_library_works(on_redis: bool) {
     let programs = PROGRAMS.map(|(libraries, program)| python(libraries, program));
-    assert_programs_succeed(programs.into_iter().chain([node_js("with_node_redis.js")]), on_redis).await;
+    assert_programs_succeed(programs.into_iter().chain([node_js("with_node_redis.js")]), on_redis)
+        .await;
 }
 
 async fn assert_programs_succeed(programs: impl IntoIterator<Item = Command>, on_redis: bool) {

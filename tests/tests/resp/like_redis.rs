@@ -68,7 +68,8 @@ fn normalize_reply(command: &Words, reply: String) -> String {
 
 /// Generates a random pipeline, which is sometimes a transaction.
 fn random_pipeline(rng: &mut StdRng) -> Vec<Words> {
-    let mut commands: Vec<Words> = (0..rng.random_range(1..6)).map(|_| random_command(rng)).collect();
+    let mut commands: Vec<Words> =
+        (0..rng.random_range(1..6)).map(|_| random_command(rng)).collect();
     if rng.random_ratio(1, 3) {
         commands.retain(|command| ![&b"TTL"[..], b"KEYS"].contains(&&command[0][..]));
         commands.insert(0, vec![b"MULTI".to_vec()]);
@@ -98,8 +99,10 @@ async fn assert_replies_match_redis(on_redis: bool, hello: &str) {
     for _ in 0..800 {
         let commands = random_pipeline(&mut rng);
         history.extend(commands.iter().map(|words| words.join(&b' ').escape_ascii().to_string()));
-        let (got, wanted) =
-            tokio::join!(normalized_replies(&mut ours, &commands), normalized_replies(&mut theirs, &commands));
+        let (got, wanted) = tokio::join!(
+            normalized_replies(&mut ours, &commands),
+            normalized_replies(&mut theirs, &commands)
+        );
         let last = &history[history.len().saturating_sub(25)..];
         assert_eq!(got, wanted, "after {last:#?}");
     }

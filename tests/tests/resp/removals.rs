@@ -123,8 +123,12 @@ async fn check_abandoned_writes(on_redis: bool) {
     let sets = keys.iter().map(|key| [format!("SET {key} new")]);
     let commands: Vec<_> = sets.chain(pinned.iter().map(|key| [format!("DEL {key}")])).collect();
     join_all(commands.iter().map(|command| send_and_forget(&nodes, command))).await;
-    wait_for_reply(&nodes, &format!("MGET {}", keys.join(" ")), &format!("*30{}", " $3 new".repeat(30)))
-        .await;
+    wait_for_reply(
+        &nodes,
+        &format!("MGET {}", keys.join(" ")),
+        &format!("*30{}", " $3 new".repeat(30)),
+    )
+    .await;
     wait_for_reply(&nodes, &format!("EXISTS {}", pinned.join(" ")), ":0").await;
 }
 
@@ -151,7 +155,11 @@ async fn a_timed_out_save_survives_a_concurrent_expire(on_redis: bool) {
     let save_and_renew = async |key| {
         let save = [format!("SET {key} new EX 600")];
         let renew = format!("EXPIRE {key} 900");
-        tokio::join!(timeout(SECOND / 2, send_and_forget(&nodes, &save)), wait_for_reply(&nodes, &renew, ":1")).0
+        tokio::join!(
+            timeout(SECOND / 2, send_and_forget(&nodes, &save)),
+            wait_for_reply(&nodes, &renew, ":1")
+        )
+        .0
     };
     join_all(keys.iter().map(save_and_renew)).await;
     wait_for_reply(&nodes, &read, &format!("*36{}", " $3 new".repeat(36))).await;
@@ -183,9 +191,16 @@ async fn timed_out_conditional_writes_and_pipelines_apply_values_and_ttls_on_raf
     let expiries = many.iter().map(|key| format!("EXPIRE {key} 600"));
     let mut pipelines: Vec<_> = keys.iter().enumerate().map(write).collect();
     pipelines.push([mset].into_iter().chain(expiries).collect());
-    join_all(pipelines.iter().map(|commands| timeout(SECOND / 2, send_and_forget(&nodes, commands)))).await;
-    wait_for_reply(&nodes, &format!("MGET {}", keys.join(" ")), &format!("*18{}", " $3 new".repeat(18)))
-        .await;
+    join_all(
+        pipelines.iter().map(|commands| timeout(SECOND / 2, send_and_forget(&nodes, commands))),
+    )
+    .await;
+    wait_for_reply(
+        &nodes,
+        &format!("MGET {}", keys.join(" ")),
+        &format!("*18{}", " $3 new".repeat(18)),
+    )
+    .await;
     let ttls: Vec<String> = many.iter().map(|key| format!("TTL {key}")).collect();
     let none_is_endless = async || {
         let replies = connect(&nodes, 1).await.pipeline(&ttls).await;
@@ -204,7 +219,9 @@ async fn a_session_survives_two_saves_that_time_out_on_raft() {
     nodes.cluster.nodes[1].signal(Signal::STOP);
     let save_twice = async |key| {
         for value in ["first", "second"] {
-            drop(timeout(SECOND / 5, send_and_forget(&nodes, &[format!("SET {key} {value}")])).await);
+            drop(
+                timeout(SECOND / 5, send_and_forget(&nodes, &[format!("SET {key} {value}")])).await,
+            );
         }
     };
     join_all(keys.iter().map(save_twice)).await;

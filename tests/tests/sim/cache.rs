@@ -7,7 +7,10 @@ use dsync_core::cache::line_events::WritePolicy;
 use dsync_tests::cache::load::Mix;
 use dsync_tests::sim::{CacheRunStats, CacheSetup, Faults, run_cache};
 
-use super::{MEMBERSHIP_SEEDS, assert_members_changed, run_in_subprocess, founding_for, init_logging, report_to_parent, seed_count};
+use super::{
+    MEMBERSHIP_SEEDS, assert_members_changed, founding_for, init_logging, report_to_parent,
+    run_in_subprocess, seed_count,
+};
 
 /// Minimum number of fault kinds that a test's seeds must cover together.
 ///
@@ -152,7 +155,9 @@ fn five_nodes_are_linearizable() {
 
 #[test]
 fn members_change_with_peer_addresses() {
-    assert_members_changed(&check_seeds("members", MEMBERSHIP_SEEDS, |total| total.lost == 0).faults);
+    assert_members_changed(
+        &check_seeds("members", MEMBERSHIP_SEEDS, |total| total.lost == 0).faults,
+    );
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use dsync_tests::sim::{Scenario, run_deployment};
 
-use super::{env_number, run_in_subprocess, init_logging, report_to_parent, seed_count};
+use super::{env_number, init_logging, report_to_parent, run_in_subprocess, seed_count};
 
 fn check_scenario(scenario: Scenario, wanted: u64) {
     let folder = tempfile::TempDir::new().unwrap();

@@ -15,7 +15,8 @@ use dsync_tests::sim::{CheckCounts, Run, Setup, run};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    MEMBERSHIP_SEEDS, subprocess_command, env_number, assert_members_changed, run_in_subprocess, founding_for, init_logging, report_to_parent, seed_count,
+    MEMBERSHIP_SEEDS, assert_members_changed, env_number, founding_for, init_logging,
+    report_to_parent, run_in_subprocess, seed_count, subprocess_command,
 };
 
 /// Seeds per test.

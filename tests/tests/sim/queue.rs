@@ -5,7 +5,10 @@
 
 use dsync_tests::sim::{QueueRun, run_queue};
 
-use super::{MEMBERSHIP_SEEDS, assert_members_changed, run_in_subprocess, founding_for, init_logging, report_to_parent, seed_count};
+use super::{
+    MEMBERSHIP_SEEDS, assert_members_changed, founding_for, init_logging, report_to_parent,
+    run_in_subprocess, seed_count,
+};
 
 /// Number of fault kinds that the seeds must cover together.
 const FAULT_KINDS: usize = 13;

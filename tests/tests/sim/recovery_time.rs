@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dsync_tests::sim::{WAY_BACK_KINDS, run_way_back};
 
-use super::{run_in_subprocess, report_to_parent, seed_count};
+use super::{report_to_parent, run_in_subprocess, seed_count};
 
 /// The recovery time that the manual promises, in simulated time.
 const WITHIN: Duration = Duration::from_secs(5);

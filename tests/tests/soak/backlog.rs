@@ -65,8 +65,13 @@ async fn drain(client: &Client, queue: &Name) -> BTreeSet<JobId> {
             delivered.extend(popped.jobs.iter().map(|job| job.receipt.id.clone()));
             // If the ack fails, the jobs are redelivered.
             drop(
-                command(client, queue, Command::Ack { receipts: receipts(&popped.jobs) }, CALL_TIMEOUT)
-                    .await,
+                command(
+                    client,
+                    queue,
+                    Command::Ack { receipts: receipts(&popped.jobs) },
+                    CALL_TIMEOUT,
+                )
+                .await,
             );
         }
         sleep(PAUSE).await;

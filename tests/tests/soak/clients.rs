@@ -96,7 +96,8 @@ impl RoleClients {
             }
             Role::Cache => start_cache_clients(&cluster.nodes, seed, visit.is_some()),
         };
-        let visitors = visit.map(|lasts| tokio::spawn(run_command(python_clients_command(group, role, lasts))));
+        let visitors = visit
+            .map(|lasts| tokio::spawn(run_command(python_clients_command(group, role, lasts))));
         Self { library, visitors }
     }
 
@@ -159,7 +160,8 @@ fn start_cache_clients(nodes: &[Node], seed: u64, is_upgraded: bool) -> Library 
         tokio::spawn(cache::load::work(number, seed, mix, hands, Arc::clone(&work)))
     });
     let by_resp = (0..2).filter(|_| is_upgraded).map(|number| {
-        let hands = nodes.iter().map(|node| RespClient::new(&node.listen, 2 + number, REQUEST_TIMEOUT));
+        let hands =
+            nodes.iter().map(|node| RespClient::new(&node.listen, 2 + number, REQUEST_TIMEOUT));
         tokio::spawn(resp_load::work(number, seed, mix, hands.collect(), Arc::clone(&work)))
     });
     let workers = by_library.chain(by_resp).collect();

@@ -194,8 +194,11 @@ impl Network for FixedResolver {
 async fn every_address_of_a_name_is_tried() {
     let silent = TcpNetwork.listen("127.0.0.1:0").await.unwrap();
     let server = TestServer::start().await;
-    let addresses =
-        vec![unused_address().await, silent.local_addr().unwrap().to_string(), server.address.clone()];
+    let addresses = vec![
+        unused_address().await,
+        silent.local_addr().unwrap().to_string(),
+        server.address.clone(),
+    ];
     let mut config = client(&["cluster:1"]).config().clone();
     config.connect_timeout = Duration::from_secs(1);
     let client = Client::new(config, Arc::new(FixedResolver(addresses))).fail_fast();
@@ -237,7 +240,10 @@ async fn the_client_learns_to_contact_the_leader_directly() {
     // When the leader dies, the client falls back to its endpoint within the same call.
     leader.finish().await;
     *follower.service.who.lock() = ("node-1".into(), follower.address.clone());
-    assert_eq!(client.lock(get_request("a"), with_timeout(LONG)).await.unwrap().served_by, "node-1");
+    assert_eq!(
+        client.lock(get_request("a"), with_timeout(LONG)).await.unwrap().served_by,
+        "node-1"
+    );
 }
 
 #[tokio::test]
@@ -248,7 +254,9 @@ async fn a_leader_address_that_is_dead_or_has_another_node_is_not_used() {
     for address in [unused_address().await, other.address.clone()] {
         *follower.service.who.lock() = ("leader".into(), address);
         for _ in 0..50 {
-            assert!(client.lock(get_request("a"), with_timeout(LONG)).await.unwrap().result.is_ok());
+            assert!(
+                client.lock(get_request("a"), with_timeout(LONG)).await.unwrap().result.is_ok()
+            );
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }

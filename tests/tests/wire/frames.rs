@@ -52,10 +52,9 @@ async fn spawn_long_call(
 ) -> tokio::task::JoinHandle<Result<dsync::api::Answer<LockReply>, CallError>> {
     let begun = server.service.seen.begun.load(SeqCst);
     let connection = connection.clone();
-    let call =
-        tokio::spawn(
-            async move { connection.lock(RequestHeader::default(), await_request(60_000), LONG).await },
-        );
+    let call = tokio::spawn(async move {
+        connection.lock(RequestHeader::default(), await_request(60_000), LONG).await
+    });
     server.service.seen.until(|seen| seen.begun.load(SeqCst) > begun).await;
     call
 }
@@ -79,7 +78,8 @@ async fn requests_with_extreme_deadlines_are_served() {
 async fn handlers_are_dropped_when_their_client_disconnects() {
     let server = TestServer::start().await;
     let mut raw = Raw::greeted(&server.address).await;
-    let request = NodeRequest::Lock { head: RequestHeader::default(), request: await_request(60_000) };
+    let request =
+        NodeRequest::Lock { head: RequestHeader::default(), request: await_request(60_000) };
     for id in 0..3 {
         raw.request(id, &request).await.unwrap();
     }
@@ -105,8 +105,9 @@ async fn a_cancelled_call_drops_its_handler() {
     first.abort();
     server.service.seen.until(|seen| seen.dropped.load(SeqCst) == 1).await;
     assert!(!second.is_finished() && !connection.is_closed());
-    let late =
-        connection.lock(RequestHeader::default(), await_request(60_000), Duration::from_millis(20)).await;
+    let late = connection
+        .lock(RequestHeader::default(), await_request(60_000), Duration::from_millis(20))
+        .await;
     assert_eq!(late.unwrap_err(), CallError::TimedOut(Duration::from_millis(20)));
     server.service.seen.until(|seen| seen.dropped.load(SeqCst) == 2).await;
     second.abort();
@@ -191,9 +192,12 @@ async fn an_oversize_request_is_refused_before_it_is_sent() {
 async fn an_unknown_method_or_variant_fails_only_that_request() {
     let server = TestServer::start().await;
     let mut raw = Raw::greeted(&server.address).await;
-    raw.request(1, &NodeRequest::Lock { head: RequestHeader::default(), request: await_request(60_000) })
-        .await
-        .unwrap();
+    raw.request(
+        1,
+        &NodeRequest::Lock { head: RequestHeader::default(), request: await_request(60_000) },
+    )
+    .await
+    .unwrap();
     let mut variant = postcard::to_stdvec(&ping()).unwrap();
     *variant.last_mut().unwrap() = 200;
     variant.push(1);

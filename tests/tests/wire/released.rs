@@ -127,7 +127,8 @@ impl Machine for ShorterLockDelay {
 
 #[test]
 fn replay_detects_a_changed_state_machine_rule() {
-    let difference = replay::<ShorterLockDelay>(&first_release_log::<LockMachine>(), false).unwrap_err();
+    let difference =
+        replay::<ShorterLockDelay>(&first_release_log::<LockMachine>(), false).unwrap_err();
     let told = difference.to_string();
     let (from, to) = difference.entries;
     assert!(told.contains(&format!("the lock machine, log entries {from} to {to}: ")), "{told}");

@@ -24,7 +24,8 @@ pub(crate) fn run(args: &Init, ctx: &Ctx) -> Result<Exit> {
     let _held = args.previous.as_deref().map(lock_file).transpose()?;
     let mut secret = load_or_create_secret(&args.secret)?;
     let previous = args.previous.as_deref();
-    let mut previous = previous.map(|file| load_previous_secret(file, &args.secret)).transpose()?.flatten();
+    let mut previous =
+        previous.map(|file| load_previous_secret(file, &args.secret)).transpose()?.flatten();
     if let (Some(step), Some(file)) = (args.change, &args.previous) {
         (secret, previous) = rotate_secret(step, &args.secret, secret, file, previous)?;
     }
@@ -127,7 +128,13 @@ fn rotate_secret(
 /// Writes a file derived from `secret`, readable only by the secret's owner. An existing file is
 /// kept if it contains `mark`, and replaced if it contains `before`, the mark of the previous
 /// secret.
-fn write_derived_file(file: &Path, text: &str, mark: &str, before: Option<&str>, secret: &Path) -> Result<()> {
+fn write_derived_file(
+    file: &Path,
+    text: &str,
+    mark: &str,
+    before: Option<&str>,
+    secret: &Path,
+) -> Result<()> {
     create(file, text, FileMode::OwnerOf(secret))?;
     let there = read(file)?.unwrap_or_default();
     if there.contains(mark) {

@@ -148,7 +148,10 @@ mod tests {
             node_reply("empty", Some(&[file, (TOKENS_LISTED, "")])),
             node_reply("none", Some(&[("TOKENS_FILE", "")])),
             node_reply("linked", Some(&[file, (TOKENS_LISTED, "reader:02 writer:01")])),
-            node_reply("broken", Some(&[file, (TOKENS_LISTED, "writer:01"), (TOKENS_FAILURE, "line 2")])),
+            node_reply(
+                "broken",
+                Some(&[file, (TOKENS_LISTED, "writer:01"), (TOKENS_FAILURE, "line 2")]),
+            ),
             node_reply("earlier", Some(&[file])),
             node_reply("down", None),
             node_reply("open", Some(&[("TOKENS_FILE", ""), ("CLUSTER_SECRET", "")])),

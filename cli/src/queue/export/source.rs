@@ -80,7 +80,8 @@ impl<'a> Source<'a> {
             self.export_schedules().await?;
         }
         ctx.renew_time();
-        self.copied.has_changed = activity_counters(&get(ctx, queue).await?.found) != activity_counters(&before);
+        self.copied.has_changed =
+            activity_counters(&get(ctx, queue).await?.found) != activity_counters(&before);
         self.sink.write(ctx, &Line::End(self.copied.counts).text())?;
         Ok(self.copied)
     }

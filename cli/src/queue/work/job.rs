@@ -117,10 +117,16 @@ pub(super) async fn run_job(
         capture_stdout(stdout, &printed),
         forward_stderr(stderr, &tail),
     );
-    let end = wait_while_driving_pipes(supervise_command(ctx, args, &job, &mut child, stage), Box::pin(talking)).await;
+    let end = wait_while_driving_pipes(
+        supervise_command(ctx, args, &job, &mut child, stage),
+        Box::pin(talking),
+    )
+    .await;
     let delivered = job.delivered();
     let end = match end {
-        Ok(End::Itself(status)) if ended_by_shutdown_signal(status, &mut hurried).await => Ok(End::GivenBack),
+        Ok(End::Itself(status)) if ended_by_shutdown_signal(status, &mut hurried).await => {
+            Ok(End::GivenBack)
+        }
         end => end,
     };
     let failed = |why: String| {
@@ -136,7 +142,9 @@ pub(super) async fn run_job(
             return requeue_after_worker_failure(ctx, job, failure).await;
         }
         Ok(End::Itself(status)) => Verdict::Failed(failed(describe_exit_status(status))),
-        Ok(End::Stopped(StopReason::LeaseLost)) => return report_outcome(ctx, &delivered, Ok(Ended::Lost)),
+        Ok(End::Stopped(StopReason::LeaseLost)) => {
+            return report_outcome(ctx, &delivered, Ok(Ended::Lost));
+        }
         Ok(End::Stopped(StopReason::Cancelled)) => Verdict::Cancelled,
         Ok(End::Stopped(limit @ StopReason::TimeLimit(_))) => {
             Verdict::TooSlow(failed(limit.to_string()))
@@ -219,7 +227,11 @@ async fn settle(
 }
 
 /// Prints a note if a job ended in an unusual way, and returns the outcome to count.
-fn report_outcome(ctx: &Ctx, job: &Delivered, said: std::result::Result<Ended, QueueError>) -> Ended {
+fn report_outcome(
+    ctx: &Ctx,
+    job: &Delivered,
+    said: std::result::Result<Ended, QueueError>,
+) -> Ended {
     match said {
         Ok(Ended::Lost) | Err(QueueError::Stale { .. }) => {
             ctx.out.note_in_background(format!(
@@ -229,12 +241,16 @@ fn report_outcome(ctx: &Ctx, job: &Delivered, said: std::result::Result<Ended, Q
             Ended::Lost
         }
         Ok(Ended::Cancelled) => {
-            ctx.out.note_in_background(format!("job {}: cancelled; its command was stopped", job.id()));
+            ctx.out.note_in_background(format!(
+                "job {}: cancelled; its command was stopped",
+                job.id()
+            ));
             Ended::Cancelled
         }
         Ok(Ended::DoneWithoutResult) => {
             let why = format!("its command printed more than {RESULT_MAX} bytes");
-            ctx.out.note_in_background(format!("job {}: done, but without a result: {why}", job.id()));
+            ctx.out
+                .note_in_background(format!("job {}: done, but without a result: {why}", job.id()));
             Ended::DoneWithoutResult
         }
         Ok(ended) => ended,

@@ -57,7 +57,9 @@ pub(super) fn draw_screen(
     let above = place.above.min(extent.max_scroll());
     if state.help {
         lines.extend(
-            KEYS.iter().map(|(key, what)| Line::from(truncate_to_width(&format!("{key:<10} {what}"), width))),
+            KEYS.iter().map(|(key, what)| {
+                Line::from(truncate_to_width(&format!("{key:<10} {what}"), width))
+            }),
         );
     } else {
         lines.extend(grid::lines(&table, above, (width, room), color));
@@ -100,7 +102,8 @@ fn header_lines(sample: &Sample, state: &State, width: usize, height: usize) -> 
     // Problems are more important than the time.
     let room = width.saturating_sub(nodes.width());
     let time = if time.width() < room { format!("{time:>room$}") } else { String::new() };
-    let mut lines = vec![Line::from(vec![Span::raw(truncate_to_width(&nodes, width)).bold(), Span::raw(time)])];
+    let mut lines =
+        vec![Line::from(vec![Span::raw(truncate_to_width(&nodes, width)).bold(), Span::raw(time)])];
     if height >= FULL_LAYOUT_HEIGHT {
         lines.push(Line::from(truncate_to_width(&leaders, width)));
     }
@@ -115,7 +118,11 @@ fn tab_bar(shown: Tab, width: usize) -> Line<'static> {
         if *tab == shown { name.reversed() } else { name }
     });
     let all = Line::from(names.collect::<Vec<_>>());
-    if all.width() <= width { all } else { Line::from(truncate_to_width(shown.as_str(), width)).reversed() }
+    if all.width() <= width {
+        all
+    } else {
+        Line::from(truncate_to_width(shown.as_str(), width)).reversed()
+    }
 }
 
 /// Returns the footer, which shows the visible rows, the sort column and the most important keys.

@@ -44,7 +44,10 @@ pub(super) fn lines(
     lines.extend(rows.map(|(row, texts)| {
         let cells = columns.iter().zip(row.iter().zip(texts));
         let spans = cells.map(|(column, (cell, text))| {
-            Span::styled(column.fit_text(text), if color { severity_style(cell) } else { Style::new() })
+            Span::styled(
+                column.fit_text(text),
+                if color { severity_style(cell) } else { Style::new() },
+            )
         });
         join_spans(spans, gap)
     }));

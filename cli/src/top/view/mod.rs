@@ -106,7 +106,8 @@ pub(crate) fn cluster_summary(sample: &Sample) -> (String, String) {
         None => ("looking…".to_owned(), String::new()),
         Some(Err(_)) => ("no node answers.".to_owned(), String::new()),
         Some(Ok(found)) => {
-            let led = found.groups.iter().map(|group| format!("{} {}", group.role, leader_label(group)));
+            let led =
+                found.groups.iter().map(|group| format!("{} {}", group.role, leader_label(group)));
             let led = led.collect::<Vec<_>>().join(", ");
             let led = if led.is_empty() { "unknown".to_owned() } else { led };
             (cluster::summary(&found.nodes), format!("leaders: {led}"))

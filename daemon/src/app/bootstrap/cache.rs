@@ -47,7 +47,10 @@ fn journal_path(config: &NodeConfig) -> PathBuf {
 
 /// Locks the data directory of a write-back node, so that a second process cannot overwrite the
 /// journal. Returns `None` with write-through, which has no journal.
-fn lock_journal_dir(config: &NodeConfig, host: &Host) -> Result<Option<Box<dyn FsLock>>, CannotStart> {
+fn lock_journal_dir(
+    config: &NodeConfig,
+    host: &Host,
+) -> Result<Option<Box<dyn FsLock>>, CannotStart> {
     if config.cache.write == WritePolicy::Through {
         return Ok(None);
     }

@@ -338,7 +338,9 @@ async fn start_role(
             };
             RaftBase::open(config, telemetry, host)?.start(replicated, host, stop, role).await
         }
-        (Role::Queue, Store::Redis) => on_redis::start_queue_role(config, telemetry, host, stop).await,
+        (Role::Queue, Store::Redis) => {
+            on_redis::start_queue_role(config, telemetry, host, stop).await
+        }
         (Role::Cache, Store::Raft) => cache::on_raft(config, telemetry, host, stop).await,
         (Role::Cache, Store::Redis) => cache::on_redis(config, host, stop).await,
     }

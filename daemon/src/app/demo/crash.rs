@@ -97,7 +97,11 @@ pub(super) async fn restart(
 }
 
 /// Waits until node `number` is a follower and has applied `index`.
-async fn wait_until_caught_up(stage: &Stage, number: usize, index: u64) -> Result<RaftStatus, StepError> {
+async fn wait_until_caught_up(
+    stage: &Stage,
+    number: usize,
+    index: u64,
+) -> Result<RaftStatus, StepError> {
     loop {
         let said = stage.cluster.statuses().await.into_iter().nth(number);
         if let Some(Ok(status)) = said

@@ -140,7 +140,9 @@ async fn tour(narrator: &mut Narrator, data: &DataDir, recent: &Recent) -> Resul
 }
 
 /// Runs a step with a timeout.
-async fn with_step_timeout<T>(step: impl Future<Output = Result<T, StepError>>) -> Result<T, StepError> {
+async fn with_step_timeout<T>(
+    step: impl Future<Output = Result<T, StepError>>,
+) -> Result<T, StepError> {
     tokio::time::timeout(STEP_LIMIT, step).await.unwrap_or_else(|_| {
         Err(StepError::new(format!("it did not finish within {} s", STEP_LIMIT.as_secs())))
     })

@@ -23,7 +23,7 @@ const IDEMPOTENCY_KEY: &str = "Identifies the request: a retry has no second eff
     answer, as long as that is kept (8 s to 10 minutes; see Errors and retries in the manual).";
 const SCHEMAS: &str = "/components/schemas";
 
-/// Returns the reply that contains the OpenAPI document.
+/// Returns the reply that contains the `OpenAPI` document.
 pub(super) fn show() -> Reply {
     static TEXT: LazyLock<String> = LazyLock::new(|| format!("{:#}\n", document()));
     Reply::bytes(HeaderValue::from_static("application/json"), TEXT.as_str())

@@ -36,7 +36,10 @@ impl OwnEndpoint for Push {
 
 /// Checks that `wait` is within the limit, and takes a permit that the request must hold while it
 /// waits.
-fn acquire_wait_permit(context: &mut Context, wait: Duration) -> Result<Option<OwnedSemaphorePermit>> {
+fn acquire_wait_permit(
+    context: &mut Context,
+    wait: Duration,
+) -> Result<Option<OwnedSemaphorePermit>> {
     if wait > WAIT_MAX {
         return Err(Error::usage("wait is at most 20s").hint("repeat the request to wait longer"));
     }

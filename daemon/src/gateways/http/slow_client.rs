@@ -228,7 +228,11 @@ impl TimeoutStream {
 
     /// Passes on the result of a write, or fails if the client has accepted almost nothing for the
     /// stall timeout.
-    fn check_write_stall<T>(&mut self, cx: &mut Context<'_>, sent: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    fn check_write_stall<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        sent: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
         if let Poll::Ready(result) = sent {
             self.stalled = None;
             return Poll::Ready(result);

@@ -117,9 +117,15 @@ mod tests {
         let keys = UsedKeys::default();
         let usage = |subject, request| KeyUsage { subject, request };
         keys.remember(usage(0, 1));
-        assert!(keys.is_used_by_other_request(usage(0, 2)) && !keys.is_used_by_other_request(usage(0, 1)));
+        assert!(
+            keys.is_used_by_other_request(usage(0, 2))
+                && !keys.is_used_by_other_request(usage(0, 1))
+        );
         (1..).take(KEPT_MAX).for_each(|subject| keys.remember(usage(subject, 1)));
-        assert!(!keys.is_used_by_other_request(usage(0, 2)) && keys.is_used_by_other_request(usage(1, 2)));
+        assert!(
+            !keys.is_used_by_other_request(usage(0, 2))
+                && keys.is_used_by_other_request(usage(1, 2))
+        );
         tokio::time::advance(KEPT_FOR * 2).await;
         assert!(!keys.is_used_by_other_request(usage(1, 2)));
     }

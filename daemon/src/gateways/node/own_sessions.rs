@@ -30,7 +30,9 @@ enum Opener {
 /// Sends a request, unless it concerns the session of another client.
 pub(super) async fn send(limited: &Limited<'_>, request: LockRequest) -> Asked<LockRequest> {
     let instead = match &request {
-        LockRequest::Do(request) => outcome_if_blocked(limited, request).await?.map(LockReply::Outcome),
+        LockRequest::Do(request) => {
+            outcome_if_blocked(limited, request).await?.map(LockReply::Outcome)
+        }
         LockRequest::KeepAlive { session }
             if session_opener(limited, *session).await? != Opener::Caller =>
         {
@@ -99,13 +101,18 @@ async fn send_without_preempting_others(
 
 /// Returns the outcome to report instead of sending a command, or `None` if the command may be
 /// sent.
-async fn outcome_if_blocked(limited: &Limited<'_>, request: &Request) -> Result<Option<Outcome>, CausedFault> {
+async fn outcome_if_blocked(
+    limited: &Limited<'_>,
+    request: &Request,
+) -> Result<Option<Outcome>, CausedFault> {
     let key = if let Command::Cancel { target } = request.command { target } else { request.key };
     if let RequestKey::Session { session, .. } = key {
         return Ok(match session_opener(limited, session).await? {
             Opener::Caller => None,
             Opener::Other => Some(Outcome::SessionExpired),
-            Opener::Nobody => Some(ended_session_outcome(limited, key).await?.unwrap_or(Outcome::SessionExpired)),
+            Opener::Nobody => {
+                Some(ended_session_outcome(limited, key).await?.unwrap_or(Outcome::SessionExpired))
+            }
         });
     }
     let (lock, session) = match &request.command {
@@ -161,7 +168,10 @@ async fn outcome_if_blocked(limited: &Limited<'_>, request: &Request) -> Result<
 
 /// Returns the outcome of a wait whose session has ended. Names are removed, because the session's
 /// owner is no longer known.
-async fn ended_session_outcome(limited: &Limited<'_>, key: RequestKey) -> Result<Option<Outcome>, CausedFault> {
+async fn ended_session_outcome(
+    limited: &Limited<'_>,
+    key: RequestKey,
+) -> Result<Option<Outcome>, CausedFault> {
     let Lookup::Done(outcome) = lookup(limited, key).await? else { return Ok(None) };
     Ok(if matches!(outcome, Outcome::Timeout | Outcome::Cancelled) {
         Some(outcome)

@@ -30,7 +30,9 @@ pub(super) fn of_lock(reply: &mut LockReply, limited: &Limited<'_>) {
             redact_outcome(outcome, limited);
         }
         LockReply::Lock(view) => view.iter_mut().for_each(|view| redact_lock_view(view, limited)),
-        LockReply::Locks { items, .. } => items.iter_mut().for_each(|view| redact_lock_view(view, limited)),
+        LockReply::Locks { items, .. } => {
+            items.iter_mut().for_each(|view| redact_lock_view(view, limited))
+        }
         LockReply::WaitGraph { steps, .. } => steps.retain(|step| limited.can_access(&step.lock)),
         LockReply::Skipped(findings) => findings.retain(|(lock, _)| limited.can_access(lock)),
         LockReply::Sessions { items, .. } => items.retain(|view| limited.node.has_opened(view)),
@@ -97,7 +99,9 @@ fn redact_outcome(outcome: &mut Outcome, limited: &Limited<'_>) {
 fn redact_event(event: &mut EventKind, limited: &Limited<'_>) -> bool {
     match event {
         EventKind::Granted { grant, .. } => limited.can_access(&grant.lock),
-        EventKind::Released { lock, .. } | EventKind::Revoke { lock, .. } => limited.can_access(lock),
+        EventKind::Released { lock, .. } | EventKind::Revoke { lock, .. } => {
+            limited.can_access(lock)
+        }
         EventKind::SessionExpired { .. } => false,
         EventKind::Deadlock(steps) => {
             steps.retain(|step| limited.can_access(&step.lock));
@@ -222,15 +226,20 @@ mod tests {
             assert!(!redacted.message.contains("r:1"), "{redacted}");
             assert_eq!((redacted.hint, redacted.cause), (None, None));
         }
-        assert_eq!(redact_fault(plain.because(Cause::Stopping)), CausedFault::outage(Cause::Stopping));
+        assert_eq!(
+            redact_fault(plain.because(Cause::Stopping)),
+            CausedFault::outage(Cause::Stopping)
+        );
     }
 
     #[test]
     fn redacted_partial_invalidation_keeps_only_the_deleted_count() {
         let cause = Cause::PartlyInvalidated { deleted: 7 };
         for code in [Code::Unavailable, Code::Timeout] {
-            let redacted =
-                redact_fault(CausedFault { code, ..CausedFault::outage(cause.clone()).detail("r:1") });
+            let redacted = redact_fault(CausedFault {
+                code,
+                ..CausedFault::outage(cause.clone()).detail("r:1")
+            });
             assert!(redacted.message.starts_with("7 keys were deleted, then: "), "{redacted}");
             assert!(!redacted.message.contains("r:1"), "{redacted}");
             assert_eq!(redacted.cause(), Some(&cause));

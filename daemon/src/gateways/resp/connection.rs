@@ -219,7 +219,8 @@ impl Connection {
     async fn execute_command_part(&mut self, request: Request, is_last: bool) -> io::Result<()> {
         self.run_batch().await?;
         let is_out = self.session.begin_commands();
-        let replies = run_watching_client(&mut self.wire, is_out, self.session.execute(request)).await?;
+        let replies =
+            run_watching_client(&mut self.wire, is_out, self.session.execute(request)).await?;
         for reply in replies {
             self.parts.get_or_insert_default().add(reply);
         }
@@ -237,8 +238,8 @@ impl Connection {
         if let Some(memory) = memory.as_ref().filter(|memory| !memory.try_grow(bytes)) {
             self.run_batch().await?;
             let growing = memory.grow(bytes, usize::MAX, PATIENCE);
-            let has_room =
-                memory.try_grow(bytes) || Box::pin(run_watching_client(&mut self.wire, false, growing)).await?;
+            let has_room = memory.try_grow(bytes)
+                || Box::pin(run_watching_client(&mut self.wire, false, growing)).await?;
             if !has_room {
                 return Ok((self.session.refuse(Failure::OutOfMemory.reply()), None));
             }
@@ -281,7 +282,8 @@ impl Connection {
         }
         let is_out = self.session.begin_commands();
         let replies =
-            run_watching_client(&mut self.wire, is_out, Box::pin(self.session.execute(request))).await?;
+            run_watching_client(&mut self.wire, is_out, Box::pin(self.session.execute(request)))
+                .await?;
         self.reply(&replies).await?;
         self.hand_over_input_if_late().await
     }
@@ -322,7 +324,8 @@ impl Connection {
         (self.batch_steps, self.batch_bytes) = (0, 0);
         let is_out = self.session.begin_commands();
         // Box this large future. Otherwise every command would copy its storage three times.
-        let replies = run_watching_client(&mut self.wire, is_out, Box::pin(self.session.run(batch))).await?;
+        let replies =
+            run_watching_client(&mut self.wire, is_out, Box::pin(self.session.run(batch))).await?;
         self.reply(&replies).await?;
         self.batch_memory.shrink_to(0);
         Ok(())
@@ -403,7 +406,9 @@ impl Connection {
         let why = match tokio::time::timeout_at(due, receiving).await {
             Ok(Ok(more)) => return more,
             Ok(Err(why)) => why.to_owned(),
-            Err(_) => format!("the rest of the command did not arrive within {COMMAND_READ_TIMEOUT:?}"),
+            Err(_) => {
+                format!("the rest of the command did not arrive within {COMMAND_READ_TIMEOUT:?}")
+            }
         };
         self.refuse(ProtocolError(why)).await
     }
@@ -418,7 +423,11 @@ impl Connection {
 ///
 /// `is_out` means that the node cannot serve and may just have been paused. In that case no work is
 /// done for a client that has disconnected.
-async fn run_watching_client<T>(wire: &mut Wire, is_out: bool, work: impl Future<Output = T>) -> io::Result<T> {
+async fn run_watching_client<T>(
+    wire: &mut Wire,
+    is_out: bool,
+    work: impl Future<Output = T>,
+) -> io::Result<T> {
     let mut work = pin!(work);
     let begun = Instant::now();
     if !is_out && let Poll::Ready(done) = futures::poll!(work.as_mut()) {

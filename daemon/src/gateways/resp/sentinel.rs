@@ -70,7 +70,9 @@ impl Sentinel {
         let Some(now) = now else { return Vec::new() };
         let before = std::mem::replace(&mut self.members, now);
         let gone = before.iter().find(|member| !self.members.contains(member));
-        gone.map(|(address, _)| self.subscriptions.switch(&master_at(address), &own_master_address(state)))
-            .unwrap_or_default()
+        gone.map(|(address, _)| {
+            self.subscriptions.switch(&master_at(address), &own_master_address(state))
+        })
+        .unwrap_or_default()
     }
 }

@@ -435,7 +435,8 @@ impl Store<'_> {
                 }
                 Some(failure) => Err(failure.clone()),
             };
-            let done = async { store?.apply_steps_atomically(&key, steps, Condition::Always).await }.await;
+            let done =
+                async { store?.apply_steps_atomically(&key, steps, Condition::Always).await }.await;
             match done.and_then(|replies| replies.ok_or_else(unexpected)) {
                 Ok(replies) => results.extend(replies.into_iter().map(Ok)),
                 Err(failure) => {

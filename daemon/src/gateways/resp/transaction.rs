@@ -245,7 +245,10 @@ impl Session {
         }
         let (mut keys, pending) = batch.split();
         let steps = keys.remove(key).unwrap_or_default().steps;
-        let of_steps = match async { self.store()?.apply_steps_atomically(key, &steps, unchanged).await }.await
+        let of_steps = match async {
+            self.store()?.apply_steps_atomically(key, &steps, unchanged).await
+        }
+        .await
         {
             Ok(Some(replies)) => replies,
             Ok(None) => return Reply::NilArray,
@@ -295,7 +298,8 @@ impl Session {
     /// Returns whether the rest of the transaction must be skipped for lack of memory. After one
     /// wait for memory has timed out, every remaining command would otherwise wait too.
     fn is_out_of_memory(&self) -> bool {
-        self.transaction.has_failed_reservation || self.reply_memory.bytes() > BACKLOG_PER_CONNECTION
+        self.transaction.has_failed_reservation
+            || self.reply_memory.bytes() > BACKLOG_PER_CONNECTION
     }
 
     /// Executes a transaction command by command. Errors are returned as elements of the array,

@@ -81,7 +81,9 @@ impl EncodedBackup {
         if let Ok(Ok(written)) = engine.write_backup_file(&backup) {
             return Ok(Self::OnDisk(written));
         }
-        if !fits_in_memory(engine.memory(), &backup.state).map_err(|error| internal_error(&error))? {
+        if !fits_in_memory(engine.memory(), &backup.state)
+            .map_err(|error| internal_error(&error))?
+        {
             let text = "the leader has neither enough disk space nor enough memory for a backup";
             return Err(CausedFault::new(Code::LimitReached, text).hint(
                 "free space on the disk of its DATA_DIR, or stop a node and use `--from DATA_DIR`",

@@ -256,8 +256,10 @@ impl Core {
         let known = self.known_position_of(id);
         let is_member = self.metrics().membership_config.membership().get_node(&id).is_some();
         if is_member {
-            let reports =
-                PeerReport { kept: max_position(kept, known), short: Some((short, Instant::now())) };
+            let reports = PeerReport {
+                kept: max_position(kept, known),
+                short: Some((short, Instant::now())),
+            };
             self.peer_reports().reports.lock().insert(id, reports);
             self.save_peer_log_positions_in_background();
         }
@@ -314,7 +316,8 @@ impl Core {
     /// Fails if this node has stopped.
     pub(crate) async fn confirm_before_following(&self, leader: RaftId) -> Result<(), String> {
         let peer_reports = self.peer_reports();
-        let confirm_failed_at = || peer_reports.confirm_failed_at.lock().is_some_and(|at| at.elapsed() < RETRY_PAUSE);
+        let confirm_failed_at =
+            || peer_reports.confirm_failed_at.lock().is_some_and(|at| at.elapsed() < RETRY_PAUSE);
         if peer_reports.last.load(Ordering::Relaxed) == leader || confirm_failed_at() {
             return Ok(());
         }
@@ -369,7 +372,11 @@ impl Core {
 
     /// Reports this node's log position to one member, and halts this node if the reply shows that
     /// its data was rolled back. Returns the connection to the member.
-    async fn report_position_to(&self, id: RaftId, member: &RaftNode) -> Result<PeerConnection, String> {
+    async fn report_position_to(
+        &self,
+        id: RaftId,
+        member: &RaftNode,
+    ) -> Result<PeerConnection, String> {
         let link = match self.transport().links().get(id) {
             Some(link) => link,
             None => self.transport().dial(id, member, false, REQUEST_TIMEOUT).await?,

@@ -285,10 +285,15 @@ impl Core {
                     RaftError::APIError(E::QuorumNotEnough(e)) => {
                         ProposeError::NoQuorum(e.to_string())
                     }
-                    RaftError::Fatal(fatal) => ProposeError::Stopped(self.stop_reason(&fatal).message),
+                    RaftError::Fatal(fatal) => {
+                        ProposeError::Stopped(self.stop_reason(&fatal).message)
+                    }
                 },
             )?;
-            reading.await_ready(raft).await.map_err(|e| ProposeError::Stopped(self.stop_reason(&e).message))
+            reading
+                .await_ready(raft)
+                .await
+                .map_err(|e| ProposeError::Stopped(self.stop_reason(&e).message))
         });
         // Box this large future, or it would enlarge the future of every request, although few
         // requests are reads.

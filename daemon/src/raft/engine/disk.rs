@@ -123,8 +123,10 @@ impl Core {
             // The snapshot that did not fit is either no longer needed, or will be sent again.
             kept.active_problems.clear(ProblemKind::Received);
         }
-        let short =
-            kept.store.recent_space().is_some_and(|space| space.is_short(self.next_snapshot_size()));
+        let short = kept
+            .store
+            .recent_space()
+            .is_some_and(|space| space.is_short(self.next_snapshot_size()));
         if peer_reports.set_disk_low(short) && short {
             tracing::warn!("the disk of DATA_DIR is nearly full: free some space");
         }

@@ -69,7 +69,8 @@ pub(crate) async fn watch_stalls(engine: Core) {
                     lost.push(member.clone());
                 }
             }
-            (lost, checked) = (members_with_lost_probes(engine.send_large_probes(lost).await), Instant::now());
+            (lost, checked) =
+                (members_with_lost_probes(engine.send_large_probes(lost).await), Instant::now());
             engine.report_packet_loss(&lost);
         }
     }
@@ -138,7 +139,8 @@ impl Core {
     /// not queue behind log entries.
     async fn send_large_probes(&self, members: Vec<Member>) -> Vec<(Member, Sent)> {
         let transport = self.transport();
-        let within = PROBE_TIMEOUT.max(Duration::from_millis(self.timers().election_max_ms * 5 / 2));
+        let within =
+            PROBE_TIMEOUT.max(Duration::from_millis(self.timers().election_max_ms * 5 / 2));
         join_few(members.into_iter().map(|(id, member)| async move {
             let mut sent = Sent::Unopened;
             let sending = async {
@@ -159,8 +161,9 @@ impl Core {
     pub(crate) async fn probe_lagging_members(&self, mut behind: Vec<Member>) {
         let transport = self.transport();
         behind.retain(|(id, _)| {
-            transport
-                .update_contact(*id, |it| it.stall.is_none() && it.quiet_since.elapsed() > RECHECK_INTERVAL)
+            transport.update_contact(*id, |it| {
+                it.stall.is_none() && it.quiet_since.elapsed() > RECHECK_INTERVAL
+            })
         });
         for ((id, _), sent) in self.send_large_probes(behind).await {
             transport.update_contact(id, |contact| {

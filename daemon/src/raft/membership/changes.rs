@@ -179,7 +179,10 @@ impl Members {
             tokio::time::sleep(PAUSE).await;
         };
         let Some(intent) = intent else { return Ok(()) };
-        self.engine.propose_intent(&intent).await.map_err(|error| CausedFault::unknown(error.to_string()))
+        self.engine
+            .propose_intent(&intent)
+            .await
+            .map_err(|error| CausedFault::unknown(error.to_string()))
     }
 
     /// Returns the membership change in progress, if this node is the leader.
@@ -281,9 +284,13 @@ impl Members {
                 let nodes = all
                     .into_iter()
                     .map(|it| (it.id, RaftNode { node: it.node, address: it.address }));
-                return self.change_membership_if_at(at, ChangeMembers::AddNodes(nodes.collect())).await;
+                return self
+                    .change_membership_if_at(at, ChangeMembers::AddNodes(nodes.collect()))
+                    .await;
             }
-            Step::Dismiss(ids) => self.change_membership_if_at(at, ChangeMembers::RemoveNodes(ids)).await?,
+            Step::Dismiss(ids) => {
+                self.change_membership_if_at(at, ChangeMembers::RemoveNodes(ids)).await?
+            }
             Step::Voters(ids) => self.change_voters(at, ids).await?,
         }
         tracing::warn!(event = %NodeEvent::MembersChanged, "finished {what}");
@@ -346,7 +353,10 @@ impl Members {
 
     /// Returns the members that answered at a different address than the one in the log. Ignores a
     /// move from a routable address to a loopback one, which other nodes could not reach.
-    pub(super) fn members_with_new_address(&self, peers: &[PeerAnswer]) -> BTreeMap<RaftId, RaftNode> {
+    pub(super) fn members_with_new_address(
+        &self,
+        peers: &[PeerAnswer],
+    ) -> BTreeMap<RaftId, RaftNode> {
         let membership = self.engine.metrics().membership_config;
         let moved = |peer: &PeerAnswer| {
             let hello = peer.hello.as_ref().ok().filter(|hello| hello.address == peer.address)?;

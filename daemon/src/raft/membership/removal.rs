@@ -124,8 +124,11 @@ impl Core {
         }
         if let Some(member) = self.transport().node_named_by_id(leader) {
             drop(
-                tokio::time::timeout(REQUEST_TIMEOUT / 5, Box::pin(self.compare_rosters(leader, &member)))
-                    .await,
+                tokio::time::timeout(
+                    REQUEST_TIMEOUT / 5,
+                    Box::pin(self.compare_rosters(leader, &member)),
+                )
+                .await,
             );
         }
         self.failure_reason().map_or(Ok(()), |why| Err(why.message.clone()))
@@ -163,7 +166,8 @@ impl Core {
             // A current leader has all committed entries. If this one still has a quorum but lacks
             // changes, that quorum belongs to an earlier membership.
             spawn(async move {
-                if engine.catch_up(REQUEST_TIMEOUT).await.is_ok() && told.changes > engine.roster().changes()
+                if engine.catch_up(REQUEST_TIMEOUT).await.is_ok()
+                    && told.changes > engine.roster().changes()
                 {
                     let what = Explanation::new(format!(
                         "{by} knows changes of members that this leader lacks, so one of the two was started from an \

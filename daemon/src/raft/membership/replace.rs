@@ -92,7 +92,9 @@ impl Members {
         }
         self.pending_voter.cancel_if_wiped_again(peers);
         let Ok(turn) = Arc::clone(&self.changing).try_lock_owned() else { return };
-        let Some(what) = self.next_membership_fix(me, peers) else { return self.write_format_to_log(turn) };
+        let Some(what) = self.next_membership_fix(me, peers) else {
+            return self.write_format_to_log(turn);
+        };
         let members = Arc::clone(self);
         spawn(async move {
             match members.apply_membership_fix(&what).await {
@@ -141,7 +143,9 @@ impl Members {
         let dead = dead.min_by_key(|(_, hello)| (Some(hello.raft_id) <= last, hello.raft_id));
         let replace = dead.map(|(old, hello)| MembershipFix::Replace(old, Box::new(hello.clone())));
         replace.or_else(|| {
-            Some(self.members_with_new_address(peers)).filter(|all| !all.is_empty()).map(MembershipFix::Move)
+            Some(self.members_with_new_address(peers))
+                .filter(|all| !all.is_empty())
+                .map(MembershipFix::Move)
         })
     }
 
@@ -192,15 +196,20 @@ impl Members {
         let at = self.membership_log_id();
         match what {
             MembershipFix::Finish(voters) => {
-                self.change_membership_if_at(at, ChangeMembers::ReplaceAllVoters(voters.clone())).await?;
+                self.change_membership_if_at(at, ChangeMembers::ReplaceAllVoters(voters.clone()))
+                    .await?;
                 Ok(format!("finished the membership change to {}", ids(voters)))
             }
             MembershipFix::Remove(ghosts) => {
-                self.change_membership_if_at(at, ChangeMembers::RemoveNodes(ghosts.clone())).await?;
+                self.change_membership_if_at(at, ChangeMembers::RemoveNodes(ghosts.clone()))
+                    .await?;
                 Ok(format!("removed the old raft ids of replaced members: {}", ids(ghosts)))
             }
             MembershipFix::Rival(id, rival) => {
-                self.engine.propose_intent(&Intent::Rival(*id)).await.map_err(|error| error.to_string())?;
+                self.engine
+                    .propose_intent(&Intent::Rival(*id))
+                    .await
+                    .map_err(|error| error.to_string())?;
                 Ok(format!(
                     "{rival} uses the same NODE_ID as a running voter, so it can only join through `dsctl raft replace`"
                 ))
@@ -279,7 +288,11 @@ impl Members {
         self.change_voters(at, voters).await?;
         let ghosts = formation::stale_learners(&self.members(), hello.node.as_str(), hello.raft_id);
         if !ghosts.is_empty() {
-            self.change_membership_if_at(self.membership_log_id(), ChangeMembers::RemoveNodes(ghosts)).await?;
+            self.change_membership_if_at(
+                self.membership_log_id(),
+                ChangeMembers::RemoveNodes(ghosts),
+            )
+            .await?;
         }
         Ok(format!("{} votes again under a new raft id {to}", hello.node))
     }

@@ -172,11 +172,10 @@ impl PeerNetwork {
         let asked_at = Instant::now();
         let client = self.connect(connect_timeout).await?;
         let to = self.transport.destination(self.target)?;
-        let reply = client
-            .raft(to, call, within)
-            .await
-            .map_err(|error| error.to_string())?
-            .map_err(|fault| self.transport.handle_refusal(self.target, client.address(), &fault))?;
+        let reply =
+            client.raft(to, call, within).await.map_err(|error| error.to_string())?.map_err(
+                |fault| self.transport.handle_refusal(self.target, client.address(), &fault),
+            )?;
         self.transport.update_contact(self.target, |contact| contact.record_success(asked_at));
         self.transport.applied_by_peers().record(self.target, &reply);
         Ok(reply)
@@ -195,7 +194,11 @@ impl PeerNetwork {
             (Ok(connection), _) => connection,
             // Test the connection first, because an append would take long to time out on a dead
             // one. Heartbeats skip the test, which would delay them.
-            (Err(_), Some(link)) if !bulk || transport.probe_connection(&link, 0, within / 4).await => link,
+            (Err(_), Some(link))
+                if !bulk || transport.probe_connection(&link, 0, within / 4).await =>
+            {
+                link
+            }
             (Err(why), _) => return Err(why),
         };
         self.connection = Some(connection.clone());
@@ -379,7 +382,9 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
             let appends = skip_redundant_appends(appends, self.commit_delay)
                 .map(move |rpc| unconstrained(line.clone().append(rpc)));
             let replies = appends.buffered(PIPELINE).map(move |reply| {
-                transport.update_contact(peer, |contact| track_acknowledged_entries(contact, term, reply?))
+                transport.update_contact(peer, |contact| {
+                    track_acknowledged_entries(contact, term, reply?)
+                })
             });
             Ok(replies.boxed())
         })

@@ -90,8 +90,18 @@ fn unusable(error: impl std::fmt::Display) -> CausedFault {
 impl RaftService {
     /// Creates the handler for this engine.
     pub fn new(engine: Core, identity: Arc<Mutex<Identity>>) -> Self {
-        let (incoming, installing, last_authenticated, commits, reports, append_term) = Default::default();
-        Self { engine, identity, incoming, installing, last_authenticated, commits, reports, append_term }
+        let (incoming, installing, last_authenticated, commits, reports, append_term) =
+            Default::default();
+        Self {
+            engine,
+            identity,
+            incoming,
+            installing,
+            last_authenticated,
+            commits,
+            reports,
+            append_term,
+        }
     }
 
     /// Handles a call; `by` is the node in the sender's certificate.
@@ -165,7 +175,9 @@ impl RaftService {
                 Ok(RaftReply::Known(self.engine.record_peer_report(to.from, kept, short)))
             }
             RaftCall::Hashes => Ok(RaftReply::Hashes(self.engine.hashes())),
-            RaftCall::Compare(its) => Ok(RaftReply::Hashes(self.engine.compare_hashes(to.from, &its))),
+            RaftCall::Compare(its) => {
+                Ok(RaftReply::Hashes(self.engine.compare_hashes(to.from, &its)))
+            }
             RaftCall::Memory => Ok(RaftReply::Memory(self.engine.memory().own)),
             RaftCall::Committed(last) => {
                 Ok(self.engine.handle_committed_entry_comparison(to.from, last))
@@ -270,7 +282,12 @@ impl RaftService {
 
     /// Refuses a call that impersonates another node. The vote in a call must be the sender's own,
     /// and the sender's name must match its certificate.
-    fn authenticate_sender(&self, by: Option<&str>, from: u64, call: &RaftCall) -> Result<(), CausedFault> {
+    fn authenticate_sender(
+        &self,
+        by: Option<&str>,
+        from: u64,
+        call: &RaftCall,
+    ) -> Result<(), CausedFault> {
         let vote = match call {
             RaftCall::Append { vote, .. }
             | RaftCall::Vote { vote, .. }
@@ -364,7 +381,11 @@ impl RaftService {
 
     /// Stores one piece of a snapshot from the leader, and installs the snapshot after the last
     /// piece.
-    async fn receive_snapshot_piece(&self, from: u64, piece: Piece) -> Result<RaftReply, CausedFault> {
+    async fn receive_snapshot_piece(
+        &self,
+        from: u64,
+        piece: Piece,
+    ) -> Result<RaftReply, CausedFault> {
         let vote = vote_from_peer(&piece.vote).map_err(unusable)?;
         let last = piece.last.map(log_id_from_peer);
         let membership = membership_from_peer(&piece.membership).map_err(unusable)?;

@@ -98,7 +98,11 @@ fn check_plausible(
     if number <= reach { Ok(()) } else { Err(BadNumber::Far { what, number, own }) }
 }
 
-fn check_term_not_after_leader(what: &'static str, id: Option<LogId>, vote: &Vote) -> Result<(), BadNumber> {
+fn check_term_not_after_leader(
+    what: &'static str,
+    id: Option<LogId>,
+    vote: &Vote,
+) -> Result<(), BadNumber> {
     match id {
         Some(id) if id.term > vote.term => {
             Err(BadNumber::LaterTerm { what, term: id.term, leader: vote.term })
@@ -180,7 +184,11 @@ mod tests {
     #[test]
     fn lower_half_of_the_range_is_accepted_and_upper_half_is_refused() {
         for term in [0, 4, u64::MAX / 4, HALF] {
-            assert_eq!(check(&vote_call(term, Some(at(1, HALF))), new_node_numbers), Ok(()), "{term}");
+            assert_eq!(
+                check(&vote_call(term, Some(at(1, HALF))), new_node_numbers),
+                Ok(()),
+                "{term}"
+            );
         }
         for term in [HALF + 1, u64::MAX - 1, u64::MAX] {
             assert!(check(&vote_call(term, None), new_node_numbers).is_err(), "{term}");
@@ -230,7 +238,10 @@ mod tests {
             done: true,
         };
         assert_eq!(check(&snapshot(3, 100), new_node_numbers), Ok(()));
-        assert!(check(&snapshot(4, 100), new_node_numbers).is_err(), "of a later term than its leader");
+        assert!(
+            check(&snapshot(4, 100), new_node_numbers).is_err(),
+            "of a later term than its leader"
+        );
         assert!(check(&snapshot(3, u64::MAX), new_node_numbers).is_err());
     }
 }

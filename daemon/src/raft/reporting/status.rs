@@ -143,7 +143,8 @@ pub fn problems(engine: &Core, waiting_for: &str) -> Vec<Problem> {
     if !waiting_for.is_empty() {
         found.push(Problem::waiting(waiting_for));
     }
-    if let Some(since) = engine.log().status().syncing.filter(|since| *since > DISK_HANG_THRESHOLD) {
+    if let Some(since) = engine.log().status().syncing.filter(|since| *since > DISK_HANG_THRESHOLD)
+    {
         let cause = format!("its disk hangs: a write has not finished after {} ms", millis(since));
         let fix =
             "check the disk of its DATA_DIR (dmesg, its mount); if it does not recover, stop it";

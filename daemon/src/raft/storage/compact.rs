@@ -123,7 +123,8 @@ pub async fn keep_short(engine: Core, options: EngineOptions, stop: Cancellation
                     snapshot,
                     applied,
                 );
-            let usual = spare.or_else(|| (due && !engine.is_snapshot_backing_off()).then_some(Step::Snapshot));
+            let usual = spare
+                .or_else(|| (due && !engine.is_snapshot_backing_off()).then_some(Step::Snapshot));
             let last = log.last.map_or(0, |id| id.index());
             let skips_replay = stall.is_stalled(started.elapsed(), applied, last)
                 && engine.leader_time().is_some()

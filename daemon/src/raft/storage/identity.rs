@@ -403,7 +403,8 @@ fn check_new(dir: &Path, names: &[String]) -> Result<(), IdentityError> {
 
 /// Refuses a directory with files of other programs.
 fn check_foreign(dir: &Path, names: &[String]) -> Result<(), IdentityError> {
-    let begins = |name: &str| name.split('.').next().is_some_and(|first| KNOWN_STEMS.contains(&first));
+    let begins =
+        |name: &str| name.split('.').next().is_some_and(|first| KNOWN_STEMS.contains(&first));
     let ours = |name: &str| KNOWN_NAMES.contains(&name) || name.starts_with('.') || begins(name);
     let foreign: Vec<&str> = names.iter().map(String::as_str).filter(|name| !ours(name)).collect();
     if let Some(names) = foreign.get(..foreign.len().min(3)).filter(|some| !some.is_empty()) {

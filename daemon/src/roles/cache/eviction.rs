@@ -169,7 +169,9 @@ impl Cache {
             let random = hash_of(self.shared.me.incarnation, &(&self.shared.me.node, *rounds));
             let runs = sample(&usage, bytes, needed > 0, random);
             let until = Instant::now() + STORE_TIMEOUT;
-            if let Ok(QueryResult::Sample(found)) = self.query_store(Query::Sample(runs), until).await {
+            if let Ok(QueryResult::Sample(found)) =
+                self.query_store(Query::Sample(runs), until).await
+            {
                 let counted = self.add_use_counts(found).await;
                 let reads: Vec<u32> = counted.iter().map(|(_, reads)| *reads).collect();
                 let victims = victims(counted, bytes);
@@ -206,7 +208,8 @@ impl Cache {
     async fn add_use_counts(&self, found: Vec<Candidate>) -> Vec<(Candidate, u32)> {
         let keys: Vec<Key> = found.iter().map(|one| one.key.clone()).collect();
         let members = self.shared.active.read().view.members.clone();
-        let asked: Vec<_> = members.iter().map(|member| self.fetch_use_counts(member, &keys)).collect();
+        let asked: Vec<_> =
+            members.iter().map(|member| self.fetch_use_counts(member, &keys)).collect();
         let mut all: Vec<_> = found.into_iter().map(|one| (one, 0)).collect();
         for counts in join_all(asked).await {
             for ((_, sum), count) in all.iter_mut().zip(counts) {

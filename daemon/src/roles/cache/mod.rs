@@ -326,7 +326,8 @@ impl CacheRole {
             let role = self.clone();
             let head = head.clone();
             let done =
-                spawn(async move { Box::pin(role.handle_request(&head, request, within)).await }).await;
+                spawn(async move { Box::pin(role.handle_request(&head, request, within)).await })
+                    .await;
             return done.unwrap_or_else(|_| {
                 self.forwarder.answer(Err(CausedFault::unknown("the node is shutting down")))
             });

@@ -184,8 +184,8 @@ impl Cache {
         let req = StoreRequest::Look(Query::Get(key.clone()));
         let mut pause = PAUSE;
         loop {
-            let by =
-                until.min(Instant::now() + STORE_TIMEOUT + self.shared.backing.extra_commit_timeout());
+            let by = until
+                .min(Instant::now() + STORE_TIMEOUT + self.shared.backing.extra_commit_timeout());
             match self.send_store_request(&req, by).await {
                 Ok(StoreReply::Found(QueryResult::Item { item, ttl_ms, versions })) => {
                     return Ok((item, ttl_ms, versions));

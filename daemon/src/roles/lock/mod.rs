@@ -96,7 +96,11 @@ impl LockRole {
         self.to_leader.call(&LockCall { role: self, head, request }, until).await
     }
 
-    async fn serve_locally(&self, request: &LockRequest, until: Instant) -> Result<LockReply, CausedFault> {
+    async fn serve_locally(
+        &self,
+        request: &LockRequest,
+        until: Instant,
+    ) -> Result<LockReply, CausedFault> {
         match request {
             LockRequest::Do(request) => self.execute_command(request, until).await,
             LockRequest::KeepAlive { session } => {

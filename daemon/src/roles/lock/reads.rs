@@ -50,7 +50,9 @@ impl LockRole {
             LockRequest::Holding { lock, token, known, wait_ms } => {
                 let slice = LONG_POLL_MAX.min(Duration::from_millis(*wait_ms)).min(within);
                 self.engine().read(within, |_| ()).await.map_err(read_fault)?;
-                Ok(LockReply::Holding(self.wait_for_grant_change((lock, *token), known, slice).await?))
+                Ok(LockReply::Holding(
+                    self.wait_for_grant_change((lock, *token), known, slice).await?,
+                ))
             }
             LockRequest::Skipped { lock } => {
                 let look = |state: &LockState| {
@@ -202,7 +204,7 @@ fn query(machine: &LockMachine, now: u64, request: &LockRequest) -> Option<LockR
             Some(LockReply::Sessions { items: items.aged(age), more })
         }
         LockRequest::Holders { locks, each } => {
-            let locks = locks.get(..page(PAGE_MAX)).unwrap_or(locks);
+            let locks = locks.get(..page_size(PAGE_MAX)).unwrap_or(locks);
             Some(LockReply::Holders(machine.holders(locks, page_size(*each)).aged(age)))
         }
         LockRequest::WaitGraph => {

@@ -57,7 +57,9 @@ impl Log {
     fn new() -> Self {
         let state = LockState::new(Metrics::new());
         let mut log = Self { state, index: 0, session: SessionId(0) };
-        let Outcome::SessionOpened { session, .. } = log.apply(vec![open_session_request()]).remove(0) else {
+        let Outcome::SessionOpened { session, .. } =
+            log.apply(vec![open_session_request()]).remove(0)
+        else {
             panic!("no session");
         };
         log.session = session;
@@ -73,7 +75,9 @@ impl Log {
     /// Applies one entry that grants `count` locks.
     fn grant(&mut self, from: u64, count: u64, prefix: &str) {
         let session = self.session;
-        let one = |seq| session_request(session, seq, acquire(&format!("{prefix}{seq}"), Mode::Exclusive));
+        let one = |seq| {
+            session_request(session, seq, acquire(&format!("{prefix}{seq}"), Mode::Exclusive))
+        };
         let outcomes = self.apply((from..from + count).map(one).collect());
         assert!(outcomes.iter().all(|o| matches!(o, Outcome::Granted(_))));
     }
@@ -183,7 +187,8 @@ async fn dropping_a_long_poll_removes_its_watcher() {
     let LockReply::Outcome(Outcome::SessionOpened { session, .. }) = opened else {
         panic!("{opened:?}");
     };
-    let granted = ask(LockRequest::Do(session_request(session, 1, acquire("x", Mode::Exclusive)))).await;
+    let granted =
+        ask(LockRequest::Do(session_request(session, 1, acquire("x", Mode::Exclusive)))).await;
     let LockReply::Outcome(Outcome::Granted(grants)) = granted else { panic!("{granted:?}") };
     let token = grants.first().unwrap().token;
     let known = GrantStatus::Held;

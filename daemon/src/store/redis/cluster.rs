@@ -270,7 +270,8 @@ impl Shared {
     /// was down may still report the old topology.
     async fn read_topology(&self) -> RedisResult<Topology> {
         let connected = self.connected().into_iter();
-        let answers = connected.map(|(at, one)| async move { query_slots(one.connection, &at).await });
+        let answers =
+            connected.map(|(at, one)| async move { query_slots(one.connection, &at).await });
         if let Ok(topology) = first_answer(answers.collect()).await {
             return Ok(topology);
         }
@@ -283,7 +284,8 @@ impl Shared {
 /// Reads the topology from the first of these servers that answers.
 async fn discover(redis: &Redis, servers: &[String]) -> RedisResult<Topology> {
     let answers = servers.iter().map(|address| async move {
-        query_slots(connect::connect_to_address(redis, address, RESPONSE_TIMEOUT).await?, address).await
+        query_slots(connect::connect_to_address(redis, address, RESPONSE_TIMEOUT).await?, address)
+            .await
     });
     first_answer(answers.collect()).await
 }
@@ -303,7 +305,10 @@ async fn first_answer(
     Err(failure)
 }
 
-async fn query_slots(mut connection: MultiplexedConnection, address: &str) -> RedisResult<Topology> {
+async fn query_slots(
+    mut connection: MultiplexedConnection,
+    address: &str,
+) -> RedisResult<Topology> {
     let mut slots = redis::cmd("CLUSTER");
     let answer: Vec<Vec<Value>> = slots.arg("SLOTS").query_async(&mut connection).await?;
     Topology::read(&answer, address).ok_or_else(|| {

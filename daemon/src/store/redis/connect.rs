@@ -279,9 +279,13 @@ pub(super) async fn connect(
     } else {
         let address = format!("cluster {}", redis.cluster.join(","));
         let cluster = Cluster::open(redis, learned).await;
-        (RedisConnection::Cluster(cluster.map_err(|error| temporary_error(&address, &error))?), address)
+        (
+            RedisConnection::Cluster(cluster.map_err(|error| temporary_error(&address, &error))?),
+            address,
+        )
     };
-    let server = query_server(&mut wire).await.map_err(|error| temporary_error(&address, &error))?;
+    let server =
+        query_server(&mut wire).await.map_err(|error| temporary_error(&address, &error))?;
     if let Some(what) = server.describe_if_dsync_node() {
         return Err(dsync_node_error(&address, &what));
     }
@@ -303,9 +307,14 @@ pub(super) async fn connect(
     check_script_support(&mut wire, &address).await?;
     let identify = async {
         let store = losses::get_or_create_store_id(&mut wire, known.number, seed | 1).await?;
-        RedisResult::Ok((store, losses::store_run_id(&wire).await?, history::promotion(&mut wire).await?))
+        RedisResult::Ok((
+            store,
+            losses::store_run_id(&wire).await?,
+            history::promotion(&mut wire).await?,
+        ))
     };
-    let (store, home, promotion) = identify.await.map_err(|error| temporary_error(&address, &error))?;
+    let (store, home, promotion) =
+        identify.await.map_err(|error| temporary_error(&address, &error))?;
     let store = store.parse().map_err(|_| {
         let text =
             format!("dsync:store in {REDIS_AT}{address} is {store:?}: it was not written by dsync");
@@ -327,7 +336,11 @@ async fn check_script_support(
 ) -> Result<(), CannotConnect> {
     let Err(error) = redis::cmd("EVALSHA").exec_async(wire).await else { return Ok(()) };
     let kind = classify(address, &error).fault.redis().map(|failure| failure.kind);
-    if kind == Some(KnownError::MissingCommand) { Err(temporary_error(address, &error)) } else { Ok(()) }
+    if kind == Some(KnownError::MissingCommand) {
+        Err(temporary_error(address, &error))
+    } else {
+        Ok(())
+    }
 }
 
 /// Queries the settings and state of the server. For a Redis Cluster, returns the least safe values

@@ -87,7 +87,8 @@ impl Failovers {
     /// Sentinels, which may not all know it yet.
     pub(super) fn promoted(&self) -> Option<(String, u16)> {
         let state = self.state.borrow();
-        let (known, _) = state.promoted.as_ref().filter(|(_, at)| at.elapsed() < PROMOTION_TRUST_PERIOD)?;
+        let (known, _) =
+            state.promoted.as_ref().filter(|(_, at)| at.elapsed() < PROMOTION_TRUST_PERIOD)?;
         Some(known.master.clone())
     }
 
@@ -187,7 +188,8 @@ impl Failovers {
         };
         self.state.send_modify(|state| {
             state.pending.remove(address);
-            let last = state.promoted.as_ref().filter(|(_, at)| at.elapsed() < PROMOTION_TRUST_PERIOD);
+            let last =
+                state.promoted.as_ref().filter(|(_, at)| at.elapsed() < PROMOTION_TRUST_PERIOD);
             let is_later = |new: &MasterInfo| {
                 last.is_none_or(|(last, _)| new.hides_progress || new.epoch >= last.epoch)
             };

@@ -49,6 +49,9 @@ mod tests {
         let info = |offset| {
             format!("master_replid:0f\r\nmaster_replid2:a1\r\nsecond_repl_offset:{offset}\r\n")
         };
-        assert_eq!([parse_promotion(&info(-1)), parse_promotion(&info(15)), parse_promotion("")], ["", "0f", ""]);
+        assert_eq!(
+            [parse_promotion(&info(-1)), parse_promotion(&info(15)), parse_promotion("")],
+            ["", "0f", ""]
+        );
     }
 }

@@ -79,7 +79,11 @@ async fn observe(
         observed.detail = detail;
     };
     let is_cluster = !redis.cluster.is_empty();
-    let found = if is_cluster { locate_cluster_server(redis, servers).await } else { locate_server(redis).await };
+    let found = if is_cluster {
+        locate_cluster_server(redis, servers).await
+    } else {
+        locate_server(redis).await
+    };
     let one = match found {
         Ok(one) => one,
         Err((class, why)) => {
@@ -174,7 +178,10 @@ pub(super) async fn detect_dsync_node(redis: &Redis) -> Option<(String, String)>
             exchange(connect(redis, &host, port).await.ok()?, b"INFO server\r\n").await.ok()?;
         let refusal = is_error_from_dsync_node(&said);
         let refusal = refusal.then(|| said.trim_start_matches("-ERR").trim().to_owned());
-        Some((format!("{host}:{port}"), refusal.or_else(|| Server::read(&said, &[]).describe_if_dsync_node())?))
+        Some((
+            format!("{host}:{port}"),
+            refusal.or_else(|| Server::read(&said, &[]).describe_if_dsync_node())?,
+        ))
     };
     timeout(Duration::from_millis(500), asking).await.ok()?
 }
@@ -263,7 +270,10 @@ async fn inspect_server(
 
 /// Examines all masters of a Redis Cluster. Reports the least safe values, because each master
 /// holds some of the keys.
-async fn inspect_cluster(all: &mut Cluster, observed: &mut RedisObservation) -> Result<(), RedisError> {
+async fn inspect_cluster(
+    all: &mut Cluster,
+    observed: &mut RedisObservation,
+) -> Result<(), RedisError> {
     if !all.outages().is_empty() {
         return Err(all.outage_error());
     }

@@ -181,7 +181,9 @@ impl RedisLink {
         let Ok(up) = self.up() else { return Vec::new() };
         let found = up.server.lock().unsafe_settings().into_iter();
         found
-            .map(|(kind, text)| CausedFault::unavailable(text).because(kind.at(&up.checked.address)))
+            .map(|(kind, text)| {
+                CausedFault::unavailable(text).because(kind.at(&up.checked.address))
+            })
             .collect()
     }
 

@@ -159,7 +159,9 @@ async fn run_id_for_key(connection: &RedisConnection, key: &str) -> RedisResult<
 }
 
 /// Returns the run ids of all servers that were found without their data, including past runs.
-pub(super) async fn lost_run_ids(connection: &mut RedisConnection) -> RedisResult<BTreeSet<String>> {
+pub(super) async fn lost_run_ids(
+    connection: &mut RedisConnection,
+) -> RedisResult<BTreeSet<String>> {
     let mut members = redis::cmd("SMEMBERS");
     members.arg(LOST).query_async(connection).await
 }

@@ -199,7 +199,11 @@ async fn try_credentials<T, F: Future<Output = RedisResult<T>>>(
     }
     found.map_err(|error| {
         let said = error_message(&error);
-        if is_access_denied(&error) { SentinelError::Refused(said) } else { SentinelError::Other(said) }
+        if is_access_denied(&error) {
+            SentinelError::Refused(said)
+        } else {
+            SentinelError::Other(said)
+        }
     })
 }
 

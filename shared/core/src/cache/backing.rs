@@ -269,7 +269,11 @@ mod tests {
         assert_eq!(add(&mut backing, by, 1, 5), done_result(1, 5));
         assert_eq!(add(&mut backing, by, 1, 5), done_result(1, 5));
         backing.gate.fence(&(), &"a", by, 0);
-        assert_eq!(add(&mut backing, by, 1, 5), done_result(1, 5), "it was done, whoever may write now");
+        assert_eq!(
+            add(&mut backing, by, 1, 5),
+            done_result(1, 5),
+            "it was done, whoever may write now"
+        );
         assert_eq!(add(&mut backing, by, 2, 5), WriteResult::Fenced);
     }
 
@@ -295,7 +299,10 @@ mod tests {
             WriteResult::Fenced
         );
         assert!(backing.gate.take_over(3, 0));
-        assert_eq!(add(&mut backing, Session { epoch: 3, generation: 1 }, 6, 1), done_result(101, 3));
+        assert_eq!(
+            add(&mut backing, Session { epoch: 3, generation: 1 }, 6, 1),
+            done_result(101, 3)
+        );
     }
 
     #[test]

@@ -190,7 +190,8 @@ pub fn sample(usage: &Usage, bytes: u64, is_urgent: bool, random: u64) -> Vec<Ru
         return if is_urgent && all > 0 { vec![(0, all)] } else { Vec::new() };
     }
     let average = (usage.size.bytes.saturating_sub(usage.pinned_bytes) / all).max(1);
-    let wanted = bytes.div_ceil(average).saturating_mul(SAMPLES_PER_EVICTION).clamp(SAMPLE_MIN, SAMPLE_MAX);
+    let wanted =
+        bytes.div_ceil(average).saturating_mul(SAMPLES_PER_EVICTION).clamp(SAMPLE_MIN, SAMPLE_MAX);
     if old <= wanted {
         return vec![(0, old)];
     }

@@ -194,7 +194,9 @@ impl Membership {
 
     /// Returns when [`tick`](Self::tick) should be called next.
     pub fn next_tick(&self) -> Option<u64> {
-        let due = self.asked_at.map_or(self.earliest_safe_takeover_time(), |at| at + self.retry_interval());
+        let due = self
+            .asked_at
+            .map_or(self.earliest_safe_takeover_time(), |at| at + self.retry_interval());
         let waits = self.current && self.is_member() && !self.leaving;
         (waits && !self.taken_over).then_some(due)
     }
@@ -280,9 +282,9 @@ impl Membership {
         // one lease to send one.
         for one in view.members.iter().filter(|one| one.node != self.me.node) {
             let known = self.heartbeats.get(&one.node);
-            if known
-                .is_none_or(|(member, life)| !is_same_run(member, one) && !is_fresh(member, life, now))
-            {
+            if known.is_none_or(|(member, life)| {
+                !is_same_run(member, one) && !is_fresh(member, life, now)
+            }) {
                 let life = Heartbeat { incarnation: one.incarnation, count: 0, since: Some(now) };
                 self.heartbeats.insert(one.node.clone(), (one.clone(), life));
             }

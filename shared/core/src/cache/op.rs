@@ -306,18 +306,39 @@ mod tests {
     #[test]
     fn a_change_is_made_if_its_condition_holds() {
         let new = || Some("new".to_owned());
-        assert_eq!(apply_action(set(Condition::Always), &item_with_value("x")), (new(), Outcome::Set));
-        assert_eq!(apply_action(set(Condition::Absent), &item_with_value("x")), (None, Outcome::Unmet(Some(7))));
+        assert_eq!(
+            apply_action(set(Condition::Always), &item_with_value("x")),
+            (new(), Outcome::Set)
+        );
+        assert_eq!(
+            apply_action(set(Condition::Absent), &item_with_value("x")),
+            (None, Outcome::Unmet(Some(7)))
+        );
         assert_eq!(apply_action(set(Condition::Absent), &absent()), (new(), Outcome::Set));
         assert_eq!(apply_action(set(Condition::Present), &absent()), (None, Outcome::Unmet(None)));
-        assert_eq!(apply_action(set(Condition::Version(7)), &item_with_value("x")), (new(), Outcome::Set));
-        assert_eq!(apply_action(set(Condition::Version(6)), &item_with_value("x")), (None, Outcome::Unmet(Some(7))));
+        assert_eq!(
+            apply_action(set(Condition::Version(7)), &item_with_value("x")),
+            (new(), Outcome::Set)
+        );
+        assert_eq!(
+            apply_action(set(Condition::Version(6)), &item_with_value("x")),
+            (None, Outcome::Unmet(Some(7)))
+        );
         // A version condition never matches an absent key.
-        assert_eq!(apply_action(set(Condition::Version(7)), &absent()), (None, Outcome::Unmet(None)));
+        assert_eq!(
+            apply_action(set(Condition::Version(7)), &absent()),
+            (None, Outcome::Unmet(None))
+        );
         let delete = |condition| Action::Delete { condition };
         let gone = Some("gone".to_owned());
-        assert_eq!(apply_action(delete(Condition::Always), &item_with_value("x")), (gone, Outcome::Deleted(true)));
-        assert_eq!(apply_action(delete(Condition::Always), &absent()), (None, Outcome::Deleted(false)));
+        assert_eq!(
+            apply_action(delete(Condition::Always), &item_with_value("x")),
+            (gone, Outcome::Deleted(true))
+        );
+        assert_eq!(
+            apply_action(delete(Condition::Always), &absent()),
+            (None, Outcome::Deleted(false))
+        );
         let unmet = (None, Outcome::Unmet(Some(7)));
         assert_eq!(apply_action(delete(Condition::Version(6)), &item_with_value("x")), unmet);
     }
@@ -340,7 +361,9 @@ mod tests {
         assert!(!op(set(Condition::Always)).may_wait(&item_with_value("x")), "it needs more room");
         assert!(!op(Action::Increment { by: 1 }).may_wait(&item_with_value("9")), "and so does 10");
         assert!(!op(set(Condition::Always)).may_wait(&absent()));
-        assert!(!op(Action::Delete { condition: Condition::Always }).may_wait(&item_with_value("x")));
+        assert!(
+            !op(Action::Delete { condition: Condition::Always }).may_wait(&item_with_value("x"))
+        );
         assert!(op(Action::Increment { by: 1 }).may_wait(&item_with_value("1")));
         let long = |bytes| Value { bytes: vec![b'x'; bytes].into(), ..Value::default() };
         let set_to = |value| Action::Set { value, condition: Condition::Always, ttl_ms: None };

@@ -248,9 +248,9 @@ impl Records {
 
     /// Returns the record of a key that has expired, if it is kept for readers who wait for a load.
     pub(super) fn expired(&self, now: u64, key: &Key) -> Option<&Record> {
-        self.by_key
-            .get(key)
-            .filter(|record| self.has_expired(now, record) && !self.is_due_for_removal(now, key, record))
+        self.by_key.get(key).filter(|record| {
+            self.has_expired(now, record) && !self.is_due_for_removal(now, key, record)
+        })
     }
 
     fn is_due_for_removal(&self, now: u64, key: &Key, record: &Record) -> bool {

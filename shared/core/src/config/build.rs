@@ -3,14 +3,18 @@
 use super::all_roles;
 use super::cache::read_cache_config;
 use super::identity::{
-    NODE_ID_MAX, absolute_names, read_advertise_address, read_data_dir, read_host, is_id_letter, read_peer_and_cluster_addresses, read_node_id,
-    parse_id, read_port, read_join_addresses, resp_public_address, read_role,
+    NODE_ID_MAX, absolute_names, is_id_letter, parse_id, read_advertise_address, read_data_dir,
+    read_host, read_join_addresses, read_node_id, read_peer_and_cluster_addresses, read_port,
+    read_role, resp_public_address,
 };
 use super::limits::read_limits;
 use super::problem::{Refused, Warning};
 use super::redis::read_redis_config;
 use super::security::read_security_config;
-use super::tuning::{read_count_from, read_lock_timers, read_log_format, read_log_level, read_metrics_addr, read_store, read_raft_timers};
+use super::tuning::{
+    read_count_from, read_lock_timers, read_log_format, read_log_level, read_metrics_addr,
+    read_raft_timers, read_store,
+};
 use super::values::{Inputs, Setting, Values};
 use super::{Address, Key, NodeConfig};
 use crate::node::Role;
@@ -102,7 +106,8 @@ fn build(values: &mut Values, inputs: &Inputs) -> NodeConfig {
         all_roles::check_addresses(values, &host, advertise.as_ref());
     }
     let join = read_join_addresses(values, &host);
-    let (peers, cluster) = read_peer_and_cluster_addresses(values, advertise.as_ref(), &host, !join.is_empty());
+    let (peers, cluster) =
+        read_peer_and_cluster_addresses(values, advertise.as_ref(), &host, !join.is_empty());
     let data_dir = read_data_dir(values, role, node_id.as_deref(), host_name, port);
     if role == Some(Role::Lock) && !has_all_roles {
         // A lock node does not use Redis, so it may not have been given the Redis password.
@@ -110,7 +115,8 @@ fn build(values: &mut Values, inputs: &Inputs) -> NodeConfig {
     }
     let redis = read_redis_config(values);
     // With all roles, validate the store for the cache, which supports the fewest Redis setups.
-    let store = read_store(values, if has_all_roles { Some(Role::Cache) } else { role }, redis.as_ref());
+    let store =
+        read_store(values, if has_all_roles { Some(Role::Cache) } else { role }, redis.as_ref());
     let count_from = read_count_from(values);
     let timers = read_raft_timers(values);
     let cache = read_cache_config(values);

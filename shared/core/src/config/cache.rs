@@ -2,7 +2,7 @@
 
 use super::Key;
 use super::problem::quote_value;
-use super::tuning::{read_milliseconds, parse_number};
+use super::tuning::{parse_number, read_milliseconds};
 use super::values::Values;
 use crate::cache::line_events::WritePolicy;
 use crate::cache::readers::DEFAULT_LEASE_MS;
@@ -64,7 +64,13 @@ pub(super) fn read_cache_config(values: &mut Values) -> CacheConfig {
         memory_bytes: read_byte_size(values, Key::CacheMemoryBytes, default.memory_bytes),
         lease_ms: read_milliseconds(values, Key::CacheLeaseMs, default.lease_ms, 100, 60_000),
         write,
-        max_dirty_ms: read_milliseconds(values, Key::CacheMaxDirtyMs, default.max_dirty_ms, 10, 60_000),
+        max_dirty_ms: read_milliseconds(
+            values,
+            Key::CacheMaxDirtyMs,
+            default.max_dirty_ms,
+            10,
+            60_000,
+        ),
         ..default
     };
     if is_lease_set {
@@ -74,7 +80,11 @@ pub(super) fn read_cache_config(values: &mut Values) -> CacheConfig {
 }
 
 /// Reads a setting that has two possible values. The first one is the default.
-pub(super) fn read_choice<T: Copy>(values: &mut Values, key: Key, names: [(&'static str, T); 2]) -> T {
+pub(super) fn read_choice<T: Copy>(
+    values: &mut Values,
+    key: Key,
+    names: [(&'static str, T); 2],
+) -> T {
     let [first, second] = names;
     let fix = format!("{}={} or {}={}", key.name(), first.0, key.name(), second.0);
     let (name, value) = values.read(key, first, &fix, |text| {
@@ -104,7 +114,11 @@ pub(super) fn read_byte_size(values: &mut Values, key: Key, default: u64) -> u64
         let bytes = parse_number(digits, 1, if factor == 1 { u64::MAX } else { most })
             .map_err(|_| format!("{} is not a number of bytes", quote_value(text)))?
             .saturating_mul(factor);
-        if bytes < MIB { Err(format!("{} is less than 1MiB", quote_value(text))) } else { Ok(bytes) }
+        if bytes < MIB {
+            Err(format!("{} is less than 1MiB", quote_value(text)))
+        } else {
+            Ok(bytes)
+        }
     });
     values.record_effective(key, value.to_string());
     value

@@ -56,7 +56,8 @@ pub fn prepare(name: &str, bytes: &[u8]) -> (Vec<Prepared>, Vec<Problem>) {
     let mut problems = Vec::new();
     if bytes.len() > FILE_MAX {
         let message = format!("the file has more than {FILE_MAX} bytes");
-        let problem = Problem::new(escape_to_one_line(name), message, "use the .env file of one node");
+        let problem =
+            Problem::new(escape_to_one_line(name), message, "use the .env file of one node");
         return (lines, vec![problem]);
     }
     let bytes = utf8(bytes);
@@ -133,7 +134,10 @@ fn prepare_line(raw: &[u8]) -> Result<Option<String>, LineError> {
         return Ok(None);
     }
     if let Some(control) = line.chars().find(|c| c.is_control() && *c != '\t') {
-        return line_error(format!("the line contains the control character {control:?}"), "remove it");
+        return line_error(
+            format!("the line contains the control character {control:?}"),
+            "remove it",
+        );
     }
     let assignment = match line.strip_prefix("export") {
         Some(rest) if rest.starts_with([' ', '\t']) && !rest.trim_start().starts_with('=') => {
@@ -209,11 +213,18 @@ fn parse_unquoted(key: &str, text: &str) -> Result<String, LineError> {
                 end = at;
                 break;
             }
-            '\'' | '"' => return line_error(format!("the value of {key} has a quote inside"), QUOTE_FIX),
-            '\\' => return line_error(format!("the value of {key} has a bare backslash"), QUOTE_FIX),
+            '\'' | '"' => {
+                return line_error(format!("the value of {key} has a quote inside"), QUOTE_FIX);
+            }
+            '\\' => {
+                return line_error(format!("the value of {key} has a bare backslash"), QUOTE_FIX);
+            }
             ' ' | '\t' => {}
             c if c.is_whitespace() => {
-                return line_error(format!("the value of {key} contains the space {c:?}"), QUOTE_FIX);
+                return line_error(
+                    format!("the value of {key} contains the space {c:?}"),
+                    QUOTE_FIX,
+                );
             }
             _ => {}
         }
@@ -226,7 +237,10 @@ fn parse_unquoted(key: &str, text: &str) -> Result<String, LineError> {
 fn parse_single_quoted(key: &str, text: &str) -> Result<String, LineError> {
     let inside = text.strip_prefix('\'').unwrap_or(text);
     let Some((value, rest)) = inside.split_once('\'') else {
-        return line_error(format!("the quote before the value of {key} is never closed"), QUOTE_FIX);
+        return line_error(
+            format!("the quote before the value of {key} is never closed"),
+            QUOTE_FIX,
+        );
     };
     check_after_closing_quote(key, rest)?;
     Ok(escape(value))

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use super::Key;
 use super::cache::read_byte_size;
-use super::tuning::{read_milliseconds, parse_number, parse_bool};
+use super::tuning::{parse_bool, parse_number, read_milliseconds};
 use super::values::Values;
 
 const MIB: usize = 1024 * 1024;
@@ -88,7 +88,12 @@ pub(super) fn read_limits(values: &mut Values, peers: usize) -> LimitsConfig {
         clients: read_count(values, Key::MaxClients, default.clients, 1..=1_000_000),
         nodes: read_max_nodes(values, default.nodes, peers),
         ungreeted: read_count(values, Key::MaxUngreeted, default.ungreeted, 1..=65_536),
-        ungreeted_per_address: read_count(values, Key::MaxUngreetedPerAddress, one_address, 1..=65_536),
+        ungreeted_per_address: read_count(
+            values,
+            Key::MaxUngreetedPerAddress,
+            one_address,
+            1..=65_536,
+        ),
         in_flight: read_count(values, Key::MaxInFlight, default.in_flight, 1..=4_096),
         // Enough for at least one message of each kind of caller.
         arriving_bytes: read_count(
@@ -123,7 +128,12 @@ fn read_bool(values: &mut Values, key: Key, default: bool) -> bool {
     is_on
 }
 
-fn read_count(values: &mut Values, key: Key, default: usize, range: RangeInclusive<usize>) -> usize {
+fn read_count(
+    values: &mut Values,
+    key: Key,
+    default: usize,
+    range: RangeInclusive<usize>,
+) -> usize {
     let fix = format!("{}={default}", key.name());
     let wide = |end: &usize| u64::try_from(*end).unwrap_or(u64::MAX);
     let value = values.read(key, default, &fix, |text| {

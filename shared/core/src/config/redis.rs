@@ -2,7 +2,7 @@
 
 use super::address::{parse_host, parse_port};
 use super::identity::{absolute_names_in, read_addresses as address_list};
-use super::tuning::{parse_number, parse_bool};
+use super::tuning::{parse_bool, parse_number};
 use super::values::Values;
 use super::{Address, Key, Redis};
 

@@ -167,8 +167,10 @@ impl Values {
             stem.is_some_and(|stem| stem.contains('_') && name.starts_with(stem))
         };
         match Key::nearest(name).or_else(|| Key::ALL.into_iter().find(has_stem)) {
-            Some(key) => self
-                .warn_about_mistake(place, format!("{name_shown} is not a key; did you mean {}?", key.name())),
+            Some(key) => self.warn_about_mistake(
+                place,
+                format!("{name_shown} is not a key; did you mean {}?", key.name()),
+            ),
             None => {
                 self.warn(place, format!("{name_shown} is not a key of dsync and has no effect"));
             }

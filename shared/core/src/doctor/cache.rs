@@ -12,7 +12,11 @@ const RAISE_LIMIT_FIX: &str = "raise CACHE_MEMORY_BYTES on all cache nodes";
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let Some(usage) = &observed.cache else { return Vec::new() };
     let about_cache = |check: Check| check.about(Subject::Group(Role::Cache));
-    [check_free_space(observed, usage)].into_iter().chain(check_legacy_policy(observed, usage)).map(about_cache).collect()
+    [check_free_space(observed, usage)]
+        .into_iter()
+        .chain(check_legacy_policy(observed, usage))
+        .map(about_cache)
+        .collect()
 }
 
 fn check_free_space(observed: &Observations, usage: &Usage) -> Check {

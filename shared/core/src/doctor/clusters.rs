@@ -46,7 +46,9 @@ pub(super) fn group_by_cluster(observed: &Observations, role: Role) -> Vec<Membe
 /// Reports nodes of one role that belong to different clusters. Either a node was started with
 /// another cluster's data, or each formed its own because PEER_ADDRESSES is empty.
 pub(super) fn checks(observed: &Observations) -> impl Iterator<Item = Check> + '_ {
-    ROLES.into_iter().filter_map(|role| check_separate_clusters(role, &group_by_cluster(observed, role)))
+    ROLES
+        .into_iter()
+        .filter_map(|role| check_separate_clusters(role, &group_by_cluster(observed, role)))
 }
 
 fn check_separate_clusters(role: Role, clusters: &[Members<'_>]) -> Option<Check> {

@@ -124,7 +124,12 @@ fn listens_on_wildcard_without_advertise(file: &EnvFile) -> bool {
 
 /// Resolves a node file, and adds its problems and warnings to `checks`. Returns the node if the
 /// file is valid.
-fn validate_file(one: NodeFile, role: Role, host_name: &str, checks: &mut Vec<Check>) -> Option<Node> {
+fn validate_file(
+    one: NodeFile,
+    role: Role,
+    host_name: &str,
+    checks: &mut Vec<Check>,
+) -> Option<Node> {
     let name = one.file.name.clone();
     let file = |name: &str, key: Key, value: &str| EnvFile {
         name: name.to_owned(),

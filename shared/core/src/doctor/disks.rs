@@ -82,7 +82,11 @@ pub(super) fn checks(group: &Group<'_>) -> Vec<Check> {
         let text = if slowest == 0 {
             format!("no {} node has flushed its log in the last 10 minutes", group.role)
         } else {
-            format!("a flush takes {:.1} ms at most (p99) at {} nodes", micros_to_ms(slowest), group.role)
+            format!(
+                "a flush takes {:.1} ms at most (p99) at {} nodes",
+                micros_to_ms(slowest),
+                group.role
+            )
         };
         found.push(Check::pass("DS-RAFT-008", text));
     }

@@ -76,8 +76,9 @@ impl<'a> Group<'a> {
 
     /// The leader that a majority acknowledges.
     fn leader(&self) -> Option<&'a NodeObservation> {
-        let fresh =
-            |raft: &RaftObservation| raft.quorum_ack_age_ms.is_none_or(|age| age < MAX_QUORUM_ACK_AGE_MS);
+        let fresh = |raft: &RaftObservation| {
+            raft.quorum_ack_age_ms.is_none_or(|age| age < MAX_QUORUM_ACK_AGE_MS)
+        };
         let leaders = self.leaders();
         let fresh = leaders.iter().filter(|(_, raft)| fresh(raft));
         fresh.max_by_key(|(_, raft)| raft.term).map(|(node, _)| *node)
@@ -169,8 +170,9 @@ fn planned_voters(nodes: &[(&NodeObservation, &RaftObservation)]) -> BTreeSet<St
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let mut found = Vec::new();
     for role in clusters::ROLES {
-        let mut groups =
-            clusters::group_by_cluster(observed, role).into_iter().map(|nodes| Group::of(role, nodes));
+        let mut groups = clusters::group_by_cluster(observed, role)
+            .into_iter()
+            .map(|nodes| Group::of(role, nodes));
         let Some(group) = groups.next() else { continue };
         // Another check reports nodes in other clusters. Only their disks matter here.
         found.extend(groups.flat_map(|other| disks::checks(&other)).filter(Check::is_finding));

@@ -3,7 +3,7 @@
 use super::network::{is_contained, is_loopback, with_container};
 use super::observations::{NodeObservation, Observations, RedisClass, RedisObservation};
 use super::settings::Settings;
-use super::{Check, Status, Subject, list, merge, format_clock_offset, reported};
+use super::{Check, Status, Subject, format_clock_offset, list, merge, reported};
 use crate::compat::released_texts::doctor::{
     classify_redis_check_error, is_aof_fsync_disabled, valkey_version,
 };
@@ -34,7 +34,9 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
         }
     }
     if found.iter().all(|check| check.id != "DS-REDIS-001") {
-        found.extend(summarize_connectivity(&users.iter().map(|(node, _)| *node).collect::<Vec<_>>()));
+        found.extend(summarize_connectivity(
+            &users.iter().map(|(node, _)| *node).collect::<Vec<_>>(),
+        ));
     }
     found
 }
@@ -88,8 +90,9 @@ fn findings_of_node(node: &NodeObservation) -> Vec<Check> {
 /// Attributes a Redis failure to the node itself if another node of its role can use Redis.
 /// Otherwise, adds the state of the Redis container if the server is unreachable.
 fn attribute_failure(observed: &Observations, node: &NodeObservation, check: Check) -> Check {
-    let has_access =
-        |one: &NodeObservation| redis_check_result(one).is_some_and(|redis| redis.class == RedisClass::Ok);
+    let has_access = |one: &NodeObservation| {
+        redis_check_result(one).is_some_and(|redis| redis.class == RedisClass::Ok)
+    };
     let works = |other: &&NodeObservation| {
         other.role == node.role && has_access(other) && is_connected(other)
     };
@@ -103,7 +106,8 @@ fn attribute_failure(observed: &Observations, node: &NodeObservation, check: Che
     let file = node.setting("REDIS_PASSWORD_FILE");
     let name = &node.node;
     let usual = &other.node;
-    let suspected = Settings::of(node).add_differing_settings(&Settings::of(other), &["REDIS_"], check.clone());
+    let suspected =
+        Settings::of(node).add_differing_settings(&Settings::of(other), &["REDIS_"], check.clone());
     let fix = match check.id {
         _ if suspected.fix != check.fix => suspected.fix.clone().unwrap_or_default(),
         // This node started later, so it may have read a changed password that the others have not.

@@ -143,7 +143,8 @@ pub(super) fn inherit_fixes(observed: &Observations, checks: &mut [Check]) {
     let all = checks.to_vec();
     for symptom in checks {
         let causes = || all.iter().filter(|cause| explains(observed, cause, symptom));
-        let own = most_likely_cause(observed, &all, causes().filter(|cause| cause.node == symptom.node));
+        let own =
+            most_likely_cause(observed, &all, causes().filter(|cause| cause.node == symptom.node));
         let grave = causes().filter(|cause| cause.status >= symptom.status);
         if let Some(cause) = own.or_else(|| most_likely_cause(observed, &all, grave)) {
             symptom.fix.clone_from(&cause.fix);

@@ -11,7 +11,14 @@ use crate::problem::Fix;
 
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let of = |node| {
-        [check_open_access(node), check_redis_password(node), check_secret_file_mode(node), check_tokens_file_mode(node), check_tokens_file_readable(node), check_old_redis_password(node)]
+        [
+            check_open_access(node),
+            check_redis_password(node),
+            check_secret_file_mode(node),
+            check_tokens_file_mode(node),
+            check_tokens_file_readable(node),
+            check_old_redis_password(node),
+        ]
     };
     observed.nodes.iter().flat_map(of).flatten().collect()
 }
@@ -226,7 +233,10 @@ mod tests {
             finding_ids(|node| set(node, &[open[0], open[1], ("CLUSTER_SECRET", "****")])),
             Vec::<&str>::new()
         );
-        assert_eq!(finding_ids(|node| set(node, &[("CLUSTER_SECRET_FILE mode", "644")])), ["DS-SEC-007"]);
+        assert_eq!(
+            finding_ids(|node| set(node, &[("CLUSTER_SECRET_FILE mode", "644")])),
+            ["DS-SEC-007"]
+        );
         assert_eq!(finding_ids(|node| set(node, &[("TOKENS_FILE mode", "666")])), ["DS-SEC-007"]);
         assert_eq!(finding_ids(|node| set(node, &[("TOKENS_FILE mode", "644")])), [""; 0]);
         assert_eq!(

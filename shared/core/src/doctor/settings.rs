@@ -69,14 +69,21 @@ impl<'a> Settings<'a> {
 
     /// Adds to `check` the settings in which this node differs from the working node `works`, as
     /// the likely cause. Only keys that start with one of `prefixes` are compared.
-    pub(super) fn add_differing_settings(&self, works: &Self, prefixes: &[&str], check: Check) -> Check {
+    pub(super) fn add_differing_settings(
+        &self,
+        works: &Self,
+        prefixes: &[&str],
+        check: Check,
+    ) -> Check {
         let counts = |key: &Key| prefixes.iter().any(|prefix| key.name().starts_with(prefix));
         let keys: Vec<Key> = self.differences(works).filter(counts).collect();
         if keys.is_empty() {
             return check;
         }
         let fixes: Vec<String> = keys.iter().map(|key| self.fix(*key, works)).collect();
-        let said = keys.iter().map(|key| format!("{}; {}", self.describe_setting(*key), works.describe_setting(*key)));
+        let said = keys.iter().map(|key| {
+            format!("{}; {}", self.describe_setting(*key), works.describe_setting(*key))
+        });
         let mut check = check.fix(Fix::restart(fixes.join("; ")));
         check.evidence.splice(..0, said);
         check
@@ -134,7 +141,8 @@ fn difference_finding(key: Key, odd: &Settings<'_>, usual: &Settings<'_>) -> Che
         .fix(Fix::restart(odd.fix(key, usual)));
     // STORE follows from REDIS_HOST unless it is set.
     let is_derived = key == Key::Store && odd.source(key).or_else(|| usual.source(key)).is_none();
-    let check = if is_derived { odd.add_differing_settings(usual, &["REDIS_"], check) } else { check };
+    let check =
+        if is_derived { odd.add_differing_settings(usual, &["REDIS_"], check) } else { check };
     if splits_data { with_data_caveat(check) } else { check }
 }
 
@@ -151,7 +159,10 @@ fn with_data_caveat(check: Check) -> Check {
 pub(super) fn checks(observed: &Observations) -> Vec<Check> {
     let all: Vec<Settings<'_>> = observed.nodes.iter().map(Settings::of).collect();
     let mut found = compare(&all);
-    for check in [Role::Queue, Role::Cache].into_iter().flat_map(|role| check_same_redis_server(observed, role)) {
+    for check in [Role::Queue, Role::Cache]
+        .into_iter()
+        .flat_map(|role| check_same_redis_server(observed, role))
+    {
         super::merge(&mut found, check);
     }
     found.extend(check_versions(&observed.nodes));
@@ -173,7 +184,9 @@ fn check_same_redis_server(observed: &Observations, role: Role) -> Vec<Check> {
         let run = node.redis.as_ref()?.run_id.clone();
         run.filter(|run| node.role == role && !run.is_empty())
     };
-    let Some((odd, usual)) = find_outliers(&observed.nodes, run, |_| false) else { return Vec::new() };
+    let Some((odd, usual)) = find_outliers(&observed.nodes, run, |_| false) else {
+        return Vec::new();
+    };
     let said = |node: &NodeObservation| {
         let at = node.store().unwrap_or_default();
         format!("{}: {at}, run_id {}", node.node, run(node).unwrap_or_default())
@@ -188,7 +201,11 @@ fn check_same_redis_server(observed: &Observations, role: Role) -> Vec<Check> {
                 .fix(Fix::restart(format!(
                     "REDIS_HOST of {name} must lead to the same server as that of {other}"
                 )));
-        with_data_caveat(Settings::of(node).add_differing_settings(&Settings::of(usual), &["REDIS_"], check))
+        with_data_caveat(Settings::of(node).add_differing_settings(
+            &Settings::of(usual),
+            &["REDIS_"],
+            check,
+        ))
     };
     odd.into_iter().map(finding).collect()
 }

@@ -91,9 +91,10 @@ fn check_forwarding(write: &WriteObservation) -> Vec<Check> {
         let direct = direct(&one.leader)?;
         let (text, said) = match &one.trip_us {
             Ok(trip) if *trip <= SLOW_US || trip / 2 <= direct => return None,
-            Ok(trip) => {
-                (format!("{} forwards writes slowly", one.by), format!("after {}", format_ms(*trip)))
-            }
+            Ok(trip) => (
+                format!("{} forwards writes slowly", one.by),
+                format!("after {}", format_ms(*trip)),
+            ),
             Err(why) => (format!("{} does not forward writes", one.by), why.clone()),
         };
         Some(
@@ -120,9 +121,13 @@ fn check_forwarding(write: &WriteObservation) -> Vec<Check> {
 
 /// Formats the time after which each stage of a write had finished.
 fn format_stages(probe: &ProbeObservation) -> String {
-    let mut parts = vec![format!("on the disk of {} after {}", probe.leader, format_ms(probe.flushed_us))];
+    let mut parts =
+        vec![format!("on the disk of {} after {}", probe.leader, format_ms(probe.flushed_us))];
     parts.extend(
-        probe.acked_us.iter().map(|(node, us)| format!("acknowledged by {node} after {}", format_ms(*us))),
+        probe
+            .acked_us
+            .iter()
+            .map(|(node, us)| format!("acknowledged by {node} after {}", format_ms(*us))),
     );
     parts.push(format!("committed after {}", format_ms(probe.committed_us)));
     parts.push(format!("applied after {}", format_ms(probe.applied_us)));
@@ -172,7 +177,8 @@ fn check_apply_progress(observed: &Observations) -> Vec<Check> {
     let is_stalled = |node: &&NodeObservation| {
         let [first, .., last] = &node.raft[..] else { return false };
         let moved = last.applied > first.applied;
-        gap(last) > 0 && !moved && gap(first) > 0 || gap(last) > MAX_APPLY_LAG && gap(last) > gap(first)
+        gap(last) > 0 && !moved && gap(first) > 0
+            || gap(last) > MAX_APPLY_LAG && gap(last) > gap(first)
     };
     let stalled = observed.nodes.iter().filter(is_stalled);
     stalled

@@ -109,7 +109,10 @@ impl LockMachine {
     }
 
     /// Finds the locks that the owner already holds, and those that it must queue for.
-    fn resolve_lock_statuses(&self, request: &AcquireRequest<'_>) -> Result<Vec<TicketLock>, Outcome> {
+    fn resolve_lock_statuses(
+        &self,
+        request: &AcquireRequest<'_>,
+    ) -> Result<Vec<TicketLock>, Outcome> {
         if !self.state.sessions.contains_key(&request.session) {
             return Err(Outcome::SessionExpired);
         }

@@ -194,7 +194,9 @@ impl State {
             let here = self.locks.get(name);
             for (token, held) in &lock.holders {
                 let same = here.and_then(|here| here.holders.get(token));
-                if same.is_some_and(|same| same.owner_key() == held.owner_key() && same.mode == held.mode) {
+                if same.is_some_and(|same| {
+                    same.owner_key() == held.owner_key() && same.mode == held.mode
+                }) {
                     continue;
                 }
                 let lease = running.lease_left(held.session).max(DEFAULT_LOCK_DELAY_MS);

@@ -301,7 +301,8 @@ fn dropped_grant_does_not_invalidate_another_lock_with_the_same_token() {
     for (format, is_kept) in
         [(Rule::LostGrantsByLock.since(), true), (Rule::RestoreMergesLocks.since(), false)]
     {
-        let [mut first, mut second, mut third] = [0; 3].map(|t_ms| Cluster::with_format(format, t_ms));
+        let [mut first, mut second, mut third] =
+            [0; 3].map(|t_ms| Cluster::with_format(format, t_ms));
         let sessions = [first.open(2), second.open(4), third.open(6)];
         first.take((sessions[0], 1), "x", Mode::Exclusive);
         let granted = second.take((sessions[1], 1), "y", Mode::Exclusive);

@@ -31,9 +31,10 @@ pub(super) fn check_key(request: &Request, command: &Command) -> Result<(), Faul
     let first = request.first_outstanding;
     let opens_session = matches!(command, Command::Lock(ask) if ask.new_session().is_some());
     match (request.key, command) {
-        (RequestKey::Session { seq: 0, .. }, _) => {
-            Err(invalid_argument("seq 0 is not a request number", "number a session's requests from 1"))
-        }
+        (RequestKey::Session { seq: 0, .. }, _) => Err(invalid_argument(
+            "seq 0 is not a request number",
+            "number a session's requests from 1",
+        )),
         (RequestKey::Session { seq, .. }, _) if first > seq => Err(invalid_argument(
             format!("first_outstanding {first} is above the request's own seq {seq}"),
             "a request that is sent is still outstanding",
@@ -56,12 +57,14 @@ pub(super) fn check_key(request: &Request, command: &Command) -> Result<(), Faul
             | Command::CloseSession
             | Command::CloseLater { .. }
             | Command::Acknowledge { .. },
-        ) if !opens_session => {
-            Err(invalid_argument("this command has a detached key", "open a session and use a key of it"))
-        }
-        (RequestKey::Detached(_), Command::Release { token: None, .. }) => {
-            Err(invalid_argument("a release has neither a token nor a session", "name the grant's token"))
-        }
+        ) if !opens_session => Err(invalid_argument(
+            "this command has a detached key",
+            "open a session and use a key of it",
+        )),
+        (RequestKey::Detached(_), Command::Release { token: None, .. }) => Err(invalid_argument(
+            "a release has neither a token nor a session",
+            "name the grant's token",
+        )),
         _ => Ok(()),
     }
 }

@@ -131,7 +131,9 @@ impl<'a> Search<'a> {
         new: Option<(TicketId, &Ticket)>,
     ) -> (BTreeSet<TicketId>, bool) {
         let state = &self.machine.state;
-        let own = new.iter().flat_map(|(_, new)| self.machine.owner_and_enclosing_grants(new.session, &new.owner));
+        let own = new
+            .iter()
+            .flat_map(|(_, new)| self.machine.owner_and_enclosing_grants(new.session, &new.owner));
         let own: Vec<_> = own.collect();
         let mut seen: BTreeSet<TicketId> = starts.iter().copied().collect();
         let mut covered: BTreeMap<&Name, Option<QueuePosition>> = BTreeMap::new();
@@ -334,7 +336,8 @@ impl<'a> Search<'a> {
             let holders = holders.filter(|(_, held)| held.mode.conflicts(mode));
             // An upgrade does not wait for the grant that it converts.
             let itself = self.can_wait_for_itself(ticket);
-            let holders = holders.filter(|(_, held)| !itself || held.owner_key() != ticket.owner_key());
+            let holders =
+                holders.filter(|(_, held)| !itself || held.owner_key() != ticket.owner_key());
             let holders = holders.flat_map(|(waiting, _)| waiting).copied();
             let holders = holders.filter(|other| itself || *other != id);
             let done = visited.queues.get(&(name, mode)).copied();

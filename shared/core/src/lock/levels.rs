@@ -95,7 +95,12 @@ impl LockMachine {
     }
 
     /// Handles a release that has only the token, by releasing the level that ends first.
-    pub(super) fn release_earliest_level(&mut self, step: &mut Step, lock: &Name, token: Token) -> Outcome {
+    pub(super) fn release_earliest_level(
+        &mut self,
+        step: &mut Step,
+        lock: &Name,
+        token: Token,
+    ) -> Outcome {
         let levels = self.levels_renewed_by_token(lock, token);
         let end = |id: &SessionId| (self.state.sessions.get(id).map(|s| s.expires_at_ms), *id);
         let last = levels.iter().copied().max_by_key(end);

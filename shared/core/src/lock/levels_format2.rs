@@ -72,8 +72,14 @@ impl LockMachine {
         if reentrants.is_empty() || reentrants.len() < usize::try_from(count).unwrap_or(0) {
             return;
         }
-        let last = reentrants.iter().rev().find(|reentrant| !self.has_self_renewing_label(**reentrant)).copied();
-        match last.or_else(|| reentrants.last().copied().filter(|_| self.has_self_renewing_label(holder))) {
+        let last = reentrants
+            .iter()
+            .rev()
+            .find(|reentrant| !self.has_self_renewing_label(**reentrant))
+            .copied();
+        match last
+            .or_else(|| reentrants.last().copied().filter(|_| self.has_self_renewing_label(holder)))
+        {
             Some(last) => self.leave_grant(step, lock, token, last),
             None => {
                 self.pass_to_reentrant(step, lock, token);

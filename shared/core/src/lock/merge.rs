@@ -114,12 +114,15 @@ impl State {
             }
         }
         state.remembered.merge_from(self.remembered, |key, outcome| {
-            let wanted = known == ALL_SESSIONS || remap_restored_outcome(key, outcome, &restored_from);
+            let wanted =
+                known == ALL_SESSIONS || remap_restored_outcome(key, outcome, &restored_from);
             invalidate_lost_grants(outcome, &is_gone);
             wanted
         });
         state.record_restored_sessions(&restored_from, self.history.name, self.index);
-        state.record_source_clusters(self.history.taken_in.into_iter().chain([(source, self.last_session)]));
+        state.record_source_clusters(
+            self.history.taken_in.into_iter().chain([(source, self.last_session)]),
+        );
         state
     }
 
@@ -204,7 +207,12 @@ impl State {
 
     /// Records the sessions that were restored from a backup that `cluster` made at log index
     /// `index`.
-    fn record_restored_sessions(&mut self, restored_from: &RestoredSessions, cluster: u64, index: u64) {
+    fn record_restored_sessions(
+        &mut self,
+        restored_from: &RestoredSessions,
+        cluster: u64,
+        index: u64,
+    ) {
         for (session, now) in restored_from {
             let one = RestoredFrom { cluster, session: *session, index, mark: 0 };
             self.history.restored_from.insert(*now, one);

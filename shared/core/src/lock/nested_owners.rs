@@ -111,7 +111,11 @@ impl NestingIndex {
     }
 }
 
-fn remove_from_index<K: Ord>(index: &mut BTreeMap<K, BTreeSet<SessionId>>, key: &K, session: SessionId) {
+fn remove_from_index<K: Ord>(
+    index: &mut BTreeMap<K, BTreeSet<SessionId>>,
+    key: &K,
+    session: SessionId,
+) {
     if let Some(sessions) = index.get_mut(key) {
         sessions.remove(&session);
         if sessions.is_empty() {
@@ -220,7 +224,12 @@ impl LockMachine {
     }
 
     /// Returns the token with which an owner, or one of its enclosing commands, holds a lock.
-    pub(super) fn held_token(&self, session: SessionId, owner: &Name, lock: &Name) -> Option<Token> {
+    pub(super) fn held_token(
+        &self,
+        session: SessionId,
+        owner: &Name,
+        lock: &Name,
+    ) -> Option<Token> {
         self.owner_and_enclosing_grants(session, owner).find_map(|grants| grants.get(lock)).copied()
     }
 

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::machine::{LockMachine, Step};
-use super::page::{PAGE_BYTES, Weight, fitting};
+use super::page::{PAGE_BYTES, Weight, take_fitting};
 use super::{AdjustAge, Event, Holder, Token};
 use crate::compat::format::{Format, Rule};
 use crate::compat::record::Record;

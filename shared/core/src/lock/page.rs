@@ -115,7 +115,8 @@ mod tests {
     #[test]
     fn page_stops_at_its_size_limit_but_always_has_one_item() {
         let name = |length: usize| Name::parse("name", &"x".repeat(length)).unwrap();
-        let of = |lengths: &[usize], bytes| take_fitting(lengths.iter().map(|n| name(*n)), bytes).len();
+        let of =
+            |lengths: &[usize], bytes| take_fitting(lengths.iter().map(|n| name(*n)), bytes).len();
         assert_eq!(of(&[8, 8, 8], 30), 3);
         assert_eq!(of(&[8, 8, 8], 29), 2);
         assert_eq!(of(&[8, 200, 8], 100), 1, "nothing passes one that does not fit");

@@ -62,7 +62,11 @@ impl LockMachine {
 
     /// Refuses a request of an owner that is already waiting: an owner is a thread of execution,
     /// and can wait for only one request at a time.
-    pub(super) fn refuse_if_already_waiting(&self, session: SessionId, owner: &Name) -> Option<Outcome> {
+    pub(super) fn refuse_if_already_waiting(
+        &self,
+        session: SessionId,
+        owner: &Name,
+    ) -> Option<Outcome> {
         let session = self.state.sessions.get(&session)?;
         let other = self.state.tickets.get(session.tickets.get(owner)?)?;
         Some(Outcome::Invalid(format!(
@@ -216,7 +220,11 @@ impl LockMachine {
     }
 
     /// Returns whether the ticket at this queue position can be granted.
-    pub(super) fn is_grantable_at(&self, lock: &Name, position: super::state::QueuePosition) -> bool {
+    pub(super) fn is_grantable_at(
+        &self,
+        lock: &Name,
+        position: super::state::QueuePosition,
+    ) -> bool {
         self.state.locks.get(lock).is_some_and(|lock| lock.run.end >= Some(position))
     }
 

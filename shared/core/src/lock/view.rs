@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use super::machine::LockMachine;
-use super::page::{PAGE_BYTES, PageBudget, fitting};
+use super::page::{PAGE_BYTES, PageBudget, take_fitting};
 use super::state::{HeldGrant, Lock, QueuePosition, TicketId, TicketLock, TicketStatus};
 use super::{
     CycleStep, Delay, Holder, LockView, Mode, Outcome, SessionId, SessionView, Token, Waiter,
@@ -135,7 +135,9 @@ impl LockMachine {
                     .holders
                     .values()
                     .filter(|h| {
-                        ahead.is_none() && h.mode.conflicts(mode) && h.owner_key() != ticket.owner_key()
+                        ahead.is_none()
+                            && h.mode.conflicts(mode)
+                            && h.owner_key() != ticket.owner_key()
                     })
                     .map(|h| &h.owner);
                 for holder in ahead.into_iter().chain(holders) {

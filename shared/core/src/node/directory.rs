@@ -79,7 +79,8 @@ impl Directory {
         self.kept = names_and_addresses;
         let kept = &self.kept;
         self.entries.retain(|_, (entry, heard)| {
-            offset_time(now_ms).saturating_sub(*heard) <= FORGET_MS || contains_name_or_address(kept, entry)
+            offset_time(now_ms).saturating_sub(*heard) <= FORGET_MS
+                || contains_name_or_address(kept, entry)
         });
         let entries = self.entries.values();
         let replaced = entries.filter(|(entry, heard)| self.is_address_taken_over(entry, *heard));

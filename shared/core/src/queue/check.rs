@@ -28,7 +28,10 @@ pub fn check(command: &Command) -> Result<(), Fault> {
         superseded_queue_command!() => check(&command.current()),
         Command::Pop { max, lease_ms, .. } => {
             if *max == 0 {
-                return Err(invalid_argument("a pop cannot ask for 0 jobs", "ask for 1 to 1000 jobs"));
+                return Err(invalid_argument(
+                    "a pop cannot ask for 0 jobs",
+                    "ask for 1 to 1000 jobs",
+                ));
             }
             check_count("jobs in one pop:", usize::try_from(*max).unwrap_or(usize::MAX))?;
             if *lease_ms == 0 { Ok(()) } else { check_lease(*lease_ms) }
@@ -52,7 +55,10 @@ pub fn check(command: &Command) -> Result<(), Fault> {
         Command::Limit { limits } => check_limits(limits),
         Command::Redrive { ids, max } | Command::PurgeDead { ids, max } => {
             if *max == 0 {
-                return Err(invalid_argument("the maximum number of dead letters is 0", "use at least 1"));
+                return Err(invalid_argument(
+                    "the maximum number of dead letters is 0",
+                    "use at least 1",
+                ));
             }
             check_count("dead letters:", usize::try_from(*max).unwrap_or(usize::MAX))?;
             check_count("ids:", ids.len())
@@ -244,7 +250,10 @@ fn check_push(push: &Push) -> Result<(), Fault> {
     if push.jobs.since() > Format::FIRST
         || push.submissions().any(|one| one.options != JobOptions::default())
     {
-        return Err(invalid_argument("a format 1 push does not support job options", "remove the options"));
+        return Err(invalid_argument(
+            "a format 1 push does not support job options",
+            "remove the options",
+        ));
     }
     check_jobs(push.submissions().map(|one| &one.job), check_short_times)
 }

@@ -109,7 +109,10 @@ impl Queue {
             if step.format.has(Rule::KeepNewestEnd) {
                 self.evict_final_state_if_over_limit(ENDS_MAX - 1);
             }
-            self.insert_final_state(key, StoredEnd { is_cancelled, result, at_ms, until_ms, generation });
+            self.insert_final_state(
+                key,
+                StoredEnd { is_cancelled, result, at_ms, until_ms, generation },
+            );
             self.evict_final_state_if_over_limit(ENDS_MAX);
         }
     }

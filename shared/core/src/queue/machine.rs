@@ -266,7 +266,8 @@ impl QueueMachine {
         entry.applied.dropped.extend(forgotten.map(|answers| Dropped(Garbage::Answers(answers))));
         self.sweep_due(&mut entry);
         for request in &batch.requests {
-            let outcome = self.execute_or_replay(&request.queue, &request.command.current(), &mut entry);
+            let outcome =
+                self.execute_or_replay(&request.queue, &request.command.current(), &mut entry);
             entry.applied.outcomes.push(outcome);
         }
         entry.applied
@@ -372,7 +373,10 @@ impl QueueMachine {
         }
         if let Command::SetClock { offset_ms } = command {
             self.clock.offset_ms = *offset_ms;
-            self.with_instants.clone().iter().for_each(|name| self.update_deadlines_and_memory(name));
+            self.with_instants
+                .clone()
+                .iter()
+                .for_each(|name| self.update_deadlines_and_memory(name));
             return Outcome::Set;
         }
         if !self.queues.contains_key(name)

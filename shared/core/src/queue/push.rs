@@ -74,7 +74,9 @@ impl Queue {
         options: &JobOptions,
         mut carried: Carried,
     ) -> Pushed {
-        if let Some(refusal) = options.fence.as_ref().and_then(|fence| self.check_and_record_fence(fence)) {
+        if let Some(refusal) =
+            options.fence.as_ref().and_then(|fence| self.check_and_record_fence(fence))
+        {
             self.totals.refused += 1;
             return refusal;
         }
@@ -150,8 +152,9 @@ impl Queue {
     /// Returns whether the queue can accept another job, dropping old jobs first if its overflow
     /// policy allows it.
     fn ensure_capacity(&mut self, step: &mut Step<'_>) -> bool {
-        let is_full =
-            |queue: &Self| queue.limits.max_jobs > 0 && queue.live_job_count() >= queue.limits.max_jobs;
+        let is_full = |queue: &Self| {
+            queue.limits.max_jobs > 0 && queue.live_job_count() >= queue.limits.max_jobs
+        };
         if !is_full(self) {
             return true;
         }

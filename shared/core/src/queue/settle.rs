@@ -196,7 +196,13 @@ impl Queue {
     }
 
     /// Handles a failed delivery: a retry after a delay, or the dead letters.
-    fn fail_delivery(&mut self, step: &mut Step<'_>, no: JobNo, error: &str, pause: u64) -> Settled {
+    fn fail_delivery(
+        &mut self,
+        step: &mut Step<'_>,
+        no: JobNo,
+        error: &str,
+        pause: u64,
+    ) -> Settled {
         if self.discard_if_cancelled(step, no) {
             return Settled::Done;
         }

@@ -240,7 +240,10 @@ impl QueueMachine {
         if self.token > COUNTED_MAX {
             return Err(wrong(format!("token {} was never issued", self.token)));
         }
-        let bad = self.queues.iter().find_map(|(name, one)| Some((name, one.find_inconsistency(self.token)?)));
+        let bad = self
+            .queues
+            .iter()
+            .find_map(|(name, one)| Some((name, one.find_inconsistency(self.token)?)));
         bad.map_or(Ok(()), |(name, what)| Err(wrong(format!("queue {name} has {what}"))))
     }
 }

@@ -65,7 +65,10 @@ impl JobEventCounts {
 }
 
 /// Returns as many jobs as fit into one reply, but at least one, and whether more follow.
-pub(super) fn take_fitting_jobs(jobs: impl Iterator<Item = JobView>, mut more: bool) -> (Vec<JobView>, bool) {
+pub(super) fn take_fitting_jobs(
+    jobs: impl Iterator<Item = JobView>,
+    mut more: bool,
+) -> (Vec<JobView>, bool) {
     let mut items = Vec::new();
     let mut bytes = 0;
     for job in jobs {

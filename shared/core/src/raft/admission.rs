@@ -155,7 +155,10 @@ impl Admission<'_> {
         }
         let staying = self.remaining_voters(&nodes);
         if staying.is_empty() {
-            return Err(conflict_error("no voter would remain".to_owned(), "add other nodes first"));
+            return Err(conflict_error(
+                "no voter would remain".to_owned(),
+                "add other nodes first",
+            ));
         }
         let has_voter = staying.len() < self.remaining_voters(&[]).len();
         let blocker =
@@ -238,7 +241,11 @@ mod tests {
         }
     }
 
-    fn with_admission<T>(letters: &str, removed: &[u64], ask: impl FnOnce(Admission<'_>) -> T) -> T {
+    fn with_admission<T>(
+        letters: &str,
+        removed: &[u64],
+        ask: impl FnOnce(Admission<'_>) -> T,
+    ) -> T {
         let me = Hello { cluster: Some(ClusterId(6)), ..hello(1) };
         ask(Admission {
             me: &me,
@@ -320,8 +327,8 @@ mod tests {
 
     #[test]
     fn advice_warns_of_an_even_voter_count_and_an_empty_peer_list() {
-        let counts =
-            ["v", "vv", "vvv"].map(|letters| with_admission(letters, &[], |group| group.advice(&[]).len()));
+        let counts = ["v", "vv", "vvv"]
+            .map(|letters| with_admission(letters, &[], |group| group.advice(&[]).len()));
         assert_eq!(counts, [0, 2, 1]);
     }
 }

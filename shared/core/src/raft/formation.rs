@@ -74,7 +74,8 @@ pub fn decide(me: &Hello, peers: &[PeerAnswer]) -> Decision {
             silent.collect::<String>()
         ));
     }
-    let obstacles: Vec<String> = peers.iter().filter_map(|peer| formation_obstacle(me, peer)).collect();
+    let obstacles: Vec<String> =
+        peers.iter().filter_map(|peer| formation_obstacle(me, peer)).collect();
     if !obstacles.is_empty() {
         let ready = peers.len() - obstacles.len();
         return Decision::Wait(format!(
@@ -356,7 +357,9 @@ mod tests {
     fn each_kind_of_peer_misconfiguration_has_its_own_message() {
         let mut peers = two_agreeing_peers();
         peers[0] = answer("b", hello("b", &["b:1", "c:1", "d:1"]));
-        assert!(wait_reason(&peers).contains("it has [b:1, c:1, d:1], this node has [a:1, b:1, c:1]"));
+        assert!(
+            wait_reason(&peers).contains("it has [b:1, c:1, d:1], this node has [a:1, b:1, c:1]")
+        );
         let mut queue = hello("b", &ALL);
         queue.role = Role::Queue;
         peers[0] = answer("b", queue);

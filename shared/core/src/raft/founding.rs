@@ -184,7 +184,14 @@ mod tests {
     #[test]
     fn each_raft_role_is_founded_by_the_node_with_the_smallest_name() {
         let on_redis = Hello { raft_id: 0, initialized: true, ..empty_node("c", Role::Cache) };
-        let all = [lock_node("b"), empty_node("q", Role::Queue), lock_node("a"), on_redis, lock_node("b")].map(Ok);
+        let all = [
+            lock_node("b"),
+            empty_node("q", Role::Queue),
+            lock_node("a"),
+            on_redis,
+            lock_node("b"),
+        ]
+        .map(Ok);
         assert_eq!(
             plan_summary(all.to_vec(), None).unwrap(),
             [("a:1".to_owned(), 1), ("q:1".to_owned(), 0)]
@@ -201,9 +208,21 @@ mod tests {
                 Code::Conflict,
                 "c at c:1 belongs to a lock cluster",
             ),
-            (Ok(Hello { cluster: Some(ClusterId(8)), ..lock_node("c") }), Code::Conflict, "belongs to"),
-            (Ok(Hello { fingerprint: 1, ..lock_node("c") }), Code::Conflict, "c at c:1 has no JOIN"),
-            (Ok(Hello { address: "b:1".to_owned(), ..lock_node("c") }), Code::Conflict, "advertise b:1"),
+            (
+                Ok(Hello { cluster: Some(ClusterId(8)), ..lock_node("c") }),
+                Code::Conflict,
+                "belongs to",
+            ),
+            (
+                Ok(Hello { fingerprint: 1, ..lock_node("c") }),
+                Code::Conflict,
+                "c at c:1 has no JOIN",
+            ),
+            (
+                Ok(Hello { address: "b:1".to_owned(), ..lock_node("c") }),
+                Code::Conflict,
+                "advertise b:1",
+            ),
             (Ok(Hello { raft_id: 0, ..lock_node("c") }), Code::Conflict, "in Redis"),
             (
                 Ok(Hello { raft_id: raft_id("b", 2), ..lock_node("b") }),
@@ -214,7 +233,8 @@ mod tests {
             let fault = plan_summary(vec![Ok(lock_node("b")), other], None).unwrap_err();
             assert!(fault.code == code && fault.message.contains(why), "{fault:?}");
         }
-        let retired = plan_summary(vec![Ok(lock_node("b")), Err("refused".to_owned())], Some("z at z:1"));
+        let retired =
+            plan_summary(vec![Ok(lock_node("b")), Err("refused".to_owned())], Some("z at z:1"));
         assert_eq!(retired.unwrap_err().message, "z at z:1 belongs to a lock cluster");
     }
 }

@@ -274,7 +274,4 @@ mod tests {
             (22..30).collect::<Vec<_>>()
         );
     }
-
-    #[test]
-    fn a_difference_is_read_as_written() {}
 }

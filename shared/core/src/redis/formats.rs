@@ -290,13 +290,19 @@ mod tests {
         let users = users(&said, &[heartbeat("a", 1), heartbeat("b", 2), heartbeat("c", 1)]);
         let latest = Some(Format::LATEST.0);
         let wanted = [("a", latest), ("b", None), ("c", None)];
-        assert_eq!(member_states(&users), wanted.map(|(node, format)| (node.to_owned(), format, true)));
+        assert_eq!(
+            member_states(&users),
+            wanted.map(|(node, format)| (node.to_owned(), format, true))
+        );
     }
 
     #[test]
     fn announcement_is_outdated_by_a_new_incarnation_but_not_by_downtime() {
         let said = ["same", "back", "down"].map(|node| announcement(Role::Queue, node, 1, &[]));
-        assert_eq!(users(&said, &[heartbeat("same", 1), heartbeat("back", 2)]).outdated(), ["queue/back"]);
+        assert_eq!(
+            users(&said, &[heartbeat("same", 1), heartbeat("back", 2)]).outdated(),
+            ["queue/back"]
+        );
     }
 
     #[test]
@@ -306,7 +312,8 @@ mod tests {
             announcement(Role::Queue, "gone", 1, &["e:1"]),
         ];
         let users = users(&said, &[heartbeat("a", 1), heartbeat("b", 1)]);
-        let nodes: Vec<_> = member_states(&users).into_iter().map(|(node, _, up)| (node, up)).collect();
+        let nodes: Vec<_> =
+            member_states(&users).into_iter().map(|(node, _, up)| (node, up)).collect();
         let wanted = [("a", true), ("b", true), ("d:1", false)];
         assert_eq!(nodes, wanted.map(|(node, up)| (node.to_owned(), up)));
     }

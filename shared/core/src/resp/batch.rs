@@ -211,7 +211,9 @@ impl Pending {
         steps: impl IntoIterator<Item = Result<Reply, Failure>>,
     ) -> Vec<Result<Reply, Failure>> {
         let mut steps = steps.into_iter();
-        let of = |(gather, class, count)| combine_step_results(gather, class, steps.by_ref().take(count));
+        let of = |(gather, class, count)| {
+            combine_step_results(gather, class, steps.by_ref().take(count))
+        };
         self.0.into_iter().map(of).collect()
     }
 }

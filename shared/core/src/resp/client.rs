@@ -161,7 +161,9 @@ pub(super) fn command(subcommand: &[u8], arguments: &[&[u8]]) -> Result<ClientCo
         ("getname", []) => ClientCommand::Name,
         ("info", []) | ("list", _) => ClientCommand::Describe,
         ("setname", [text]) => ClientCommand::SetName(parse_client_name(text)?),
-        ("setinfo", [of, text]) if is(of, "lib-name") => ClientCommand::SetLibrary(parse_client_name(text)?),
+        ("setinfo", [of, text]) if is(of, "lib-name") => {
+            ClientCommand::SetLibrary(parse_client_name(text)?)
+        }
         ("setinfo", [of, text]) if is(of, "lib-ver") => {
             ClientCommand::SetLibraryVersion(parse_client_name(text)?)
         }

@@ -306,7 +306,9 @@ fn bulk_header(bytes: &[u8]) -> Result<Option<(usize, usize)>, ProtocolError> {
     match bytes.first() {
         None => return Ok(None),
         Some(b'$') => {}
-        Some(other) => return protocol_error(&format!("expected '$', got '{}'", other.escape_ascii())),
+        Some(other) => {
+            return protocol_error(&format!("expected '$', got '{}'", other.escape_ascii()));
+        }
     }
     let Some((size, length)) = parse_header(bytes, INVALID)? else { return Ok(None) };
     let size = usize::try_from(size).ok().filter(|size| *size <= BULK_MAX);

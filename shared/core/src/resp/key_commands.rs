@@ -54,7 +54,12 @@ pub(super) fn step(name: &str, arguments: &[&[u8]], now_ms: i64) -> Result<Step,
         ("set", [bytes, options @ ..]) => return parse_set_options(bytes, options, clock),
         ("setex" | "psetex", [time, bytes]) => {
             let option: &[u8] = if name == "setex" { b"ex" } else { b"px" };
-            return set(bytes, When::Always, clock.parse_positive_expiry(option, time)?, SetReply::Status);
+            return set(
+                bytes,
+                When::Always,
+                clock.parse_positive_expiry(option, time)?,
+                SetReply::Status,
+            );
         }
         ("setnx" | "msetnx", [bytes]) => {
             return set(bytes, When::Absent, End::Never, SetReply::Number);
@@ -189,7 +194,8 @@ fn parse_set_options(bytes: &[u8], mut options: &[&[u8]], clock: Clock<'_>) -> R
         }
     }
     let without = if keeps { End::Kept } else { End::Never };
-    let end = time.map_or(Ok(without), |(option, time)| clock.parse_positive_expiry(option, time))?;
+    let end =
+        time.map_or(Ok(without), |(option, time)| clock.parse_positive_expiry(option, time))?;
     set(bytes, when, end, reply)
 }
 

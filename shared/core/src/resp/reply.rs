@@ -225,7 +225,12 @@ fn write_string(kind: u8, bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-fn write_list_header<'a>(kind: u8, length: usize, all: &'a [Reply], out: &mut Vec<u8>) -> &'a [Reply] {
+fn write_list_header<'a>(
+    kind: u8,
+    length: usize,
+    all: &'a [Reply],
+    out: &mut Vec<u8>,
+) -> &'a [Reply] {
     write_header(kind, count(length), out);
     all
 }

@@ -183,8 +183,11 @@ fn try_parse<S: LoadedScripts>(
         }
         ("eval" | "evalsha", [source, keys, rest @ ..]) => {
             let keys = integer(keys)?;
-            let script =
-                if name == "eval" { load_script(source, context)?.0 } else { find_script(source, context)? };
+            let script = if name == "eval" {
+                load_script(source, context)?.0
+            } else {
+                find_script(source, context)?
+            };
             parse_script_call(script, keys, rest, db)
         }
         ("script", [subcommand, rest @ ..]) => {

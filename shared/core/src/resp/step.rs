@@ -286,7 +286,8 @@ impl Slot {
             Step::Overwrite(at, part) => self.overwrite(*at, part.as_slice())?,
             Step::Expire(end, conditions) => {
                 let ttl_ms = end.ttl_ms(self.now_ms).unwrap_or(u64::MAX);
-                let holds = conditions.iter().all(|condition| self.meets_ttl_condition(*condition, ttl_ms));
+                let holds =
+                    conditions.iter().all(|condition| self.meets_ttl_condition(*condition, ttl_ms));
                 Reply::count(holds && self.expire(*end))
             }
             Step::Persist => Reply::count(self.ttl_ms.is_some() && self.expire(End::Never)),

@@ -34,7 +34,11 @@ fn put(schedule: Schedule) -> ScheduleChange {
 }
 
 /// Applies a change to an hourly schedule, using `now_ms` as the request id.
-fn apply_change(old: Option<&Record>, asked: &ScheduleChange, now_ms: u64) -> (Record, ScheduleStatus) {
+fn apply_change(
+    old: Option<&Record>,
+    asked: &ScheduleChange,
+    now_ms: u64,
+) -> (Record, ScheduleStatus) {
     let done = change(&name(), old, asked, now_ms.into(), now_ms, &calendar(HOUR)).unwrap();
     (done.record.unwrap(), done.status)
 }
@@ -87,12 +91,18 @@ fn re_adding_a_schedule_keeps_its_pending_run_and_paused_state() {
     let add = put(interval_schedule(HOUR, Missed::Skip));
     let other = put(interval_schedule(HOUR, Missed::All));
     let (first, _) = apply_change(None, &add, 0);
-    assert_eq!(apply_change(Some(&first), &add, 5 * HOUR), (first.clone(), ScheduleStatus::Unchanged));
+    assert_eq!(
+        apply_change(Some(&first), &add, 5 * HOUR),
+        (first.clone(), ScheduleStatus::Unchanged)
+    );
     let (replaced, status) = apply_change(Some(&first), &other, 5 * HOUR);
     assert_eq!((replaced.next_ms, status), (Some(HOUR), ScheduleStatus::Replaced));
     let (paused, _) = apply_change(Some(&first), &ScheduleChange::Pause, 1);
     assert_eq!(apply_change(Some(&paused), &add, 2), (paused.clone(), ScheduleStatus::Unchanged));
-    assert_eq!(apply_change(Some(&paused), &ScheduleChange::Resume, 5 * HOUR).0.next_ms, Some(6 * HOUR));
+    assert_eq!(
+        apply_change(Some(&paused), &ScheduleChange::Resume, 5 * HOUR).0.next_ms,
+        Some(6 * HOUR)
+    );
 }
 
 #[test]

@@ -14,7 +14,8 @@ use crate::bench::{Bench, name, set, value, write_command};
 
 /// Changes the key, and checks that the resulting state survives a snapshot.
 fn change(bench: &mut Bench, action: impl Into<Action>) -> Outcome {
-    let done = bench.run(write_command("k", Writer::Home(1), bench.machine.index().into(), action.into()));
+    let done =
+        bench.run(write_command("k", Writer::Home(1), bench.machine.index().into(), action.into()));
     assert_eq!(bench.restored(), bench.machine);
     let CommandResult::Written { outcome: Some(outcome), .. } = done else { panic!("{done:?}") };
     outcome
@@ -111,7 +112,10 @@ fn an_abandoned_delete_removes_any_old_value_and_an_abandoned_write_only_evicts(
         let mut bench = Bench::serving(1);
         bench.machine.set_format(Format(format));
         bench.run(Command::SetPolicy { policy, if_none: false });
-        change(&mut bench, Edit { fence, condition: Condition::Absent, ..unconditional_set().edit() });
+        change(
+            &mut bench,
+            Edit { fence, condition: Condition::Absent, ..unconditional_set().edit() },
+        );
         change(&mut bench, removal(&Op { request: 1, action: action.clone() }, bound).action);
         assert_eq!(
             bench.machine.keys(),

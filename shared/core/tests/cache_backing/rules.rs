@@ -8,7 +8,12 @@ use dsync_core::cache::view::{Member, View};
 use crate::bench::{Bench, name, set, value, write_command};
 
 fn put(bench: &mut Bench, key: &str, id: u128, text: &str, ttl: Option<u64>) -> CommandResult {
-    bench.run(write_command(key, Writer::Home(1), id, set(value(text, &["t"]), Condition::Always, ttl)))
+    bench.run(write_command(
+        key,
+        Writer::Home(1),
+        id,
+        set(value(text, &["t"]), Condition::Always, ttl),
+    ))
 }
 
 fn delete(key: &str, id: u128) -> Command {
@@ -83,7 +88,8 @@ fn retry_is_deduplicated_until_another_write_changes_the_key() {
         other => panic!("{other:?}"),
     };
     assert_eq!(sum(bench.run(add())), 5);
-    let unmet = write_command("n", Writer::Home(1), 2, set(value("x", &[]), Condition::Absent, None));
+    let unmet =
+        write_command("n", Writer::Home(1), 2, set(value("x", &[]), Condition::Absent, None));
     assert!(matches!(
         bench.run(unmet),
         CommandResult::Written { outcome: Some(Outcome::Unmet(Some(_))), .. }
@@ -209,7 +215,8 @@ fn restored_store_refuses_writes_from_earlier_epochs() {
     assert_eq!(bench.run(write_command("a", Writer::Home(5), 3, action())), CommandResult::Fenced);
     assert_eq!(bench.run(Command::TakeOver { epoch: 5, skip: 0 }), CommandResult::Is(false));
     assert_eq!(bench.run(Command::TakeOver { epoch: 6, skip: 0 }), CommandResult::Is(true));
-    let CommandResult::Written { item, .. } = bench.run(write_command("a", Writer::Home(6), 4, action()))
+    let CommandResult::Written { item, .. } =
+        bench.run(write_command("a", Writer::Home(6), 4, action()))
     else {
         panic!()
     };

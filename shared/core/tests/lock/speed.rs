@@ -112,7 +112,11 @@ fn speed_of_acquire_release_cycles_without_leaking_state() {
     assert_eq!((counts.locks, counts.grants, counts.tickets), (0, 0, 0));
     // The snapshot may grow slightly, because a few counters in each of the 64 sessions need more
     // bytes.
-    assert!(node.snapshot_size() <= first + 64 * 24, "{} bytes, {first} at first", node.snapshot_size());
+    assert!(
+        node.snapshot_size() <= first + 64 * 24,
+        "{} bytes, {first} at first",
+        node.snapshot_size()
+    );
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::api::format::Format;
+use crate::api::compat::format::Format;
 use crate::api::queue::{
     Batch, Command, JobOptions, NewJob, Outcome, QUEUES_MAX, Request, Settings, Submission,
 };

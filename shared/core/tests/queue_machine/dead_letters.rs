@@ -1,6 +1,6 @@
 //! Tests of dead letters: jobs that have failed permanently or expired.
 
-use crate::api::format::Format;
+use crate::api::compat::format::Format;
 use crate::api::queue::{
     Command, DEAD_MAX, DEAD_MS, Limits, NewJob, Outcome, Overflow, Receipt, Settled, State,
 };

@@ -31,7 +31,10 @@ fn full_queue_refuses_pushes_and_names_the_limit() {
 #[test]
 fn a_full_queue_that_drops_the_oldest_keeps_it_as_a_dead_letter() {
     let mut bench = Bench::default();
-    set_limits(&mut bench, Limits { max_jobs: 2, overflow: Overflow::DropOldest, ..Limits::default() });
+    set_limits(
+        &mut bench,
+        Limits { max_jobs: 2, overflow: Overflow::DropOldest, ..Limits::default() },
+    );
     let jobs = [("a", 5), ("b", 0), ("c", 0)];
     bench.push(
         jobs.iter().map(|(text, priority)| NewJob { priority: *priority, ..job(text) }).collect(),
@@ -48,7 +51,10 @@ fn a_full_queue_that_drops_the_oldest_keeps_it_as_a_dead_letter() {
 fn drop_oldest_gradually_shrinks_the_queue_to_a_lowered_limit() {
     let mut bench = Bench::default();
     bench.push_all(&["a", "b", "c", "d", "e"]);
-    set_limits(&mut bench, Limits { max_jobs: 3, overflow: Overflow::DropOldest, ..Limits::default() });
+    set_limits(
+        &mut bench,
+        Limits { max_jobs: 3, overflow: Overflow::DropOldest, ..Limits::default() },
+    );
     bench.push_all(&["f"]);
     assert_eq!(bench.counts(), [4, 0, 0, 2]);
     bench.push_all(&["g"]);

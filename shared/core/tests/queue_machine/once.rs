@@ -30,7 +30,11 @@ fn retried_purge_and_delete_take_effect_once() {
     bench.push_all(&["a", "b"]);
     assert_eq!(run_once(&mut bench, 1, Command::Purge), Outcome::Moved(2));
     bench.push_all(&["c"]);
-    assert_eq!(run_once(&mut bench, 1, Command::Purge), Outcome::Moved(2), "as before, and no more");
+    assert_eq!(
+        run_once(&mut bench, 1, Command::Purge),
+        Outcome::Moved(2),
+        "as before, and no more"
+    );
     assert_eq!(bench.stats().ready, 1);
     assert_eq!(run_once(&mut bench, 2, Command::Purge), Outcome::Moved(1), "another request");
     bench.push_all(&["d"]);

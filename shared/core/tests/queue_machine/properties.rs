@@ -39,8 +39,11 @@ fn run_history(acts: &[Act]) -> Result<InvariantChecker, String> {
                 }
             }
         }
-        let seen =
-            if bench.machine.query(0, &stats_query()) == missing_queue_result() { [0; 4] } else { bench.counts() };
+        let seen = if bench.machine.query(0, &stats_query()) == missing_queue_result() {
+            [0; 4]
+        } else {
+            bench.counts()
+        };
         if seen != reference.counts() {
             return Err(format!("{seen:?} jobs, the reference has {:?}", reference.counts()));
         }
@@ -77,7 +80,9 @@ fn config() -> Config {
 #[test]
 fn random_histories_satisfy_the_invariants_and_match_the_reference_model() {
     let mut runner = TestRunner::new(config());
-    runner.run(&history(150), |acts| run_history(&acts).map(|_| ()).map_err(TestCaseError::fail)).unwrap();
+    runner
+        .run(&history(150), |acts| run_history(&acts).map(|_| ()).map_err(TestCaseError::fail))
+        .unwrap();
 }
 
 /// The property test proves nothing unless its histories contain deliveries and stale receipts.
@@ -112,7 +117,9 @@ fn invariant_checker_detects_invalid_outcomes() {
     let created = Outcome::Pushed(vec![crate::api::queue::Pushed::Created]);
     let seen = |steps: &[(u64, &Command, &Outcome)]| {
         let mut judge = InvariantChecker::default();
-        steps.iter().try_for_each(|(now, command, outcome)| judge.check_step(*now, command, outcome))
+        steps
+            .iter()
+            .try_for_each(|(now, command, outcome)| judge.check_step(*now, command, outcome))
     };
     let begin = (0, &push, &created);
     let one = pop(1);

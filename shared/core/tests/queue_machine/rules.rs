@@ -134,7 +134,7 @@ fn extended_lease_counts_from_the_time_of_the_extension() {
 #[test]
 fn backoff_doubles_and_retries_go_to_the_head_before_format_6() {
     let mut bench = Bench::default();
-    bench.machine.set_format(crate::api::format::Format(5));
+    bench.machine.set_format(crate::api::compat::format::Format(5));
     bench.push_all(&["a", "b"]);
     for attempt in 1..=2 {
         let receipt = bench.pop(1).pop().unwrap().receipt;

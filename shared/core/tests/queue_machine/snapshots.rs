@@ -28,7 +28,8 @@ fn populated_bench() -> Bench {
 fn restored_machine_equals_the_original_and_behaves_identically() {
     let mut bench = populated_bench();
     let mut copy = bench.clone();
-    copy.machine = QueueMachine::restore(decode_snapshot(&encode_snapshot(&bench.machine))).unwrap();
+    copy.machine =
+        QueueMachine::restore(decode_snapshot(&encode_snapshot(&bench.machine))).unwrap();
     assert_eq!(copy.machine, bench.machine);
     for _ in 0..5 {
         bench.now += 5_000;

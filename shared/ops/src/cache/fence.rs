@@ -27,7 +27,8 @@ impl Operation for ClearFence {
     type Answer = CacheFence;
 
     async fn run(self, backend: &dyn Backend) -> Result<CacheFence> {
-        let had = request(backend, KeyRequest::ClearFence { key: self.key.clone() }, extract_found).await?;
+        let had = request(backend, KeyRequest::ClearFence { key: self.key.clone() }, extract_found)
+            .await?;
         Ok(CacheFence { key: self.key.into(), result: if had.reply { "cleared" } else { "none" } })
     }
 }

@@ -43,7 +43,8 @@ pub struct Get {
 impl Get {
     /// Reads the key, with its value as raw bytes. Fails if the key does not exist.
     pub async fn fetch(&self, backend: &dyn Backend) -> Result<Read> {
-        let mut reads = read_batch(backend, std::slice::from_ref(&self.key), self.max_stale).await?;
+        let mut reads =
+            read_batch(backend, std::slice::from_ref(&self.key), self.max_stale).await?;
         reads.pop().filter(|read| read.value.is_some()).ok_or_else(|| {
             Error::new(Code::NotFound, format!("there is no key {}", self.key))
                 .hint("`dsctl cache keys --prefix TEXT` lists the existing keys")

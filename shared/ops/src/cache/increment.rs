@@ -46,7 +46,8 @@ impl Operation for Incr {
             if let Outcome::Number(number) = outcome { Some(number.to_string()) } else { None }
         };
         let expiry = self.ttl.map(human::millis).map_or(Expiry::Kept, Expiry::AfterIfNone);
-        let action = self.fence.apply_to(Edit { expiry, ..Edit::new(EditKind::Increment(self.by)) });
+        let action =
+            self.fence.apply_to(Edit { expiry, ..Edit::new(EditKind::Increment(self.by)) });
         let Served { reply: (number, version), by } =
             change_one(backend, &self.key, action, read).await?;
         Ok(CacheSum { key: self.key.into(), number, version: Long(version), served_by: by })

@@ -28,12 +28,17 @@ fn extract_page(reply: CacheReply) -> Option<Page> {
 }
 
 /// Fetches the remaining pages of a node's lost changes, and returns them appended to `first`.
-async fn fetch_remaining_pages(backend: &dyn Backend, node: &NodeRef, first: Page) -> Result<Vec<LostKey>> {
+async fn fetch_remaining_pages(
+    backend: &dyn Backend,
+    node: &NodeRef,
+    first: Page,
+) -> Result<Vec<LostKey>> {
     let (mut all, mut more) = first;
     while more {
         let from = u64::try_from(all.len()).unwrap_or(u64::MAX);
         let items;
-        (items, more) = request_at(backend, node, CacheRequest::Lost { from }, extract_page).await?;
+        (items, more) =
+            request_at(backend, node, CacheRequest::Lost { from }, extract_page).await?;
         all.extend(items);
     }
     Ok(all)
@@ -50,7 +55,9 @@ impl Operation for Lost {
         let mut replies = Vec::new();
         for NodeReply { known, answer } in first {
             let answer = match answer {
-                Ok(first) => fetch_remaining_pages(backend, &known, first).await.map_err(Error::into_fault),
+                Ok(first) => {
+                    fetch_remaining_pages(backend, &known, first).await.map_err(Error::into_fault)
+                }
                 Err(fault) => Err(fault),
             };
             replies.push(NodeReply { known, answer });

@@ -74,7 +74,11 @@ impl Operation for Remove {
 
 /// Returns the role of the given nodes, if the cluster knows them or the caller specified it. Fails
 /// if the two disagree.
-async fn role_of_nodes(nodes: &[String], of: OfRole, backend: &dyn Backend) -> Result<Option<Role>> {
+async fn role_of_nodes(
+    nodes: &[String],
+    of: OfRole,
+    backend: &dyn Backend,
+) -> Result<Option<Role>> {
     let known = backend.nodes().await?;
     let mut role = None;
     for given in nodes {
@@ -292,7 +296,8 @@ impl ClusterMembers {
         if !all.is_empty() {
             return send_to_all_groups(&all, MemberRequest::Show, backend).await;
         }
-        send_member_request(&group_route::of(role, backend).await?, MemberRequest::Show, backend).await
+        send_member_request(&group_route::of(role, backend).await?, MemberRequest::Show, backend)
+            .await
     }
 
     /// Returns the addresses of the members that are not being removed.

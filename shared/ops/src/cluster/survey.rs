@@ -109,7 +109,10 @@ async fn query_peers_through(
     join_all(asking).await
 }
 
-async fn discover_node_infos(backend: &dyn Backend, mut known: Vec<NodeRef>) -> Vec<NodeReply<NodeInfo>> {
+async fn discover_node_infos(
+    backend: &dyn Backend,
+    mut known: Vec<NodeRef>,
+) -> Vec<NodeReply<NodeInfo>> {
     let mut replies: Vec<NodeReply<NodeInfo>> = Vec::new();
     for _ in 0..ROUNDS {
         let asked = replies.len();

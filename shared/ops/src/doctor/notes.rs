@@ -44,7 +44,8 @@ pub fn file(port: u16) -> Option<PathBuf> {
 pub fn path(name: &str) -> Option<PathBuf> {
     let folder = folder()?;
     let found = fs::symlink_metadata(&folder).ok()?;
-    let is_own = found.is_dir() && Some(found.uid()) == current_uid() && found.mode() & 0o777 == 0o700;
+    let is_own =
+        found.is_dir() && Some(found.uid()) == current_uid() && found.mode() & 0o777 == 0o700;
     is_own.then(|| folder.join(name))
 }
 

@@ -120,7 +120,8 @@ fn infer_missing_connection_results(
     for peer in &info.peers {
         let reported = peers.iter().find(|one| one.address == peer.address);
         let class = reported.and_then(|one| DialClass::parse(one.failure.as_ref()?));
-        let is_new = |one: &&NodeInfo| one.address == peer.address && one.uptime_ms < FIRST_HELLO_WITHIN_MS;
+        let is_new =
+            |one: &&NodeInfo| one.address == peer.address && one.uptime_ms < FIRST_HELLO_WITHIN_MS;
         let dial = match &peer.last_error {
             None => peer.last_hello_ms_ago.map(|ms| Dial {
                 class: DialClass::Ok,
@@ -182,7 +183,12 @@ pub fn node(reached: &str, info: &NodeInfo) -> NodeObservation {
 
 /// Adds a node's environment (clock, container, disk and Redis) to its observation. `asked` and
 /// `answered` are the local times of the request and the reply.
-pub fn add_environment(node: &mut NodeObservation, around: NodeEnvironment, asked: u64, answered: u64) {
+pub fn add_environment(
+    node: &mut NodeObservation,
+    around: NodeEnvironment,
+    asked: u64,
+    answered: u64,
+) {
     node.clock_ahead_ms = Some(clock_offset_ms(around.wall_ms, asked, answered));
     node.container = Some(around.container);
     node.disk_free = around.disk.map(|(free, _)| free);

@@ -122,8 +122,9 @@ impl DoctorReport {
             lines.extend(wrap_with_label(check.status.as_str(), &text, width));
             let fix =
                 check.fix.as_ref().filter(|fix| root.is_none_or(|root| !root.fix.contains(*fix)));
-            lines
-                .extend(fix.into_iter().flat_map(|fix| wrap_with_label("", &format!("fix: {fix}"), width)));
+            lines.extend(
+                fix.into_iter().flat_map(|fix| wrap_with_label("", &format!("fix: {fix}"), width)),
+            );
         }
         self.append_lines_and_summary(View::from(self.document()), lines)
     }
@@ -131,7 +132,8 @@ impl DoctorReport {
     /// Formats the root cause with its fix, evidence and effects.
     fn root_cause_lines(&self, width: usize) -> Vec<String> {
         let Some(root) = &self.root_cause else { return Vec::new() };
-        let mut lines = wrap_with_label("ROOT CAUSE", &format!("{}: {}", root.id, root.summary), width);
+        let mut lines =
+            wrap_with_label("ROOT CAUSE", &format!("{}: {}", root.id, root.summary), width);
         lines.extend(wrap_with_label("FIX", &root.fix, width));
         for (label, texts) in [("evidence", &root.evidence), ("effects", &root.effects)] {
             for (at, text) in texts.iter().enumerate() {
@@ -158,8 +160,11 @@ impl DoctorReport {
         let document = self.document();
         let table = Table::of(document.each("checks"), "STATUS,ID:id,NODE:node,SUMMARY:summary")
             .fill("STATUS", self.checks.iter().map(|check| status_cell(check.status)));
-        let view =
-            self.root_cause_lines(width).into_iter().fold(View::from(document), View::note).table(table);
+        let view = self
+            .root_cause_lines(width)
+            .into_iter()
+            .fold(View::from(document), View::note)
+            .table(table);
         let mut lines = Vec::new();
         for check in self.checks.iter().filter(|check| check.is_finding) {
             lines.extend([String::new(), format!("{}: {}", check.id, check.summary)]);

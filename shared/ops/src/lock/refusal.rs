@@ -100,7 +100,8 @@ pub async fn not_granted(
     };
     if !holders.is_empty() {
         let begin = if blockers.is_some() { "is" } else { "was not granted in time: it is" };
-        error.fault.message = format!("{what} {begin} held by {}", holder_list_with_notes(&holders));
+        error.fault.message =
+            format!("{what} {begin} held by {}", holder_list_with_notes(&holders));
     }
     error.with("holders", holders.iter().map(|(one, note)| holder_to_json(one, note)).collect())
 }
@@ -158,7 +159,8 @@ pub(super) fn token_refusal_error(
     token: Token,
     session: Option<SessionId>,
 ) -> Error {
-    let (Outcome::NotHolder { current }, Some(_)) = (outcome, remaining_holder(outcome, token)) else {
+    let (Outcome::NotHolder { current }, Some(_)) = (outcome, remaining_holder(outcome, token))
+    else {
         return of(outcome, name.as_str());
     };
     let what = match session {
@@ -220,7 +222,9 @@ fn deadlock_error(what: &str, steps: &[CycleStep]) -> Error {
 
 /// Formats the first few holders for an error message, followed by the number of remaining ones.
 pub fn holder_list(holders: &[Holder]) -> String {
-    holder_list_with_notes(&holders.iter().map(|one| (one, NoteFields::default())).collect::<Vec<_>>())
+    holder_list_with_notes(
+        &holders.iter().map(|one| (one, NoteFields::default())).collect::<Vec<_>>(),
+    )
 }
 
 fn holder_list_with_notes(holders: &[(&Holder, NoteFields)]) -> String {

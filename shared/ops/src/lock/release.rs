@@ -72,7 +72,8 @@ impl Release {
             return Ok(LockRelease::of(name, token, remaining));
         }
         let outcome = &*refusal::with_current_holders(backend, outcome, name).await;
-        let Some(grant) = self.token.and_then(|token| refusal::remaining_holder(outcome, token)) else {
+        let Some(grant) = self.token.and_then(|token| refusal::remaining_holder(outcome, token))
+        else {
             return Err(refusal::of(outcome, name.as_str()).of_request(backend.request_id()));
         };
         let mut error = refusal::token_refusal_error(outcome, name, grant.token, self.session);

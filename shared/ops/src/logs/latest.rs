@@ -208,7 +208,12 @@ mod tests {
 
     #[test]
     fn last_lines_of_all_nodes_are_sorted_by_time() {
-        let lines = vec![sample_line("a", 10), sample_line("a", 30), sample_line("b", 20), sample_line("b", 30)];
+        let lines = vec![
+            sample_line("a", 10),
+            sample_line("a", 30),
+            sample_line("b", 20),
+            sample_line("b", 30),
+        ];
         let all = last_lines(lines.clone(), LINES);
         assert_eq!(nodes_and_times(&all), [("a", 10), ("b", 20), ("a", 30), ("b", 30)]);
         assert_eq!(nodes_and_times(&last_lines(lines.clone(), 1)), [("b", 30)]);

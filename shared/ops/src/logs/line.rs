@@ -170,8 +170,9 @@ fn deduplicate_events(events: &[Logged]) -> impl Iterator<Item = &Logged> {
 }
 
 fn list_view(document: Document, kind: Kind, lines: &[Logged], width: usize) -> View {
-    let view =
-        lines.iter().fold(View::from(document), |view, one| view.line(line_cells(kind, one, width)));
+    let view = lines
+        .iter()
+        .fold(View::from(document), |view, one| view.line(line_cells(kind, one, width)));
     view.names(lines.iter().map(|one| node_or_event_name(kind, one)))
 }
 

@@ -229,7 +229,10 @@ mod tests {
         // A restart is detected even if the new run has logged more lines than the old one.
         assert_eq!(place.advance(&page(2, 1_000, false)), Continuation::Restarted);
         assert_eq!(place, LogPosition { incarnation: Some(2), after: 0 });
-        assert_eq!(place.advance(&page(2, 1_000, false)), Continuation::Continues { missed: false });
+        assert_eq!(
+            place.advance(&page(2, 1_000, false)),
+            Continuation::Continues { missed: false }
+        );
         assert_eq!(place.after, 1_000);
     }
 }

@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
 use super::limits::{AtMost, VALUES_MAX, exceeds_value_count};
-use super::types::{LONGEST_MS, text, invalid_value_error};
+use super::types::{LONGEST_MS, invalid_value_error, text};
 use super::{Location, Parameter, RawObject, Shape, Spec};
 use crate::{Error, Result};
 
@@ -90,7 +90,9 @@ impl Given {
         let spec = specs.iter().find(|spec| spec.name == name);
         let spec = spec.ok_or_else(|| unknown_parameter_error(name, specs))?;
         let value = match spec.location {
-            Location::Body => return T::of_body(&self.body).ok_or_else(|| missing_parameter_error(spec)),
+            Location::Body => {
+                return T::of_body(&self.body).ok_or_else(|| missing_parameter_error(spec));
+            }
             Location::Path => Some(&self.name),
             Location::Query => self.values.get(name).or(spec.default.as_ref()),
         };
@@ -98,7 +100,9 @@ impl Given {
         let is_list = matches!(spec.shape, Shape::List | Shape::Pairs | Shape::Objects);
         match value.filter(|value| !is_list || value.as_array().is_none_or(|all| !all.is_empty())) {
             Some(value) => T::parse(name, value),
-            None => T::absent().filter(|_| !spec.is_required).ok_or_else(|| missing_parameter_error(spec)),
+            None => T::absent()
+                .filter(|_| !spec.is_required)
+                .ok_or_else(|| missing_parameter_error(spec)),
         }
     }
 
@@ -175,7 +179,11 @@ impl Given {
 }
 
 /// Decodes the JSON text of a parameter. On failure, returns a description of the expected value.
-fn decode_json_value(specs: &[Spec], name: &str, json: &str) -> std::result::Result<Value, &'static str> {
+fn decode_json_value(
+    specs: &[Spec],
+    name: &str,
+    json: &str,
+) -> std::result::Result<Value, &'static str> {
     match specs.iter().find(|spec| spec.is_verbatim && spec.name == name) {
         Some(spec) if spec.shape == Shape::Objects => {
             let all: Option<AtMost<&RawValue, VALUES_MAX>> =
@@ -230,7 +238,11 @@ fn missing_parameter_error(spec: &Spec) -> Error {
 }
 
 fn require_string(name: &str, value: Value) -> Result<Value> {
-    if value.is_string() { Ok(value) } else { Err(invalid_value_error(name, &value, "a list of strings")) }
+    if value.is_string() {
+        Ok(value)
+    } else {
+        Err(invalid_value_error(name, &value, "a list of strings"))
+    }
 }
 
 fn milliseconds_to_duration_text(name: &str, value: &Value) -> Result<Value> {

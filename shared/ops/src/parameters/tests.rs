@@ -119,7 +119,10 @@ fn invalid_parameters_produce_descriptive_errors() {
 #[test]
 fn objects_in_a_list_are_parsed_as_nested_parameters() {
     let list = r#"[{"id":"a","delay":"1s"},{"id":7}]"#;
-    for verb in [parse_request("", &format!("{{\"jobs\": {list}}}")), parse_request(&format!("jobs={list}"), "")] {
+    for verb in [
+        parse_request("", &format!("{{\"jobs\": {list}}}")),
+        parse_request(&format!("jobs={list}"), ""),
+    ] {
         let jobs = verb.unwrap().jobs;
         let jobs: Vec<_> = jobs.iter().map(|Object(job)| (job.id.as_str(), job.delay)).collect();
         assert_eq!(jobs, [("a", Some(Duration::from_secs(1))), ("7", None)]);

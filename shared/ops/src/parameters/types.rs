@@ -29,7 +29,9 @@ pub(super) fn text(name: &str, value: &Value) -> Result<String> {
         Value::Number(number) if number.is_i64() || number.is_u64() => Ok(number.to_string()),
         // The original spelling of other numbers is lost: it may have been 1.10, 1e2, or had more
         // digits.
-        Value::Number(_) => Err(invalid_value_error(name, value, "a 64-bit integer: pass it as a string")),
+        Value::Number(_) => {
+            Err(invalid_value_error(name, value, "a 64-bit integer: pass it as a string"))
+        }
         Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_) => {
             Err(invalid_value_error(name, value, "a string"))
         }
@@ -231,7 +233,9 @@ impl<T: Parameter> Parameter for Vec<T> {
         let all = value.as_array().ok_or_else(|| invalid_value_error(name, value, "a list"))?;
         let one = |(at, one): (usize, &Value)| match T::SHAPE {
             Shape::Objects => T::parse(&format!("{name}[{at}]"), one),
-            Shape::Scalar if !one.is_string() => Err(invalid_value_error(name, one, "a list of strings")),
+            Shape::Scalar if !one.is_string() => {
+                Err(invalid_value_error(name, one, "a list of strings"))
+            }
             Shape::Scalar | Shape::Duration | Shape::List | Shape::Pairs => T::parse(name, one),
         };
         all.iter().enumerate().map(one).collect()
@@ -270,7 +274,8 @@ impl<T: Parameters> Parameter for Object<T> {
     }
 
     fn parse(name: &str, value: &Value) -> Result<Self> {
-        let fields = value.as_object().ok_or_else(|| invalid_value_error(name, value, "an object"))?;
+        let fields =
+            value.as_object().ok_or_else(|| invalid_value_error(name, value, "an object"))?;
         let read = Given::from_object(T::specs(), fields.clone()).and_then(|given| T::read(&given));
         read.map(Self).map_err(|mut error| {
             error.fault.message = format!("{name}: {}", error.fault.message);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dsync::cache::LongKey as Key;
 
-use super::{unbounded_duration, message_with_hint};
+use super::{message_with_hint, unbounded_duration};
 
 const TTL_MAX: Duration = Duration::from_millis(dsync_core::cache::op::TTL_MAX_MS);
 

@@ -7,7 +7,7 @@ use dsync_core::queue::{
     DELAY_MAX_MS, JobId, LEASE_MIN_MS, LONG_DELAY_MAX_MS, PRIORITY_MAX, Receipt,
 };
 
-use super::{ZERO, unbounded_duration, duration, ttl};
+use super::{ZERO, duration, ttl, unbounded_duration};
 
 /// Maximum length of an error message or a reason.
 const TEXT_MAX: usize = 8 * 1024;

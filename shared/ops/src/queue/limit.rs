@@ -117,7 +117,8 @@ impl Operation for Limit {
             || change.settings(settings) != settings
         {
             update_settings(backend, queue, change, (&limits, settings)).await?;
-            (limits, settings) = fetch_limits_and_settings(backend, queue).await.map_err(Error::done)?;
+            (limits, settings) =
+                fetch_limits_and_settings(backend, queue).await.map_err(Error::done)?;
         }
         let mut answer = QueueLimits::of(queue, &limits, settings.as_ref());
         if let Some(report) = report(backend, queue, None).await.map_err(Error::done)? {
@@ -129,7 +130,10 @@ impl Operation for Limit {
 
 /// Fetches the limits and settings of a queue. The settings are `None` if the cluster's format does
 /// not support them.
-async fn fetch_limits_and_settings(backend: &dyn Backend, queue: &Name) -> Result<(Limits, Option<Settings>)> {
+async fn fetch_limits_and_settings(
+    backend: &dyn Backend,
+    queue: &Name,
+) -> Result<(Limits, Option<Settings>)> {
     let limits = find(backend, queue).await?.map(|reply| reply.found.limits).unwrap_or_default();
     let details = if_supported(details(backend, queue).await)?;
     Ok((limits, details.map(|found| found.and_then(|all| all.settings).unwrap_or_default())))

@@ -109,7 +109,8 @@ impl Peek {
             let scan = Query::Scan { queue, state: State::Leased, cursor, whole: false };
             let page;
             (page, next) = query(backend, scan, read).await?.found;
-            let summary = |job: &JobDetails| JobSummary::with_facts(&job.view, JobFacts::detailed(job));
+            let summary =
+                |job: &JobDetails| JobSummary::with_facts(&job.view, JobFacts::detailed(job));
             items.extend(page.iter().skip(skip).map(summary));
             skip = skip.saturating_sub(page.len());
         }

@@ -193,7 +193,8 @@ async fn push(
     if let (Outcome::Pushed(pushed), generation) = reply.outcome.with_generation()
         && pushed.len() == count
     {
-        let mistaken = repetition::find_false_duplicates(backend, queue, &named_by_request, &pushed).await?;
+        let mistaken =
+            repetition::find_false_duplicates(backend, queue, &named_by_request, &pushed).await?;
         let generation = (generation > 0).then_some(Generation(generation));
         return Ok(PushOutcome { pushed, reached: reply.durability, mistaken, generation });
     }

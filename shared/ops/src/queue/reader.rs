@@ -83,7 +83,8 @@ pub fn read_job(json: &str, template: &Submission, id_bits: u128) -> Result<Push
     if !json.trim_start().starts_with('{') {
         return Err(Error::usage("the job is not a JSON object"));
     }
-    let fields: RawObject<'_> = serde_json::from_str(json).map_err(|error| json_syntax_error(&error))?;
+    let fields: RawObject<'_> =
+        serde_json::from_str(json).map_err(|error| json_syntax_error(&error))?;
     // An empty `headers` object counts as given, and removes the headers of the template.
     let has_headers = fields.has("headers");
     let given = Given::from_raw_object(JobObject::specs(), fields)?;
@@ -91,7 +92,12 @@ pub fn read_job(json: &str, template: &Submission, id_bits: u128) -> Result<Push
 }
 
 impl JobObject {
-    fn into_push_item(self, mut new: Submission, has_headers: bool, id_bits: u128) -> Result<PushItem> {
+    fn into_push_item(
+        self,
+        mut new: Submission,
+        has_headers: bool,
+        id_bits: u128,
+    ) -> Result<PushItem> {
         new.job.payload = match (self.payload, self.payload_base64) {
             // A row exported from a table with both payload columns has `null` in one of them.
             (None | Some(Verbatim::Null), Some(Base64(bytes))) => bytes,
@@ -163,7 +169,10 @@ mod tests {
             let new = parse_with_template(&format!(r#"{{"payload": {raw} }}"#)).unwrap();
             assert_eq!(new.job.payload, raw.as_bytes());
         }
-        assert_eq!(parse_with_template(r#"{"payload":"h\u00e9\n"}"#).unwrap().job.payload, "hé\n".as_bytes());
+        assert_eq!(
+            parse_with_template(r#"{"payload":"h\u00e9\n"}"#).unwrap().job.payload,
+            "hé\n".as_bytes()
+        );
         assert_eq!(
             parse_with_template(r#"{"payload":null,"payload_base64":"AP8="}"#).unwrap().job.payload,
             [0, 255]
@@ -172,7 +181,8 @@ mod tests {
 
     #[test]
     fn omitted_job_fields_come_from_the_template() {
-        let Submission { job, options } = parse_with_template(r#"{"payload":"a","priority":null}"#).unwrap();
+        let Submission { job, options } =
+            parse_with_template(r#"{"payload":"a","priority":null}"#).unwrap();
         assert_eq!((job.id, job.priority, job.headers.len()), (JobId::random(0xff), 3, 1));
         assert_eq!(
             (options.at_ms, options.if_exists, options.history),

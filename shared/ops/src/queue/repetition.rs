@@ -45,8 +45,10 @@ pub(super) async fn find_false_duplicates(
     let duplicates: Vec<_> = jobs.iter().filter(|(at, _)| is_stored(*at)).collect();
     let mut mistaken = Vec::new();
     for some in duplicates.chunks(CONCURRENT_LOOKUPS) {
-        let lookups: Vec<_> = some.iter().map(|(_, job)| differs_from_stored_job(backend, queue, job)).collect();
-        let differ = try_join_all(lookups).await.map_err(|error| mark_done_if_pushed(pushed, error))?;
+        let lookups: Vec<_> =
+            some.iter().map(|(_, job)| differs_from_stored_job(backend, queue, job)).collect();
+        let differ =
+            try_join_all(lookups).await.map_err(|error| mark_done_if_pushed(pushed, error))?;
         let others = some.iter().zip(differ).filter(|(_, differs)| *differs);
         mistaken.extend(others.map(|((at, _), _)| *at));
     }
@@ -59,7 +61,11 @@ pub(super) fn mark_done_if_pushed(pushed: &[Pushed], error: Error) -> Error {
 }
 
 /// Returns whether the queue holds a different job with the same id as `new`.
-async fn differs_from_stored_job(backend: &dyn Backend, queue: &Name, new: &Submission) -> Result<bool> {
+async fn differs_from_stored_job(
+    backend: &dyn Backend,
+    queue: &Name,
+    new: &Submission,
+) -> Result<bool> {
     let read = |result| if let QueryResult::Job(job) = result { Some(job) } else { None };
     let lookup = Query::Job { queue: queue.clone(), id: new.job.id.clone() };
     Ok(query(backend, lookup, read).await?.found.is_some_and(|stored| !is_same_job(&stored, new)))

@@ -109,7 +109,8 @@ impl Operation for Search {
     type Answer = QueueJobMatches;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueJobMatches> {
-        let texts = [SearchText::new(&self.contains), SearchText::new(&escape_non_ascii(&self.contains))];
+        let texts =
+            [SearchText::new(&self.contains), SearchText::new(&escape_non_ascii(&self.contains))];
         let mut items = Vec::new();
         let look = |job: &JobView| {
             let has_room = items.len() < MATCHES;

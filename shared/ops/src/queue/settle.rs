@@ -300,7 +300,8 @@ impl QueueReceiptList {
     fn stale_receipts_error(&self) -> Option<Error> {
         let Self { items, queue, verb, .. } = self;
         let stale: Vec<_> = items.iter().filter(|one| one.result == "stale").collect();
-        let mut names: Vec<_> = stale.iter().take(NAMED_RECEIPTS_MAX).map(|one| one.receipt.clone()).collect();
+        let mut names: Vec<_> =
+            stale.iter().take(NAMED_RECEIPTS_MAX).map(|one| one.receipt.clone()).collect();
         if let Some(more @ 1..) = stale.len().checked_sub(NAMED_RECEIPTS_MAX) {
             names.push(format!("{more} more"));
         }
@@ -367,7 +368,9 @@ mod tests {
         let fault = |verb, stale: usize, done: usize| {
             let result = |at| if at < stale { Settled::Stale } else { Settled::Done };
             let results: Vec<_> = receipts.iter().zip((0..stale + done).map(result)).collect();
-            QueueReceiptList::of(&queue, verb, &results).stale_receipts_error().map(Error::into_fault)
+            QueueReceiptList::of(&queue, verb, &results)
+                .stale_receipts_error()
+                .map(Error::into_fault)
         };
         assert_eq!(fault("ack", 0, 2), None);
         let one = fault("ack", 1, 0).unwrap();

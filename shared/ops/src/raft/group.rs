@@ -7,7 +7,8 @@ use dsync_core::node::{RaftId, Role};
 use futures::future::join_all;
 
 use crate::cluster::survey::{
-    ROUNDS, query_node_about_itself, configured_nodes, learn, node_info, unknown_endpoints, deduplicate_replies,
+    ROUNDS, configured_nodes, deduplicate_replies, learn, node_info, query_node_about_itself,
+    unknown_endpoints,
 };
 use crate::node::{NodeRef, NodeReply};
 use crate::{Backend, Error, Reason, Result};
@@ -161,7 +162,8 @@ async fn fetch_shadowed_voters(
     replies: &[NodeReply<RaftStatus>],
 ) -> Vec<NodeReply<RaftStatus>> {
     let voters = shadowed_voters(replies);
-    let ask = |(_, address)| fetch_status(backend, NodeRef { node: None, role: Some(role), address });
+    let ask =
+        |(_, address)| fetch_status(backend, NodeRef { node: None, role: Some(role), address });
     let answers = join_all(voters.clone().into_iter().map(ask)).await;
     let is_it = |one: &NodeReply<RaftStatus>, id| one.answer.as_ref().is_ok_and(|s| s.id == id);
     let all = answers.into_iter().zip(voters);
@@ -261,7 +263,10 @@ mod tests {
         let silent = reply(Some(Role::Queue), Err(Fault::unavailable("refused")));
         let redis = Group::from_replies(Role::Queue, vec![redis_node_reply(), silent]);
         assert!(redis.elsewhere);
-        let mixed = Group::from_replies(Role::Queue, vec![redis_node_reply(), reply(None, Ok(sample::status("b")))]);
+        let mixed = Group::from_replies(
+            Role::Queue,
+            vec![redis_node_reply(), reply(None, Ok(sample::status("b")))],
+        );
         assert!(!mixed.elsewhere);
         assert_eq!(mixed.replies.len(), 1);
     }

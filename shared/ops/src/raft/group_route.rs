@@ -41,7 +41,11 @@ pub async fn all_groups_if_colocated(backend: &dyn Backend) -> Result<Vec<GroupR
         return Ok(Vec::new());
     }
     let groups = group::groups(backend, None).await?;
-    groups.iter().filter(|group| !group.elsewhere).map(|group| route_to_group(group, backend)).collect()
+    groups
+        .iter()
+        .filter(|group| !group.elsewhere)
+        .map(|group| route_to_group(group, backend))
+        .collect()
 }
 
 /// Returns the route to the Raft group that `node` belongs to.
@@ -60,7 +64,9 @@ pub(super) async fn route_to_group_of_node(
         named,
         &backend.spell("role"),
     )?;
-    let Some(role) = role else { return route_to_group(group::first_raft_group(&groups)?, backend) };
+    let Some(role) = role else {
+        return route_to_group(group::first_raft_group(&groups)?, backend);
+    };
     match groups.into_iter().find(|group| group.role == role) {
         Some(found) => route_to_group(group::first_raft_group(&[found])?, backend),
         None => of(Some(role), backend).await,
@@ -71,7 +77,11 @@ pub(super) async fn route_to_group_of_node(
 ///
 /// # Errors
 /// `InvalidArgument`: it has another one.
-pub(super) async fn check_node_role(node: &str, named: Option<Role>, backend: &dyn Backend) -> Result<()> {
+pub(super) async fn check_node_role(
+    node: &str,
+    named: Option<Role>,
+    backend: &dyn Backend,
+) -> Result<()> {
     if named.is_some() {
         let groups = group::groups(backend, None).await?;
         agreed(

@@ -126,7 +126,9 @@ fn describe_group_health(group: &Group, one_of_several: bool) -> String {
     let rows = peers_of(group);
     let voters = rows.iter().filter(|row| row.voter).count();
     let led = verdict::leader(group).is_ok();
-    let counts = |row: &&Peer<'_>| row.up && (!led || row.status.is_some_and(verdict::is_in_contact_with_leader));
+    let counts = |row: &&Peer<'_>| {
+        row.up && (!led || row.status.is_some_and(verdict::is_in_contact_with_leader))
+    };
     let up = rows.iter().filter(|row| row.voter).filter(counts).count();
     let summary = verdict::summary(voters, voters - up, led);
     if one_of_several { format!("{}: {summary}", group.role) } else { summary }

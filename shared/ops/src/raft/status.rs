@@ -38,7 +38,11 @@ impl Operation for Status {
 }
 
 /// Fetches the Raft status of the named node.
-async fn fetch_node_status(node: &str, role: Option<Role>, backend: &dyn Backend) -> Result<RaftStatus> {
+async fn fetch_node_status(
+    node: &str,
+    role: Option<Role>,
+    backend: &dyn Backend,
+) -> Result<RaftStatus> {
     group_route::check_node_role(node, role, backend).await?;
     let route = backend.route_to_named(node)?.with_role(role);
     let served = backend.admin_at(&route, AdminRequest::RaftStatus).await;

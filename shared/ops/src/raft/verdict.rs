@@ -22,7 +22,9 @@ pub fn leader(group: &Group) -> Result<&RaftStatus, String> {
         answers.iter().copied().filter(|one| one.cluster.is_none() || Some(size(one)) == most);
     let highest = own.clone().map(|status| status.term).max().unwrap_or(0);
     let claims: Vec<&RaftStatus> = own.filter(|status| status.state == "leader").collect();
-    if let Some(leader) = claims.iter().copied().find(|claim| why_claim_is_invalid(claim, highest).is_none()) {
+    if let Some(leader) =
+        claims.iter().copied().find(|claim| why_claim_is_invalid(claim, highest).is_none())
+    {
         return Ok(leader);
     }
     let mut parts: Vec<String> =
@@ -127,13 +129,21 @@ mod tests {
 
     #[test]
     fn leader_with_a_recent_quorum_in_the_highest_term_is_accepted() {
-        let replies = [status_reply("a", "leader", 3, Some(12)), status_reply("b", "follower", 3, None), unreachable_reply("c")];
+        let replies = [
+            status_reply("a", "leader", 3, Some(12)),
+            status_reply("b", "follower", 3, None),
+            unreachable_reply("c"),
+        ];
         assert_eq!(leader(&replies).unwrap().node, "a");
     }
 
     #[test]
     fn isolated_leader_is_rejected() {
-        let replies = [status_reply("a", "leader", 3, Some(4_600)), unreachable_reply("b"), unreachable_reply("c")];
+        let replies = [
+            status_reply("a", "leader", 3, Some(4_600)),
+            unreachable_reply("b"),
+            unreachable_reply("c"),
+        ];
         assert_eq!(
             leader(&replies).unwrap_err(),
             "no leader; a claims to lead, but its last quorum acknowledgement is 4.6 s old; 1 of 3 lock nodes answered; b: connection refused; c: connection refused"
@@ -142,9 +152,11 @@ mod tests {
 
     #[test]
     fn leader_of_an_old_term_is_rejected() {
-        let replies = [status_reply("a", "leader", 3, Some(10)), status_reply("b", "leader", 4, Some(10))];
+        let replies =
+            [status_reply("a", "leader", 3, Some(10)), status_reply("b", "leader", 4, Some(10))];
         assert_eq!(leader(&replies).unwrap().node, "b");
-        let replies = [status_reply("a", "leader", 3, Some(10)), status_reply("b", "candidate", 4, None)];
+        let replies =
+            [status_reply("a", "leader", 3, Some(10)), status_reply("b", "candidate", 4, None)];
         assert_eq!(
             leader(&replies).unwrap_err(),
             "no leader; a claims to lead term 3, but term 4 has begun"

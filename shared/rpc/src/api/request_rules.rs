@@ -56,13 +56,19 @@ impl ServiceRequest for LockRequest {
             }
             Self::Await { .. } => Spec::new("lock await", Writer, Kind::Await, ReadOnly, FIRST),
             Self::Events { .. } => read_only_spec("lock events", Kind::Events, FIRST),
-            Self::Skipped { .. } => read_only_spec("lock skipped", Kind::Read, Rule::SkippedLocks.since()),
-            Self::Watch { .. } => read_only_spec("lock events", Kind::Events, Rule::EventDetails.since()),
+            Self::Skipped { .. } => {
+                read_only_spec("lock skipped", Kind::Read, Rule::SkippedLocks.since())
+            }
+            Self::Watch { .. } => {
+                read_only_spec("lock events", Kind::Events, Rule::EventDetails.since())
+            }
             Self::Holding { .. } => read_only_spec("lock holding", Kind::Events, FIRST),
             Self::Get { .. } => read_only_spec("lock get", Kind::Read, FIRST),
             Self::List { .. } => read_only_spec("lock list", Kind::Read, FIRST),
             Self::Validate { .. } => read_only_spec("lock validate", Kind::Read, FIRST),
-            Self::Holders { .. } => read_only_spec("lock holders", Kind::Read, Rule::GrantNotes.since()),
+            Self::Holders { .. } => {
+                read_only_spec("lock holders", Kind::Read, Rule::GrantNotes.since())
+            }
             Self::WaitGraph => read_only_spec("lock wait-graph", Kind::Read, FIRST),
             Self::Sessions { .. } => read_only_spec("lock sessions", Kind::Read, FIRST),
         }
@@ -138,7 +144,9 @@ impl ServiceRequest for AdminRequest {
             Self::NodeInfo => read_only_spec("node info", Kind::Admin, FIRST),
             Self::Directory => read_only_spec("node directory", Kind::Admin, FIRST),
             Self::RaftStatus => read_only_spec("raft status", Kind::Admin, FIRST),
-            Self::Formats => read_only_spec("cluster upgrade", Kind::Admin, Rule::UpgradeRequests.since()),
+            Self::Formats => {
+                read_only_spec("cluster upgrade", Kind::Admin, Rule::UpgradeRequests.since())
+            }
             // This is a long poll, so its latency is recorded separately from other admin requests.
             Self::Logs { .. } => read_only_spec("logs", Kind::Events, FIRST),
             Self::Surroundings { writes: false } => {
@@ -149,11 +157,15 @@ impl ServiceRequest for AdminRequest {
             Self::Surroundings { writes: true } => {
                 spec("node environment", Writer, ReadOnly, FIRST).slow()
             }
-            Self::SelfReport => read_only_spec("node report", Kind::Admin, Rule::NodeReports.since()),
+            Self::SelfReport => {
+                read_only_spec("node report", Kind::Admin, Rule::NodeReports.since())
+            }
             Self::ClientProbe { .. } => {
                 spec("client probe", Writer, ReadOnly, Rule::NodeReports.since()).slow()
             }
-            Self::Report => read_only_spec("node report", Kind::Admin, Rule::StructuredReports.since()),
+            Self::Report => {
+                read_only_spec("node report", Kind::Admin, Rule::StructuredReports.since())
+            }
             Self::RoleProbe(_) => {
                 spec("client probe", Writer, ReadOnly, Rule::StructuredReports.since()).slow()
             }
@@ -271,7 +283,9 @@ impl ServiceRequest for QueueRequest {
             Self::Read(query) => query.spec(),
             Self::Ring { .. } => read_only_spec("queue ring", Kind::Look, FIRST),
             Self::Schedule { request, .. } => request.spec(),
-            Self::Explain(_) => read_only_spec("queue show", Kind::Look, Rule::QueueObstacles.since()).slow(),
+            Self::Explain(_) => {
+                read_only_spec("queue show", Kind::Look, Rule::QueueObstacles.since()).slow()
+            }
             Self::Clock => read_only_spec("queue clock", Kind::Admin, Rule::QueueClock.since()),
             Self::AckAndPop(both) => Spec { since: Rule::AckAndPop.since(), ..both.pop().spec() },
         }
@@ -415,7 +429,9 @@ impl ServiceRequest for CacheRequest {
                 since: Rule::CacheEdits.since().max(request.min_store_format()),
                 ..key_request_spec(request)
             },
-            Self::Usage => read_only_spec("cache policy", Kind::LookAtCache, Rule::Eviction.since()),
+            Self::Usage => {
+                read_only_spec("cache policy", Kind::LookAtCache, Rule::Eviction.since())
+            }
             Self::SetPolicy(_) => Spec::new(
                 "cache set-policy",
                 Admin,

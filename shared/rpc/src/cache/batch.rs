@@ -29,7 +29,11 @@ pub async fn change_all<F: Future<Output = Result<(CacheReply, String), CacheErr
         let keys: Vec<_> = changes.iter().map(|(key, _)| key.clone()).collect();
         let mut results = Vec::new();
         if !failed {
-            results = results_from_reply(id, keys.len(), send(id, KeyRequest::Do { changes }.into()).await);
+            results = results_from_reply(
+                id,
+                keys.len(),
+                send(id, KeyRequest::Do { changes }.into()).await,
+            );
         }
         failed |= results.len() < keys.len() || results.iter().any(Result::is_err);
         // A node derives the ids of the changes from the id of the request.
@@ -85,7 +89,8 @@ fn split_into_batches(changes: Vec<(Key, Action)>) -> Vec<Vec<(Key, Action)>> {
 
 fn estimated_size((key, action): &(Key, Action)) -> usize {
     let value = action.value().map_or(0, |value| {
-        let tags: usize = value.tags.iter().map(|tag| tag.as_str().len() + CHANGE_OVERHEAD_BYTES).sum();
+        let tags: usize =
+            value.tags.iter().map(|tag| tag.as_str().len() + CHANGE_OVERHEAD_BYTES).sum();
         value.bytes.as_slice().len() + tags
     });
     key.as_str().len() + value + CHANGE_OVERHEAD_BYTES

@@ -215,7 +215,12 @@ impl CacheClient {
         self.increment_with_expiry(key, by, Expiry::AfterIfNone(millis(ttl))).await
     }
 
-    async fn increment_with_expiry(&self, key: &str, by: i64, expiry: Expiry) -> Result<IncrementResult, CacheError> {
+    async fn increment_with_expiry(
+        &self,
+        key: &str,
+        by: i64,
+        expiry: Expiry,
+    ) -> Result<IncrementResult, CacheError> {
         let key = Key::parse("key", key)?;
         let edit = Edit { expiry, ..Edit::new(EditKind::Increment(by)) };
         let (changed, served_by) = self.change(key.clone(), edit.into()).await?;
@@ -260,7 +265,11 @@ impl CacheClient {
         self.update_expiry(key, Expiry::Kept).await
     }
 
-    async fn update_expiry(&self, key: &str, expiry: Expiry) -> Result<Option<Changed>, CacheError> {
+    async fn update_expiry(
+        &self,
+        key: &str,
+        expiry: Expiry,
+    ) -> Result<Option<Changed>, CacheError> {
         let key = Key::parse("key", key)?;
         let edit = Edit { expiry, ..Edit::new(EditKind::Touch) };
         let (changed, served_by) = self.change(key.clone(), edit.into()).await?;
@@ -388,7 +397,9 @@ impl CacheClient {
 
     async fn invalidate(&self, of: Selector) -> Result<u64, CacheError> {
         let (reply, served_by) = self.ask(CacheRequest::Invalidate { of }).await?;
-        let CacheReply::Invalidated(count) = reply else { return Err(unexpected_reply(&served_by)) };
+        let CacheReply::Invalidated(count) = reply else {
+            return Err(unexpected_reply(&served_by));
+        };
         Ok(count)
     }
 
@@ -410,7 +421,11 @@ pub(super) fn to_set_result(
     Ok(Changed { version: changed.version, served_by })
 }
 
-fn to_delete_result(key: &Key, changed: api::Changed, served_by: String) -> Result<Deleted, CacheError> {
+fn to_delete_result(
+    key: &Key,
+    changed: api::Changed,
+    served_by: String,
+) -> Result<Deleted, CacheError> {
     let Outcome::Deleted(existed) = changed.outcome else {
         return Err(CacheError::of(key, changed.outcome));
     };

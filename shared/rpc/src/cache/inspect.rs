@@ -21,7 +21,9 @@ impl CacheClient {
     pub async fn inspect(&self, key: &str) -> Result<Inspected, CacheError> {
         let key = LongKey::parse("key", key)?;
         let (reply, served_by) = self.ask(KeyRequest::Inspect { key }).await?;
-        let CacheReply::Inspected(inspected) = reply else { return Err(unexpected_reply(&served_by)) };
+        let CacheReply::Inspected(inspected) = reply else {
+            return Err(unexpected_reply(&served_by));
+        };
         Ok(inspected)
     }
 
@@ -54,7 +56,9 @@ impl CacheClient {
     ) -> Result<Page, CacheError> {
         let request = CacheRequest::Keys { of: of.clone(), after: after.cloned(), limit };
         let (reply, served_by) = self.ask(request).await?;
-        let CacheReply::Keys { items, more } = reply else { return Err(unexpected_reply(&served_by)) };
+        let CacheReply::Keys { items, more } = reply else {
+            return Err(unexpected_reply(&served_by));
+        };
         Ok(Page { items, more })
     }
 
@@ -170,7 +174,9 @@ impl CacheClient {
         loop {
             let from = u64::try_from(all.len()).unwrap_or(u64::MAX);
             let (reply, served_by) = of.ask(CacheRequest::Lost { from }).await?;
-            let CacheReply::Lost { items, more } = reply else { return Err(unexpected_reply(&served_by)) };
+            let CacheReply::Lost { items, more } = reply else {
+                return Err(unexpected_reply(&served_by));
+            };
             all.extend(items);
             if !more {
                 return Ok(all);

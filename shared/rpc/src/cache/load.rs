@@ -10,7 +10,7 @@ use dsync_core::{Code, Fault};
 use tokio::time::{Instant, sleep};
 
 use super::answer::{Changed, Read};
-use super::client::{CacheClient, unexpected_reply, to_set_result};
+use super::client::{CacheClient, to_set_result, unexpected_reply};
 use super::error::CacheError;
 use crate::api::{CacheReply, KeyRequest, LoadTurn};
 use crate::dial::millis;
@@ -169,7 +169,8 @@ impl CacheClient {
             }
         };
         let filled = cache.change(key.clone(), options.fill_action(value.clone(), ticket)).await;
-        let stored = filled.and_then(|(changed, served_by)| to_set_result(&key, changed, served_by));
+        let stored =
+            filled.and_then(|(changed, served_by)| to_set_result(&key, changed, served_by));
         if stored.as_ref().is_err_and(|why| !matches!(why, CacheError::Superseded { .. })) {
             cache.renew_load(&key, ticket, Duration::ZERO).await;
         }
@@ -177,7 +178,11 @@ impl CacheClient {
     }
 
     /// Waits for another caller's value (`Ok`), or for a ticket that lets this caller load (`Err`).
-    async fn wait_for_value_or_ticket(&self, key: &Key, options: &Load) -> Result<Result<Read, u64>, CacheError> {
+    async fn wait_for_value_or_ticket(
+        &self,
+        key: &Key,
+        options: &Load,
+    ) -> Result<Result<Read, u64>, CacheError> {
         let begun = Instant::now();
         loop {
             let left = options.wait.map_or(POLL, |wait| wait.saturating_sub(begun.elapsed()));

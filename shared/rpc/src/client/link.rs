@@ -186,7 +186,8 @@ impl Link {
         let Some(ours) = routes.cluster(role).filter(|_| lane.lacks_cluster(role)) else {
             return Ok(lane);
         };
-        let lane = self.repeat_handshake(routes, wait, limit.saturating_sub(begun.elapsed())).await?;
+        let lane =
+            self.repeat_handshake(routes, wait, limit.saturating_sub(begun.elapsed())).await?;
         if !lane.lacks_cluster(role) {
             return Ok(lane);
         }

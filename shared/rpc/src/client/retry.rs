@@ -143,7 +143,9 @@ impl<'a> CallInProgress<'a> {
         let routes = &self.client.routes;
         let limit = routes.config.connect_timeout.min(self.time_left());
         let lane = match self.role() {
-            Some(role) => link.get_connection_for_role(routes, role, self.rules.is_wait(), limit).await,
+            Some(role) => {
+                link.get_connection_for_role(routes, role, self.rules.is_wait(), limit).await
+            }
             None => link.get_connection(routes, self.rules.is_wait(), limit).await,
         };
         let lane = lane.map_err(AttemptError::Connect)?;
@@ -186,7 +188,12 @@ impl<'a> CallInProgress<'a> {
                     && (answer.served_by != asked
                         || !self.excluded.is_empty() && answer.result.is_ok())
                 {
-                    Routes::prefer_direct_route(routes, affinity, &answer.served_by, &answer.address);
+                    Routes::prefer_direct_route(
+                        routes,
+                        affinity,
+                        &answer.served_by,
+                        &answer.address,
+                    );
                 }
                 Ok(answer)
             }

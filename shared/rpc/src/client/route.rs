@@ -221,7 +221,12 @@ impl Routes {
 
     /// Records that `node` is in charge of `affinity`. Checks in the background whether its address
     /// is reachable, and if so sends later requests directly to it.
-    pub(super) fn prefer_direct_route(this: &Arc<Self>, affinity: Affinity, node: &str, address: &str) {
+    pub(super) fn prefer_direct_route(
+        this: &Arc<Self>,
+        affinity: Affinity,
+        node: &str,
+        address: &str,
+    ) {
         let known = this.direct.read().values().find(|link| link.address() == address).cloned();
         if let Some(link) = known.filter(|link| link.is_open()) {
             this.direct.write().insert(affinity, link);
@@ -266,7 +271,11 @@ impl Routes {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub(super) async fn verify_node_cluster(&self, node: &str, address: &str) -> Result<(), ConnectError> {
+    pub(super) async fn verify_node_cluster(
+        &self,
+        node: &str,
+        address: &str,
+    ) -> Result<(), ConnectError> {
         if self.is_marked_unreachable(address) {
             return Ok(());
         }

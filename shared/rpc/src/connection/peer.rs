@@ -65,7 +65,11 @@ impl PeerConnection {
         limit: Duration,
     ) -> Result<Result<Hello, CausedFault>, CallError> {
         let response = self.send_request(PeerRequest::Hello { from }, limit).await?;
-        if let PeerResponse::Hello(reply) = response { Ok(reply) } else { Err(mismatched_reply_error()) }
+        if let PeerResponse::Hello(reply) = response {
+            Ok(reply)
+        } else {
+            Err(mismatched_reply_error())
+        }
     }
 
     /// Makes a Raft call.
@@ -84,7 +88,11 @@ impl PeerConnection {
         limit: Duration,
     ) -> Result<Result<RaftReply, CausedFault>, CallError> {
         let response = self.send_request(PeerRequest::Raft { to, call }, limit).await?;
-        if let PeerResponse::Raft(reply) = response { Ok(reply) } else { Err(mismatched_reply_error()) }
+        if let PeerResponse::Raft(reply) = response {
+            Ok(reply)
+        } else {
+            Err(mismatched_reply_error())
+        }
     }
 
     /// Makes a call between cache nodes.
@@ -103,7 +111,11 @@ impl PeerConnection {
         limit: Duration,
     ) -> Result<Result<CacheAnswer, CausedFault>, CallError> {
         let response = self.send_request(PeerRequest::Cache { from, call }, limit).await?;
-        if let PeerResponse::Cache(reply) = response { Ok(reply) } else { Err(mismatched_reply_error()) }
+        if let PeerResponse::Cache(reply) = response {
+            Ok(reply)
+        } else {
+            Err(mismatched_reply_error())
+        }
     }
 
     /// Reports to the peer why this node is exiting.
@@ -151,7 +163,11 @@ impl PeerConnection {
             return Err(CallError::Unreadable("the peer is too old for this request".to_owned()));
         }
         let response = self.send_request(PeerRequest::Tokens { news }, limit).await?;
-        if let PeerResponse::Tokens(reply) = response { Ok(reply) } else { Err(mismatched_reply_error()) }
+        if let PeerResponse::Tokens(reply) = response {
+            Ok(reply)
+        } else {
+            Err(mismatched_reply_error())
+        }
     }
 
     /// Returns the last key that a `SCAN` cursor has passed, if the other node issued it.
@@ -169,6 +185,10 @@ impl PeerConnection {
             return Err(CallError::Unreadable("the peer is too old for this request".to_owned()));
         }
         let response = self.send_request(PeerRequest::ScanCursor { cursor }, limit).await?;
-        if let PeerResponse::ScanCursor(reply) = response { Ok(reply) } else { Err(mismatched_reply_error()) }
+        if let PeerResponse::ScanCursor(reply) = response {
+            Ok(reply)
+        } else {
+            Err(mismatched_reply_error())
+        }
     }
 }

@@ -67,7 +67,9 @@ impl Session {
         let mut wait = how.wait;
         loop {
             let command = self.acquire_command(wants.to_vec(), owner.clone(), how, wait, is_short);
-            match send_and_await_outcome(&self.inner, command, wait, is_short.then_some(WAITING)).await {
+            match send_and_await_outcome(&self.inner, command, wait, is_short.then_some(WAITING))
+                .await
+            {
                 Ok(Outcome::Granted(grants)) => return Ok(grants),
                 // This program was paused for longer than the short lease, and has lost its queue
                 // position.

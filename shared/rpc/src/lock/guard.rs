@@ -130,7 +130,8 @@ impl LockGuard {
             let client = &self.session.client;
             match await_change(client, &self.grant.lock, token, &GrantStatus::Held).await {
                 // Another guard of the same grant has converted it.
-                Some(GrantStatus::Gone) if self.session.current_token(self.grant.token) != token => {}
+                Some(GrantStatus::Gone)
+                    if self.session.current_token(self.grant.token) != token => {}
                 Some(GrantStatus::Gone) => return Loss::Taken,
                 Some(GrantStatus::Revoked { by, grace_ms }) => {
                     return Loss::Revoked { by, grace: Duration::from_millis(grace_ms) };
@@ -151,8 +152,11 @@ impl LockGuard {
     pub async fn release(mut self) -> Result<(), LockError> {
         // A withdrawn conversion may still have changed the token.
         drop(
-            tokio::time::timeout(self.session.client.call_timeout(), self.session.wait_for_withdrawals())
-                .await,
+            tokio::time::timeout(
+                self.session.client.call_timeout(),
+                self.session.wait_for_withdrawals(),
+            )
+            .await,
         );
         let session = &self.session;
         let grant = &self.grant;
@@ -190,8 +194,11 @@ impl LockGuard {
     pub async fn convert(&mut self, to: Mode, wait: Duration) -> Result<(), LockError> {
         // A withdrawn conversion may still have changed the token.
         drop(
-            tokio::time::timeout(self.session.client.call_timeout(), self.session.wait_for_withdrawals())
-                .await,
+            tokio::time::timeout(
+                self.session.client.call_timeout(),
+                self.session.wait_for_withdrawals(),
+            )
+            .await,
         );
         let lock = self.grant.lock.clone();
         let token = self.session.current_token(self.grant.token);

@@ -7,7 +7,8 @@ use dsync_core::lock::AWAITED_MAX;
 
 /// The number of replies that may accumulate behind an outstanding request before the cluster is
 /// asked to delete them.
-static UNACKNOWLEDGED_REPLIES_MAX: TunableLimit = TunableLimit::new("lock: answers not acknowledged", 4, 512);
+static UNACKNOWLEDGED_REPLIES_MAX: TunableLimit =
+    TunableLimit::new("lock: answers not acknowledged", 4, 512);
 
 /// Assigns sequence numbers, and tracks which requests are outstanding.
 #[derive(Debug, Default)]

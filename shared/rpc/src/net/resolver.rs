@@ -211,8 +211,14 @@ mod tests {
         let names = Resolver::new();
         let down = || Err("down".to_owned());
         assert_eq!(resolve_with_result(&names, down()).await, None);
-        assert_eq!(resolve_with_result(&names, Ok(addresses_ending_in(1))).await, Some(addresses_ending_in(1)));
-        assert_eq!(resolve_with_result(&names, Ok(addresses_ending_in(2))).await, Some(addresses_ending_in(2)));
+        assert_eq!(
+            resolve_with_result(&names, Ok(addresses_ending_in(1))).await,
+            Some(addresses_ending_in(1))
+        );
+        assert_eq!(
+            resolve_with_result(&names, Ok(addresses_ending_in(2))).await,
+            Some(addresses_ending_in(2))
+        );
         assert_eq!(resolve_with_result(&names, down()).await, Some(addresses_ending_in(2)));
         let told = names.look_up("a", Duration::ZERO, drop).await;
         assert_eq!(told, Some(LookUp::Failed(3, "down".to_owned())));
@@ -225,7 +231,8 @@ mod tests {
         resolve_with_result(&names, Ok(addresses_ending_in(1))).await;
         assert_eq!(names.find("a", |query| lost = Some(query)).await, Ok(addresses_ending_in(1)));
         tokio::time::sleep(OLD).await;
-        let answers = |query: Query| query.answer(Ok(addresses_ending_in(1)), Duration::from_millis(2));
+        let answers =
+            |query: Query| query.answer(Ok(addresses_ending_in(1)), Duration::from_millis(2));
         assert_eq!(names.look_up("a", OVERDUE, answers).await, Some(LookUp::Took(2)));
         lost.unwrap().answer(Err("timeout".to_owned()), OVERDUE);
         assert_eq!(names.look_up("a", OVERDUE, drop).await, Some(LookUp::Took(2)));
@@ -239,7 +246,10 @@ mod tests {
         first.unwrap().answer(Ok(addresses_ending_in(1)), Duration::ZERO);
         assert_eq!(names.find("a", |query| late = Some(query)).await, Ok(addresses_ending_in(1)));
         tokio::time::sleep(OVERDUE).await;
-        assert_eq!(resolve_with_result(&names, Ok(addresses_ending_in(2))).await, Some(addresses_ending_in(2)));
+        assert_eq!(
+            resolve_with_result(&names, Ok(addresses_ending_in(2))).await,
+            Some(addresses_ending_in(2))
+        );
         late.unwrap().answer(Ok(addresses_ending_in(1)), OVERDUE);
         assert_eq!(names.find("a", drop).await, Ok(addresses_ending_in(2)));
     }

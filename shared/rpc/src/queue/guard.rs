@@ -119,7 +119,8 @@ impl JobLease {
     }
 
     pub(super) fn stop_reason(&self) -> Option<StopReason> {
-        let by_clock = || StopReason::from_deadlines(self.now(), self.lease().deadline(), self.limit);
+        let by_clock =
+            || StopReason::from_deadlines(self.now(), self.lease().deadline(), self.limit);
         self.stop.get().copied().or_else(by_clock)
     }
 
@@ -462,7 +463,9 @@ impl JobGuard {
     /// # Cancel safety
     /// See [`Self::ack`].
     pub async fn release_after(self, delay: Duration) -> Result<(), QueueError> {
-        self.report_result(Command::release(vec![self.receipt().clone()], millis(delay))).await.map(drop)
+        self.report_result(Command::release(vec![self.receipt().clone()], millis(delay)))
+            .await
+            .map(drop)
     }
 
     /// Changes the length of the lease, which starts again now and is renewed as before.

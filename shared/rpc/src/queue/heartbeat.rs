@@ -130,7 +130,8 @@ pub(super) async fn extend(
     let lease = lease.unwrap_or_else(|| held.lease().ttl);
     let receipts = vec![held.delivery.receipt.clone()];
     let sent = held.now();
-    held.send_or_stop_if_stale(Command::Extend { receipts, lease_ms: millis(lease) }, options).await?;
+    held.send_or_stop_if_stale(Command::Extend { receipts, lease_ms: millis(lease) }, options)
+        .await?;
     held.acknowledge(sent, lease);
     Ok(())
 }

@@ -87,7 +87,8 @@ impl Intake {
     pub fn add(&mut self, jobs: Vec<JobGuard>) {
         let now = Instant::now();
         for job in jobs {
-            let wait = job.time_limit().map_or(WAIT_MAX, |limit| WAIT_MAX.min(limit / TIME_LIMIT_DIVISOR));
+            let wait =
+                job.time_limit().map_or(WAIT_MAX, |limit| WAIT_MAX.min(limit / TIME_LIMIT_DIVISOR));
             let overdue = now + wait;
             for earlier in self.overdue.iter_mut().rev().take_while(|at| **at > overdue) {
                 *earlier = overdue;

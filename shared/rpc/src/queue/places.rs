@@ -55,7 +55,8 @@ impl Places {
     pub(super) fn done(&mut self, took: Duration) {
         self.running -= 1;
         self.confirming += 1;
-        let each = u32::try_from(PREFETCH_HORIZON.as_micros() / took.as_micros().max(1)).unwrap_or(u32::MAX);
+        let each = u32::try_from(PREFETCH_HORIZON.as_micros() / took.as_micros().max(1))
+            .unwrap_or(u32::MAX);
         self.ahead = self.prefetch.min(self.ahead + 1).min(each.saturating_mul(self.concurrency));
     }
 

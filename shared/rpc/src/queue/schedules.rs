@@ -25,7 +25,10 @@ impl Recurring {
     /// Schedules `job` at the times of a crontab expression such as `0 3 * * 1-5`, in a time zone
     /// such as `Europe/Berlin` or `UTC`.
     pub fn cron(expression: &str, zone: &str, job: Job) -> Self {
-        Self::with_timing(Timing::Cron { expression: expression.to_owned(), zone: zone.to_owned() }, job)
+        Self::with_timing(
+            Timing::Cron { expression: expression.to_owned(), zone: zone.to_owned() },
+            job,
+        )
     }
 
     /// Schedules `job` at every multiple of `interval` since 1970. The interval must be whole

@@ -41,7 +41,8 @@ impl Trust {
         provider: &CryptoProvider,
     ) -> Result<Member, Error> {
         let leaf = EndEntityCert::try_from(certificate).map_err(|_| bad_encoding())?;
-        let known = others.iter().filter_map(|one| anchor(one)).filter(|one| self.trusts_key_of(one));
+        let known =
+            others.iter().filter_map(|one| anchor(one)).filter(|one| self.trusts_key_of(one));
         let roots = self.roots.iter().filter_map(|one| anchor(one));
         let anchors: Vec<TrustAnchor<'_>> = roots.chain(known).collect();
         let algorithms = provider.signature_verification_algorithms.all;

@@ -9,7 +9,7 @@ use tokio_util::sync::PollSemaphore;
 
 /// The memory limit for incoming long messages of all connections.
 ///
-/// A message uses its space from its first bytes until it is complete. If there is no space, it is
+/// A message uses its space from its first bytes until it is answered. If there is no space, it is
 /// not read any further; messages continue in the order in which they started. Short messages never
 /// wait.
 pub struct InboundBudget {

@@ -27,7 +27,10 @@ fn ends(entries: &[Entry]) -> HashMap<&str, (Duration, Duration)> {
 
 /// Returns the earliest possible expiry time of each value with a TTL.
 pub(super) fn earliest_expiries(entries: &[Entry]) -> HashMap<&str, Duration> {
-    ends(entries).into_iter().map(|(value, (begun, ttl))| (value, begun + shortest_lifetime(ttl))).collect()
+    ends(entries)
+        .into_iter()
+        .map(|(value, (begun, ttl))| (value, begun + shortest_lifetime(ttl)))
+        .collect()
 }
 
 /// Reports reads that found the key absent although its last value was neither deleted nor expired.

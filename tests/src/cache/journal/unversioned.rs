@@ -66,7 +66,9 @@ impl<R: Ord + Copy, T: Copy> PrefixMax<R, T> {
 
 /// Builds an index that finds, among the states that had begun before a given time, the one
 /// observed last.
-fn index_by_last_seen<'a>(states: impl Iterator<Item = State<'a>>) -> PrefixMax<Duration, State<'a>> {
+fn index_by_last_seen<'a>(
+    states: impl Iterator<Item = State<'a>>,
+) -> PrefixMax<Duration, State<'a>> {
     PrefixMax::of(states.map(|state| (state.first.ended, state.last.begun, state)))
 }
 
@@ -101,7 +103,13 @@ struct History<'a> {
 /// Returns the linearizability violations of a key that is set and deleted.
 pub(super) fn register(entries: &[Entry]) -> Vec<String> {
     let history = History::new(entries);
-    [history.check_stale_reads(), history.check_atomic_swaps(), history.check_unexplained_absence(), history.check_unexplained_presence()].concat()
+    [
+        history.check_stale_reads(),
+        history.check_atomic_swaps(),
+        history.check_unexplained_absence(),
+        history.check_unexplained_presence(),
+    ]
+    .concat()
 }
 
 impl<'a> History<'a> {

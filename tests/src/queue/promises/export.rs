@@ -7,7 +7,7 @@ use dsync_core::queue::export::{Census, JobKey, submission_from_details};
 use dsync_core::queue::{IfExists, JobDetails, JobView, PushItem, Query, QueryResult, State};
 
 use super::ledger::{Fate, Ledger, Serial, Stage, serial_of};
-use super::store::{VisibleState, Site};
+use super::store::{Site, VisibleState};
 use super::{Promise, Verdict, check_promise};
 
 #[derive(Debug)]
@@ -115,7 +115,9 @@ impl Export {
             self.items.iter().map(|item| serial_of(&item.submission.job.payload)).collect();
         let once = |serial: &Serial| written.iter().filter(|one| *one == serial).count() == 1;
         let is_whole = self.steady.iter().chain(&written).all(once);
-        check_promise(Promise::WholeExport, is_whole, || format!("{written:?} of {:?}", self.steady))
+        check_promise(Promise::WholeExport, is_whole, || {
+            format!("{written:?} of {:?}", self.steady)
+        })
     }
 }
 
@@ -148,5 +150,7 @@ pub(super) fn check_same_queue(old: &VisibleState, new: &VisibleState) -> Verdic
     let before: Vec<_> = old.jobs.iter().filter(is_plain).map(|job| &job.payload).collect();
     let after: Vec<_> =
         new.jobs.iter().map(|job| &job.payload).filter(|one| before.contains(one)).collect();
-    check_promise(Promise::SameQueue, before == after, || format!("the order {before:?} became {after:?}"))
+    check_promise(Promise::SameQueue, before == after, || {
+        format!("the order {before:?} became {after:?}")
+    })
 }

@@ -124,7 +124,9 @@ impl Ledger {
                 };
                 leases + mates.iter().filter(may_come_first).count() >= limit
             });
-            check_promise(Promise::NotStuck, is_held_up, || format!("push {serial} is due: {entry:?}"))?;
+            check_promise(Promise::NotStuck, is_held_up, || {
+                format!("push {serial} is due: {entry:?}")
+            })?;
         }
         Ok(())
     }
@@ -162,8 +164,8 @@ impl Ledger {
             let is_leased = self.is_leased(serial);
             // A successor replaces its predecessor if that becomes a dead letter.
             let is_followed = self.last.get(&entry.sent.job.id) != Some(&serial);
-            let may_go =
-                entry.fate >= Fate::Leaving || is_followed && (may_drop || self.has_reason_to_die(&entry));
+            let may_go = entry.fate >= Fate::Leaving
+                || is_followed && (may_drop || self.has_reason_to_die(&entry));
             check_promise(Promise::NeverLost, may_go && !is_leased, || {
                 format!("push {serial} is gone: {entry:?}")
             })?;
@@ -192,12 +194,21 @@ impl Ledger {
             entry.start_lifetime(now, entry.sent.job.delay_ms);
         }
         let which = || format!("{job:?} is {entry:?}");
-        check_promise(Promise::NeverLost, entry.stage != Stage::Gone && entry.fate != Fate::Ended, which)?;
+        check_promise(
+            Promise::NeverLost,
+            entry.stage != Stage::Gone && entry.fate != Fate::Ended,
+            which,
+        )?;
         check_promise(Promise::OneLease, (job.state == State::Leased) == is_leased, which)?;
         check_promise(Promise::Replaced, entry.fate != Fate::Leaving || is_leased, which)?;
-        check_promise(Promise::Attempts, job.attempts == entry.failures + u32::from(is_leased), which)?;
+        check_promise(
+            Promise::Attempts,
+            job.attempts == entry.failures + u32::from(is_leased),
+            which,
+        )?;
         if job.state == State::Dead {
-            let has_cause = entry.stage == Stage::Dead || may_drop || self.has_reason_to_die(&entry);
+            let has_cause =
+                entry.stage == Stage::Dead || may_drop || self.has_reason_to_die(&entry);
             check_promise(Promise::DiesForACause, has_cause, which)?;
             entry.stage = Stage::Dead;
         } else {

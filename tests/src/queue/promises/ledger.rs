@@ -152,7 +152,9 @@ impl Ledger {
                     .zip(&all)
                     .try_for_each(|(one, how)| self.record_push(one, how, all.len()));
             }
-            (Command::Pop { .. }, Outcome::Popped(popped)) => return self.record_pop(command, &popped),
+            (Command::Pop { .. }, Outcome::Popped(popped)) => {
+                return self.record_pop(command, &popped);
+            }
             (_, Outcome::Settled(all)) => return self.record_settlement(command, &all),
             (Command::ChangeJob { id, change }, Outcome::JobChanged { is_changed: true, .. }) => {
                 self.record_change(id, change);
@@ -195,7 +197,9 @@ impl Ledger {
             });
             let could_drop =
                 self.limits.overflow == Overflow::DropOldest && has_victim && batch == 1;
-            return check_promise(Promise::DropsOldest, !could_drop, || "the push is refused".to_owned());
+            return check_promise(Promise::DropsOldest, !could_drop, || {
+                "the push is refused".to_owned()
+            });
         }
         if !how.is_accepted() {
             return Ok(());

@@ -55,7 +55,11 @@ impl Waiter {
                 });
                 let is_kept =
                     end.zip(kept.min()).is_some_and(|(end, kept)| ledger.now < end.at + kept);
-                check_promise(Promise::OwnEnd, !(is_there || is_kept && self.lineage.is_some()), how)?;
+                check_promise(
+                    Promise::OwnEnd,
+                    !(is_there || is_kept && self.lineage.is_some()),
+                    how,
+                )?;
             }
         }
         Ok(false)

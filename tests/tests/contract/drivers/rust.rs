@@ -150,7 +150,10 @@ async fn push(client: &Client, queue: &str, job: Job) {
     let producer = Producer::new(client, queue).unwrap();
     let mut steps = Steps::begin().await;
     loop {
-        producer.push(&job).await.map_or_else(|error| print_push_error(&error), |_| println!("pushed"));
+        producer
+            .push(&job)
+            .await
+            .map_or_else(|error| print_push_error(&error), |_| println!("pushed"));
         if steps.next().await.is_none() {
             return;
         }

@@ -4,7 +4,9 @@
 use futures::future::join_all;
 use tokio::time::sleep;
 
-use super::{LONG, busy_worker, expect_job_done, holder, acquire_and_release, idle_worker, sleep_secs};
+use super::{
+    LONG, acquire_and_release, busy_worker, expect_job_done, holder, idle_worker, sleep_secs,
+};
 use super::{check_and_release, waiter};
 use crate::cell::{Cell, Options};
 
@@ -26,15 +28,18 @@ pub(super) fn starting_at(first: usize) -> Options {
 pub(crate) async fn locks_go_on(cell: &Cell<'_>) {
     let name = |what, at| format!("{}-{what}-{at}", cell.name);
     let holders = for_each_node(async |at| {
-        let driver = cell.start_with(&["hold", &name("hold", at), LEASE, "0"], starting_at(at)).await;
+        let driver =
+            cell.start_with(&["hold", &name("hold", at), LEASE, "0"], starting_at(at)).await;
         let token = driver.expect("held").await;
         (driver, token)
     });
     let holders = holders.await;
-    let calls =
-        for_each_node(async |at| cell.prepare(&["hold", &name("call", at), LONG, "0"], starting_at(at)).await);
+    let calls = for_each_node(async |at| {
+        cell.prepare(&["hold", &name("call", at), LONG, "0"], starting_at(at)).await
+    });
     let calls = calls.await;
-    let waiters = for_each_node(async |at| waiter(cell, &name("wait", at), starting_at(at)).await).await;
+    let waiters =
+        for_each_node(async |at| waiter(cell, &name("wait", at), starting_at(at)).await).await;
     sleep(cell.scenario.moment.delay()).await;
 
     cell.at_barrier(async |world| world.inject_fault()).await;
@@ -57,13 +62,17 @@ pub(crate) async fn locks_go_on(cell: &Cell<'_>) {
 
 pub(crate) async fn jobs_go_on(cell: &Cell<'_>) {
     let name = |what, at| format!("{}-{what}-{at}", cell.name);
-    let busy =
-        for_each_node(async |at| busy_worker(cell, ["work", &name("busy", at), LEASE], starting_at(at)).await);
+    let busy = for_each_node(async |at| {
+        busy_worker(cell, ["work", &name("busy", at), LEASE], starting_at(at)).await
+    });
     let busy = busy.await;
-    let idle =
-        for_each_node(async |at| idle_worker(cell, ["work", &name("idle", at), LONG], starting_at(at)).await);
+    let idle = for_each_node(async |at| {
+        idle_worker(cell, ["work", &name("idle", at), LONG], starting_at(at)).await
+    });
     let idle = idle.await;
-    let pushes = for_each_node(async |at| cell.prepare(&["push", &name("idle", at), "ok"], starting_at(at)).await);
+    let pushes = for_each_node(async |at| {
+        cell.prepare(&["push", &name("idle", at), "ok"], starting_at(at)).await
+    });
     let pushes = pushes.await;
 
     cell.at_barrier(async |world| world.inject_fault()).await;

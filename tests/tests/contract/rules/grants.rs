@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::{LONG, PATIENT, holder, sleep_secs, check_and_release, waiter};
+use super::{LONG, PATIENT, check_and_release, holder, sleep_secs, waiter};
 use crate::cell::{Cell, Options};
 use crate::observer::poll_until;
 

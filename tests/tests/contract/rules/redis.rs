@@ -93,7 +93,8 @@ pub(crate) async fn the_cache_is_full(cell: &Cell<'_>) {
 }
 
 pub(crate) async fn all_nodes_refuse(cell: &Cell<'_>) {
-    let driver = start_command_driver(cell, Options { timeout: Some(600), ..Options::default() }).await;
+    let driver =
+        start_command_driver(cell, Options { timeout: Some(600), ..Options::default() }).await;
     cell.at_barrier(async |world| world.kill_nodes()).await;
     driver.send_step("SET key value");
     driver.expect_within("failed", PROMPTLY).await;
@@ -116,7 +117,8 @@ pub(crate) async fn the_caller_sets_the_time_limit(cell: &Cell<'_>) {
 pub(crate) async fn a_node_fails(cell: &Cell<'_>) {
     let name = |what, at| format!("{what}-{at}");
     let holders = for_each_node(async |at| {
-        let driver = cell.start_with(&["hold", &name("hold", at), LEASE, "0"], starting_at(at)).await;
+        let driver =
+            cell.start_with(&["hold", &name("hold", at), LEASE, "0"], starting_at(at)).await;
         let token = driver.expect("held").await;
         (driver, token)
     });
@@ -174,7 +176,8 @@ pub(crate) async fn keys_have_odd_names(cell: &Cell<'_>) {
     // Each key but the first two could be mistaken for another key, or for a part of the protocol.
     let bytes: [&[u8]; 8] =
         [&long, b"\xFF\0", b"\xFE\0", b"x", b"~0:x", b"~0=eA", b"x\r\n", b"$1\r\nx"];
-    let keys: Vec<String> = texts.map(str::as_bytes).iter().chain(&bytes).map(percent_encode).collect();
+    let keys: Vec<String> =
+        texts.map(str::as_bytes).iter().chain(&bytes).map(percent_encode).collect();
     for (number, key) in keys.iter().enumerate() {
         assert_eq!(run_command(&driver, &format!("SET {key} {number} NX")).await, "True", "{key}");
     }
@@ -187,7 +190,11 @@ pub(crate) async fn keys_have_odd_names(cell: &Cell<'_>) {
     }
     assert_eq!(run_command(&driver, &format!("DEL {listed}")).await, keys.len().to_string());
     // An error that quotes such bytes is still a single reply.
-    driver.send_step(&format!("NOSUCH {} {}", percent_encode("\r\n+OK\r\n"), percent_encode(b"\xFF\0")));
+    driver.send_step(&format!(
+        "NOSUCH {} {}",
+        percent_encode("\r\n+OK\r\n"),
+        percent_encode(b"\xFF\0")
+    ));
     driver.expect("failed").await;
     assert_eq!(run_command(&driver, "DBSIZE").await, "0");
     for lock in texts {
@@ -224,7 +231,8 @@ pub(crate) async fn a_holder_is_paused(cell: &Cell<'_>) {
     driver.send_step("check");
     driver.expect("valid").await;
     driver.signal(Signal::STOP);
-    poll_until("the lease to end", async || cell.observer.value(cell.name).await, Option::is_none).await;
+    poll_until("the lease to end", async || cell.observer.value(cell.name).await, Option::is_none)
+        .await;
     driver.send_step("check");
     driver.signal(Signal::CONT);
     // Expect one event from the check, and one from the renewal.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dsync_core::node::Role;
 use rustix::process::Signal;
 
-use super::{LONG, PATIENT, acquire_and_release, sleep_secs, check_and_release};
+use super::{LONG, PATIENT, acquire_and_release, check_and_release, sleep_secs};
 use crate::cell::{Cell, Options};
 use crate::scenario::Way;
 

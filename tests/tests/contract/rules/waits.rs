@@ -3,9 +3,9 @@
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use super::{LONG, acquire_and_release, sleep_secs, check_and_release, waiter};
+use super::{LONG, acquire_and_release, check_and_release, sleep_secs, waiter};
 use crate::cell::{Cell, Options};
-use crate::observer::{text, poll_until};
+use crate::observer::{poll_until, text};
 
 pub(crate) async fn a_waiter_keeps_its_place(cell: &Cell<'_>) {
     let lock = cell.name;

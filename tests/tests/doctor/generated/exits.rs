@@ -7,7 +7,10 @@ use dsync_core::node::Role;
 use dsync_tests::process::Cluster;
 use rustix::process::Signal;
 
-use super::{assert_no_failures, sample_cases, doctor, check_root_cause, start_until_healthy, prepare_nodes, redis};
+use super::{
+    assert_no_failures, check_root_cause, doctor, prepare_nodes, redis, sample_cases,
+    start_until_healthy,
+};
 
 /// A change that is made to the third node while it is down.
 type Change = fn(&mut Cluster);
@@ -93,7 +96,9 @@ async fn exit_reasons_omit_rejected_values_and_are_cleared_by_a_start() {
     cluster.node(2).kill();
     set(&mut cluster, "LOCK_DELAY_MS", "0 CLUSTER_SECRET=hunter2".to_owned());
     cluster.node(2).spawn();
-    assert_no_failures(&Vec::from_iter(check_root_cause(&cluster, "refused", &["LOCK_DELAY_MS"]).await));
+    assert_no_failures(&Vec::from_iter(
+        check_root_cause(&cluster, "refused", &["LOCK_DELAY_MS"]).await,
+    ));
     let told = doctor(&cluster, &[]).await.run.stdout + &cluster.nodes[0].logged();
     assert!(!told.contains("hunter2"), "{told}");
     cluster.node(2).exit_code(Duration::from_secs(10)).await;
@@ -118,7 +123,9 @@ async fn nodes_started_with_a_new_data_dir_report_the_previous_one() {
     }
     start_until_healthy(&mut cluster).await;
     let fix = |at| format!("with DATA_DIR={} ", folder(&cluster, at));
-    assert_no_failures(&Vec::from_iter(check_root_cause(&cluster, "moved", &[&fix(0), &fix(1), &fix(2)]).await));
+    assert_no_failures(&Vec::from_iter(
+        check_root_cause(&cluster, "moved", &[&fix(0), &fix(1), &fix(2)]).await,
+    ));
 }
 
 #[tokio::test]
@@ -126,7 +133,9 @@ async fn a_data_dir_deleted_under_a_running_node_is_diagnosed() {
     let mut cluster = prepare_nodes(Role::Lock, None);
     start_until_healthy(&mut cluster).await;
     fs::remove_dir_all(folder(&cluster, 0)).expect("it is there");
-    assert_no_failures(&Vec::from_iter(check_root_cause(&cluster, "deleted", &["node-lock-1", "was deleted"]).await));
+    assert_no_failures(&Vec::from_iter(
+        check_root_cause(&cluster, "deleted", &["node-lock-1", "was deleted"]).await,
+    ));
 }
 
 /// Only the first node can start, and it has never heard from the others.

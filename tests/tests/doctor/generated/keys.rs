@@ -4,7 +4,9 @@
 use dsync_core::config::{Agreement, Key};
 use dsync_core::node::Role;
 
-use super::{assert_no_failures, sample_cases, check_root_cause, start_until_healthy, prepare_nodes, redis};
+use super::{
+    assert_no_failures, check_root_cause, prepare_nodes, redis, sample_cases, start_until_healthy,
+};
 
 /// Returns values for `key` that a node rejects, or that make it disagree with the other nodes.
 fn wrong_values(key: Key) -> Vec<&'static str> {
@@ -49,7 +51,8 @@ async fn check_wrong_settings(role: Role, every: usize) {
     let mut cluster = prepare_nodes(role, Some(&redis).filter(|_| role == Role::Queue));
     start_until_healthy(&mut cluster).await;
     let keys = Key::ALL.into_iter().filter(|key| role_of(*key) == role);
-    let cases = keys.flat_map(|key| wrong_values(key).into_iter().map(move |value| (key.name(), value)));
+    let cases =
+        keys.flat_map(|key| wrong_values(key).into_iter().map(move |value| (key.name(), value)));
     let name = cluster.nodes[2].name.clone();
     let mut failures = Vec::new();
     for (key, value) in sample_cases(cases, every) {
@@ -84,19 +87,24 @@ async fn a_wrong_role_a_misspelled_key_and_a_low_file_limit_are_diagnosed() {
     let mut cluster = prepare_nodes(Role::Lock, None);
     cluster.node(2).role = Role::Queue;
     cluster.spawn_all().await;
-    let mut failures =
-        Vec::from_iter(check_root_cause(&cluster, "role", &["node-lock-3", "NODE_TYPE=lock"]).await);
+    let mut failures = Vec::from_iter(
+        check_root_cause(&cluster, "role", &["node-lock-3", "NODE_TYPE=lock"]).await,
+    );
     cluster.node(2).kill();
     cluster.node(2).wipe();
     cluster.node(2).role = Role::Lock;
     cluster.node(2).edit("STORE=raft", "LOCK_DELAY=0");
     start_until_healthy(&mut cluster).await;
-    failures.extend(check_root_cause(&cluster, "typo", &["node-lock-3", "did you mean LOCK_DELAY_MS"]).await);
+    failures.extend(
+        check_root_cause(&cluster, "typo", &["node-lock-3", "did you mean LOCK_DELAY_MS"]).await,
+    );
     cluster.node(2).kill();
     cluster.node(2).edit("LOCK_DELAY=0", "");
     cluster.node(1).kill();
     cluster.node(1).ulimit = Some("-n 64".to_owned());
     start_until_healthy(&mut cluster).await;
-    failures.extend(check_root_cause(&cluster, "files", &["node-lock-2", "only 64 files", "ulimit"]).await);
+    failures.extend(
+        check_root_cause(&cluster, "files", &["node-lock-2", "only 64 files", "ulimit"]).await,
+    );
     assert_no_failures(&failures);
 }

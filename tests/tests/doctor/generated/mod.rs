@@ -90,8 +90,11 @@ fn assert_no_failures(wrong: &[String]) {
 #[tokio::test]
 async fn a_healthy_cluster_has_no_findings_and_probe_data_stays_hidden() {
     let redis = redis(&[]).await;
-    let mut all =
-        [prepare_nodes(Role::Lock, None), prepare_nodes(Role::Queue, Some(&redis)), prepare_nodes(Role::Cache, None)];
+    let mut all = [
+        prepare_nodes(Role::Lock, None),
+        prepare_nodes(Role::Queue, Some(&redis)),
+        prepare_nodes(Role::Cache, None),
+    ];
     let firsts = all.each_ref().map(|cluster| cluster.nodes[0].listen.clone());
     for (at, cluster) in all.iter_mut().enumerate() {
         let others = format!("{},{}", firsts[(at + 1) % 3], firsts[(at + 2) % 3]);

@@ -4,7 +4,9 @@ use dsync_core::node::Role;
 use dsync_tests::process::Redis;
 use dsync_tests::process::ports::Ports;
 
-use super::{assert_no_failures, sample_cases, check_root_cause, start_until_healthy, prepare_nodes, redis};
+use super::{
+    assert_no_failures, check_root_cause, prepare_nodes, redis, sample_cases, start_until_healthy,
+};
 
 /// For each case: the server's arguments, the commands that break it, and text that the diagnosis
 /// or its fix must contain.
@@ -60,7 +62,9 @@ async fn check_redis_errors(role: Role, every: usize) {
             Some(provoke(&redis, commands))
         };
         let place = format!("127.0.0.1:{}", redis.port());
-        failures.extend(check_root_cause(&cluster, &format!("{args} {commands}"), &[&place, word]).await);
+        failures.extend(
+            check_root_cause(&cluster, &format!("{args} {commands}"), &[&place, word]).await,
+        );
     }
     assert_no_failures(&failures);
 }

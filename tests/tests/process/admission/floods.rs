@@ -124,8 +124,13 @@ async fn sqs_polls_with_many_attribute_names_stay_within_the_memory_limit() {
     let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
     let sqs = async |action: &str, body: serde_json::Value| {
         let target = format!("AmazonSQS.{action}");
-        ask_with(nodes.entry_address(), "POST /", &[("X-Amz-Target", &target)], body.to_string().as_bytes())
-            .await
+        ask_with(
+            nodes.entry_address(),
+            "POST /",
+            &[("X-Amz-Target", &target)],
+            body.to_string().as_bytes(),
+        )
+        .await
     };
     // Push through the HTTP API, because SQS clients can send only ten attributes.
     let headers: serde_json::Value = (0..1_800).map(|at| (format!("{at:x}"), "v")).collect();
@@ -141,14 +146,20 @@ async fn sqs_polls_with_many_attribute_names_stay_within_the_memory_limit() {
     };
     let refused = sqs("ReceiveMessage", poll(5_000)).await.expect(400);
     assert!(refused.to_string().contains("more than 100 items"), "{refused}");
-    let polls = http_request("POST /", "X-Amz-Target: AmazonSQS.ReceiveMessage\r\n", &poll(100)).repeat(20);
+    let polls =
+        http_request("POST /", "X-Amz-Target: AmazonSQS.ReceiveMessage\r\n", &poll(100)).repeat(20);
     flood(&nodes, Role::Queue, "ReceiveMessage", polls).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn native_protocol_gets_stay_within_the_memory_limit() {
-    flood(&start_with_large_values().await, Role::Lock, "get", native_requests(|at| cache_get_request(keys().skip(at % VALUES).take(1))))
-        .await;
+    flood(
+        &start_with_large_values().await,
+        Role::Lock,
+        "get",
+        native_requests(|at| cache_get_request(keys().skip(at % VALUES).take(1))),
+    )
+    .await;
 }
 
 /// More ways for small requests to use a lot of memory. These slow tests run only with `--long`.
@@ -157,8 +168,11 @@ mod seldom {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn http_mgets_stay_within_the_memory_limit() {
-        let mget =
-            http_request("POST /v1/cache/mget", "", &json!({"keys": keys().take(16).collect::<Vec<_>>()}));
+        let mget = http_request(
+            "POST /v1/cache/mget",
+            "",
+            &json!({"keys": keys().take(16).collect::<Vec<_>>()}),
+        );
         let nodes = start_with_large_values().await;
         flood(&nodes, Role::Lock, "mget", mget.clone()).await;
         flood(&nodes, Role::Cache, "mget", mget).await;
@@ -168,10 +182,16 @@ mod seldom {
     async fn large_http_bodies_stay_within_the_memory_limit() {
         let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
         let list = json!({"names": vec![[(); 0]; 300_000]});
-        flood(&nodes, Role::Lock, "a list", http_request("POST /v1/lock/acquire", "", &list).repeat(20))
-            .await;
+        flood(
+            &nodes,
+            Role::Lock,
+            "a list",
+            http_request("POST /v1/lock/acquire", "", &list).repeat(20),
+        )
+        .await;
         let message = json!({"QueueUrl": "q", "MessageBody": "\t".repeat(1_500_000)});
-        let send = http_request("POST /", "X-Amz-Target: AmazonSQS.SendMessage\r\n", &message).repeat(5);
+        let send =
+            http_request("POST /", "X-Amz-Target: AmazonSQS.SendMessage\r\n", &message).repeat(5);
         flood(&nodes, Role::Queue, "SendMessage", send).await;
     }
 
@@ -190,14 +210,16 @@ mod seldom {
     async fn transactions_that_edit_large_values_stay_within_the_memory_limit() {
         let edits = "APPEND k0 x\r\nGET k0\r\n".repeat(28);
         let transaction = format!("MULTI\r\n{edits}DEL k0\r\nSETRANGE k0 499999 x\r\nEXEC\r\n");
-        flood(&start_with_large_values().await, Role::Lock, "APPEND", transaction.into_bytes()).await;
+        flood(&start_with_large_values().await, Role::Lock, "APPEND", transaction.into_bytes())
+            .await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn many_keys_in_one_get_stay_within_the_memory_limit() {
         let nodes = start_with_large_values().await;
-        let small_then_large =
-            |at| cache_get_request((0..190).map(move |key| format!("none-{at}-{key}")).chain(keys()));
+        let small_then_large = |at| {
+            cache_get_request((0..190).map(move |key| format!("none-{at}-{key}")).chain(keys()))
+        };
         flood(&nodes, Role::Cache, "256 keys", native_requests(small_then_large)).await;
     }
 
@@ -221,7 +243,9 @@ mod seldom {
     async fn surveys_of_many_queues_stay_within_the_memory_limit() {
         let nodes = Nodes::start(TempDir::new().unwrap(), "").await;
         for at in 0..2_000 {
-            ask(nodes.entry_address(), &format!("POST /v1/queue/push/{at:0200}"), b"x").await.expect(201);
+            ask(nodes.entry_address(), &format!("POST /v1/queue/push/{at:0200}"), b"x")
+                .await
+                .expect(201);
         }
         let request = |_| NodeRequest::Queue {
             head: RequestHeader::default(),
@@ -242,7 +266,8 @@ mod seldom {
                 ack,
                 consumer: name("c"),
             };
-            flood(&nodes, Role::Queue, "pop", native_requests(|_| queue_request(pop.clone()))).await;
+            flood(&nodes, Role::Queue, "pop", native_requests(|_| queue_request(pop.clone())))
+                .await;
         }
     }
 
@@ -253,7 +278,9 @@ mod seldom {
         let batch =
             json!({"jobs": vec![json!({"payload": "x", "headers": headers}); 10]}).to_string();
         for _ in 0..10 {
-            ask(nodes.entry_address(), "POST /v1/queue/push-batch/q", batch.as_bytes()).await.expect(200);
+            ask(nodes.entry_address(), "POST /v1/queue/push-batch/q", batch.as_bytes())
+                .await
+                .expect(200);
         }
         for route in ["search/q?contains=x", "peek/q?max=100"] {
             flood(
@@ -311,7 +338,12 @@ mod seldom {
         one.headers = (0..2_000).map(|at| (format!("{at:x}"), String::new())).collect();
         let push = |jobs| queue_request(Command::Push { jobs: vec![one.clone(); jobs] });
         flood(&nodes, Role::Lock, "push", native_requests(|_| push(6))).await;
-        flood(&nodes, Role::Queue, "full batches", native_requests(|at| push(if at < 3 { 99 } else { 1 })))
-            .await;
+        flood(
+            &nodes,
+            Role::Queue,
+            "full batches",
+            native_requests(|at| push(if at < 3 { 99 } else { 1 })),
+        )
+        .await;
     }
 }

@@ -27,8 +27,9 @@ async fn revoking_a_token_ends_its_waits_and_they_get_no_lock_or_job() {
     ] {
         waits.push((request, send(nodes.entry_address(), &token, request, &[]).await));
     }
-    let waiters =
-        async || nodes.ask_as_admin("GET /v1/lock/show/a").await["waiters"].as_array().unwrap().len();
+    let waiters = async || {
+        nodes.ask_as_admin("GET /v1/lock/show/a").await["waiters"].as_array().unwrap().len()
+    };
     wait_until("the waiter", async || (waiters().await == 1).then_some(())).await;
 
     nodes.revoke_token("gone", &token).await;
@@ -40,7 +41,10 @@ async fn revoking_a_token_ends_its_waits_and_they_get_no_lock_or_job() {
     nodes
         .ask_as_admin(&format!("POST /v1/lock/release/a?token={}", held["token"].as_str().unwrap()))
         .await;
-    assert_eq!(nodes.ask(&token_with_right(Right::Reader), "GET /v1/lock/show/a").await.status, 404);
+    assert_eq!(
+        nodes.ask(&token_with_right(Right::Reader), "GET /v1/lock/show/a").await.status,
+        404
+    );
     assert!(!events.end().await.contains("released"));
     nodes.ask_as_admin("POST /v1/queue/push/q < x").await;
     assert_eq!(nodes.ask_as_admin("POST /v1/queue/pop/q?wait=20s").await["items"][0]["attempt"], 1);

@@ -48,9 +48,18 @@ fn operations() -> impl Iterator<Item = Operation<'static>> {
 }
 
 impl Nodes {
-    async fn access_verdict(&self, token: &str, request: &str, headers: &[(&str, &str)]) -> Verdict {
+    async fn access_verdict(
+        &self,
+        token: &str,
+        request: &str,
+        headers: &[(&str, &str)],
+    ) -> Verdict {
         if let Some(command) = request.strip_prefix("REDIS ") {
-            let reply = self.redis_client(token).await.call(command.split(' ').map(expand_script_placeholder)).await;
+            let reply = self
+                .redis_client(token)
+                .await
+                .call(command.split(' ').map(expand_script_placeholder))
+                .await;
             return match reply.split(' ').next() {
                 Some("-NOAUTH") => Verdict::Unauthenticated,
                 Some("-NOPERM") => Verdict::Denied,
@@ -92,7 +101,7 @@ async fn find_access_mismatches(
     operation: Operation<'_>,
     [revoked, limited]: [&str; 2],
 ) -> Vec<String> {
-    use Verdict::{Denied, Allowed, Unauthenticated};
+    use Verdict::{Allowed, Denied, Unauthenticated};
     let Operation { needs, is_for_prefixes, request } = operation;
     let stranger = if needs.is_some() { Unauthenticated } else { Allowed };
     let mut callers = vec![
@@ -107,7 +116,9 @@ async fn find_access_mismatches(
     }
     let lower = Right::ALL.into_iter().filter(|right| Some(*right) <= needs);
     let verdict = |right| if Some(right) == needs { Allowed } else { Denied };
-    callers.extend(lower.map(|right| (right.as_str(), token_with_right(right), vec![], verdict(right))));
+    callers.extend(
+        lower.map(|right| (right.as_str(), token_with_right(right), vec![], verdict(right))),
+    );
     let mut wrong = Vec::new();
     let mut audited = 0;
     for (who, token, headers, wanted) in callers {
@@ -128,7 +139,8 @@ async fn find_unlisted_operations(nodes: &Nodes) -> Vec<String> {
     for (path, methods) in contract["paths"].as_object().unwrap() {
         all.extend(methods.as_object().unwrap().keys().map(|method| format!("{method} {path}")));
     }
-    let commands = nodes.redis_client(&token_with_right(Right::Reader)).await.ask("COMMAND LIST").await;
+    let commands =
+        nodes.redis_client(&token_with_right(Right::Reader)).await.ask("COMMAND LIST").await;
     let commands = commands.split(' ').filter(|word| !word.starts_with(['$', '*']));
     all.extend(commands.map(|name| format!("REDIS {name}")));
     let source =
@@ -150,7 +162,10 @@ async fn find_unlisted_operations(nodes: &Nodes) -> Vec<String> {
 }
 
 /// Checks that `request` is denied on each connection whose role is too low for it.
-async fn assert_denied(connections: &[NodeConnection], request: impl ServiceRequest + std::fmt::Debug) {
+async fn assert_denied(
+    connections: &[NodeConnection],
+    request: impl ServiceRequest + std::fmt::Debug,
+) {
     let lower = Right::ALL.into_iter().take_while(|right| *right < request.rules().needs);
     for (right, connection) in lower.zip(connections) {
         let sent =
@@ -250,7 +265,9 @@ async fn the_metrics_port_hides_readiness_details_from_prefix_tokens() {
         Some(send_on(web, token, "GET /readyz", &[]).await.answer().await?.text())
     };
     let tells = async || {
-        reason(&token_with_right(Right::Reader)).await.filter(|text| text.contains(&port.to_string()))
+        reason(&token_with_right(Right::Reader))
+            .await
+            .filter(|text| text.contains(&port.to_string()))
     };
     super::wait_until("the reason", tells).await;
     assert_eq!(reason(&limited).await.unwrap(), "not ready\n");
@@ -297,9 +314,10 @@ async fn wound_wait_by_a_prefix_token_cancels_no_wait_outside_its_prefix() {
     nodes.ask_as_admin("POST /v1/lock/acquire/out/busy?ttl=1h").await;
     let mut waits = Vec::new();
     acquire(&web, "web/busy?id=other").await.expect(200);
-    for (token, held, wanted) in
-        [(token_with_right(Right::Writer), "web/h", "out/busy"), (web.clone(), "web/own", "web/busy")]
-    {
+    for (token, held, wanted) in [
+        (token_with_right(Right::Writer), "web/h", "out/busy"),
+        (web.clone(), "web/own", "web/busy"),
+    ] {
         acquire(&token, &format!("{held}?id=young")).await.expect(200);
         let ticket =
             acquire(&token, &format!("{wanted}?id=young&wait=1h&poll=0s")).await.expect(202);

@@ -368,7 +368,9 @@ async fn mset_reads_values_from_files_and_mget_prints_them_in_full() {
     let file = folder.path().join("value");
     let long = "x".repeat(200);
     std::fs::write(&file, [0, 255]).unwrap();
-    run_cache(&nodes, &["mset", &format!("a=@{}", file.display()), &format!("b={long}")]).await.ok();
+    run_cache(&nodes, &["mset", &format!("a=@{}", file.display()), &format!("b={long}")])
+        .await
+        .ok();
     run_cache(&nodes, &["mset", "c=@ada"]).await.expect(66);
     run_cache(&nodes, &["mset", "c=@ada", "--literal"]).await.ok();
     let run = nodes.cluster.dsctl(&["cache", "mget", "a", "b", "c", "-o", "plain"]).await;

@@ -87,7 +87,11 @@ async fn count_holders_and_waiters(cluster: &Cluster, lock: &str) -> (usize, usi
 
 async fn wait_for_holders_and_waiters(cluster: &Cluster, lock: &str, wanted: (usize, usize)) {
     let what = format!("{wanted:?} holders and waiters of {lock}");
-    cluster.wait_until(&what, async || (count_holders_and_waiters(cluster, lock).await == wanted).then_some(())).await;
+    cluster
+        .wait_until(&what, async || {
+            (count_holders_and_waiters(cluster, lock).await == wanted).then_some(())
+        })
+        .await;
 }
 
 #[tokio::test]

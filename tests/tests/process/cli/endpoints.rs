@@ -207,7 +207,9 @@ async fn the_endpoints_flag_overrides_the_addresses_of_an_imported_context() {
     let lines = "NODE_ID=n\nNODE_TYPE=lock\nNODE_PORT=1\n";
     std::fs::write(&node, lines).unwrap();
     let add = ["context", "add", "prod", "-e", "127.0.0.1:1", "--node-file"];
-    run_with_contexts(there.path(), &[&add[..], &[node.to_str().unwrap()]].concat()).await.expect(0);
+    run_with_contexts(there.path(), &[&add[..], &[node.to_str().unwrap()]].concat())
+        .await
+        .expect(0);
     let exported = run_with_contexts(there.path(), &["context", "export", "prod"]).await;
     let file = here.path().join("context.json");
     std::fs::write(&file, &exported.expect(0).stdout).unwrap();
@@ -217,7 +219,8 @@ async fn the_endpoints_flag_overrides_the_addresses_of_an_imported_context() {
     let import = import.each_ref().map(String::as_str);
     let kept = run_with_contexts(here.path(), &import).await.ok();
     assert_eq!(kept["endpoints"], serde_json::json!(["127.0.0.1:1"]));
-    let moved = run_with_contexts(here.path(), &[&["-e", "127.0.0.1:2"], &import[..]].concat()).await.ok();
+    let moved =
+        run_with_contexts(here.path(), &[&["-e", "127.0.0.1:2"], &import[..]].concat()).await.ok();
     assert_eq!(moved["endpoints"], serde_json::json!(["127.0.0.1:2"]));
     assert_eq!(moved["node_files"], serde_json::json!([]), "{moved}");
 }
@@ -240,9 +243,12 @@ async fn concurrent_updates_of_context_and_token_files_are_not_lost() {
             run_with_contexts(home, &["context", "add", &name, "--endpoints", "127.0.0.1:1"])
                 .await
                 .expect(0);
-            run_with_contexts(home, &["token", "create", &name, "--role", "reader", "--file", tokens])
-                .await
-                .expect(0);
+            run_with_contexts(
+                home,
+                &["token", "create", &name, "--role", "reader", "--file", tokens],
+            )
+            .await
+            .expect(0);
         }
     });
     futures::future::join_all(all).await;

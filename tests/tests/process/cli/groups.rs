@@ -51,10 +51,14 @@ async fn raft_commands_reach_the_right_group_whichever_endpoint_answers_first() 
     jobs.dsctl(&["queue", "push", "kept", "x"]).await.expect(0);
     // Repeat, because the endpoint that is tried first varies between runs.
     for _ in 0..6 {
-        let saved = run_on_both(&locks, &jobs, &["raft", "snapshot", "save", &lock_file]).await.ok();
+        let saved =
+            run_on_both(&locks, &jobs, &["raft", "snapshot", "save", &lock_file]).await.ok();
         assert_eq!(role_and_serving_node(&saved), ("lock", "node-lock-1"));
         let asked = ["raft", "snapshot", "save", &queue_file, "--role", "queue"];
-        assert_eq!(role_and_serving_node(&run_on_both(&locks, &jobs, &asked).await.ok()), ("queue", "node-queue-1"));
+        assert_eq!(
+            role_and_serving_node(&run_on_both(&locks, &jobs, &asked).await.ok()),
+            ("queue", "node-queue-1")
+        );
         let probed = run_on_both(&locks, &jobs, &["raft", "probe", "--role", "queue"]).await.ok();
         assert_eq!(probed["items"][0]["leader"], "node-queue-1");
         assert_eq!(roles(&probed), ["queue"]);
@@ -63,7 +67,9 @@ async fn raft_commands_reach_the_right_group_whichever_endpoint_answers_first() 
     jobs.dsctl(&["queue", "push", "later", "x"]).await.expect(0);
     // The snapshot file records which role it belongs to.
     let restored =
-        run_on_both(&locks, &jobs, &["raft", "snapshot", "restore", &queue_file, "--yes"]).await.ok();
+        run_on_both(&locks, &jobs, &["raft", "snapshot", "restore", &queue_file, "--yes"])
+            .await
+            .ok();
     assert_eq!(role_and_serving_node(&restored), ("queue", "node-queue-1"));
     let names = async |cluster: &Cluster, noun| {
         cluster.dsctl(&[noun, "list", "-o", "name"]).await.expect(0).stdout.clone()

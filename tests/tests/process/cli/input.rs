@@ -151,7 +151,8 @@ async fn invalid_lock_requests_are_answered_and_change_nothing() {
     let session = holdings::open(&client, "hostile", 60_000).await;
     let mut random = SmallRng::seed_from_u64(3);
     for (seq, (what, command)) in (1..).zip(invalid_commands(session, &mut random)) {
-        let answer = send_expecting_no_grant(&client, holdings::request(session, seq, command)).await;
+        let answer =
+            send_expecting_no_grant(&client, holdings::request(session, seq, command)).await;
         println!("{what}: {answer:.120}");
     }
     for ttl_ms in [0, u64::MAX] {
@@ -202,7 +203,11 @@ fn the_test_harness_detects_a_panic_in_the_log_of_dsd() {
     }
     // The panic hook is global to a process, so this test runs itself in a child process.
     let output = std::process::Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "cli::input::the_test_harness_detects_a_panic_in_the_log_of_dsd", "--nocapture"])
+        .args([
+            "--exact",
+            "cli::input::the_test_harness_detects_a_panic_in_the_log_of_dsd",
+            "--nocapture",
+        ])
         .env(PANIC_VARIABLE, "1")
         .output();
     let said = String::from_utf8_lossy(&output.unwrap().stderr).into_owned();

@@ -45,8 +45,10 @@ async fn a_command_that_exits_normally_after_sighup_leaves_its_daemon_running() 
     let shell = Shell::start();
     fs::write(shell.folder().join("worker"), WORKER).unwrap();
     let job = "trap \"touch go\" HUP; setsid sh worker & echo $! > pid; until [ -e go ]; do sleep 0.05; done; true";
-    let text =
-        start_and_stop_script(&format!("dsctl lock run l -- sh -c '{job}' >/dev/null 2>&1"), "kill -HUP $run");
+    let text = start_and_stop_script(
+        &format!("dsctl lock run l -- sh -c '{job}' >/dev/null 2>&1"),
+        "kill -HUP $run",
+    );
     assert_eq!(shell.run(&format!("{text}; kill -9 $(cat pid)")).await.expect(0).stdout, "next\n");
 }
 

@@ -134,13 +134,18 @@ async fn losing_a_lock_does_not_kill_processes_that_the_caller_started() {
         until [ $(wc -l < callers) = 3 ]; do sleep 0.05; done
         WITHOUT='env -i' exec dsctl lock run a -- sh job ids";
     let (run, (workers, callers)) = tokio::join!(run_script(&cluster, text), async {
-        let all = (wait_for_worker_pids(&cluster, "ids").await, wait_for_worker_pids(&cluster, "callers").await);
+        let all = (
+            wait_for_worker_pids(&cluster, "ids").await,
+            wait_for_worker_pids(&cluster, "callers").await,
+        );
         force_release(&cluster, "a").await;
         all
     });
     run.expect(80);
     cluster
-        .wait_until("the workers to end", async || running_processes(&workers).is_empty().then_some(()))
+        .wait_until("the workers to end", async || {
+            running_processes(&workers).is_empty().then_some(())
+        })
         .await;
     let left = running_processes(&callers);
     process_tree::signal(&left, Signal::KILL);

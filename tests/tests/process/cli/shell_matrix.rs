@@ -146,8 +146,12 @@ impl Case<'_> {
         }
         let variable = format!("DSYNC_LOCK_NAME={}", self.lock);
         let found = async || {
-            let job =
-                self.marker_file().exists().then(|| process_tree::with(&variable))?.into_iter().next()?;
+            let job = self
+                .marker_file()
+                .exists()
+                .then(|| process_tree::with(&variable))?
+                .into_iter()
+                .next()?;
             let all = process_tree::of(started.0.id());
             let parent_of = |child: &Process| all.iter().find(|one| one.pid == child.parent);
             let guardian = parent_of(&job).filter(|one| one.name == "dsync-guardian");

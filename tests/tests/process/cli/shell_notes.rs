@@ -76,9 +76,11 @@ async fn queue_export_fails_if_its_stdout_is_closed_early() {
 #[tokio::test]
 async fn likely_mistakes_are_explained() {
     let shell = Shell::start();
-    assert_prints(&shell, "dsctl queue cron add q n '0 3 * * *' --every 1h", "is the payload").await;
+    assert_prints(&shell, "dsctl queue cron add q n '0 3 * * *' --every 1h", "is the payload")
+        .await;
     assert_prints(&shell, "dsctl lock acquire b echo hi", "dsctl lock run").await;
-    assert_prints(&shell, "dsctl queue delete q -y", "dsctl queue delete QUEUE --confirm QUEUE").await;
+    assert_prints(&shell, "dsctl queue delete q -y", "dsctl queue delete QUEUE --confirm QUEUE")
+        .await;
     assert_prints(
         &shell,
         "export HOME=$PWD; dsctl context add c -e example.test; dsctl context list",

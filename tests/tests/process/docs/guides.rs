@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::readme::subcommands;
-use super::transcript::{Terminal, read, parse_console_blocks};
+use super::transcript::{Terminal, parse_console_blocks, read};
 
 /// The guide pages for each role, separated by spaces.
 const REFERENCES: [&str; 3] =
@@ -19,7 +19,9 @@ fn concatenate_pages(pages: &str) -> String {
 fn the_tutorial_commands_print_the_documented_output() {
     let mut terminal = Terminal::new();
     let mut started = BTreeSet::new();
-    for shown in parse_console_blocks(&(read("docs/start/tutorial.md") + &read("docs/operate/monitoring.md"))) {
+    for shown in parse_console_blocks(
+        &(read("docs/start/tutorial.md") + &read("docs/operate/monitoring.md")),
+    ) {
         let command = shown.command.as_str();
         // The test itself starts what runs in the background, in order to give it free ports.
         let nodes = if let Some(each) = command.strip_prefix("for n in 1 2 3; do ") {

@@ -79,9 +79,11 @@ impl Kubernetes {
     /// Adapts a manifest value to the simulated pod: volume paths become test folders, and
     /// `0.0.0.0` becomes the pod's address.
     fn adapt_to_pod(&self, pod: &str, address: Ipv4Addr, value: &str) -> String {
-        let mounts = &self.stateful_set_spec(pod)["template"]["spec"]["containers"][0]["volumeMounts"];
+        let mounts =
+            &self.stateful_set_spec(pod)["template"]["spec"]["containers"][0]["volumeMounts"];
         for mount in mounts.as_array().unwrap() {
-            if let Some(rest) = value.strip_prefix(&format!("{}/", expect_str(&mount["mountPath"]))) {
+            if let Some(rest) = value.strip_prefix(&format!("{}/", expect_str(&mount["mountPath"])))
+            {
                 let volume = Some(expect_str(&mount["name"])).filter(|name| *name != "data");
                 let volume = self
                     .folder
@@ -103,8 +105,9 @@ impl Kubernetes {
             .env("PATH", binaries::path())
             .env("TMPDIR", self.folder.path())
             .stdin(Stdio::null());
-        for variable in
-            self.stateful_set_spec(pod)["template"]["spec"]["containers"][0]["env"].as_array().unwrap()
+        for variable in self.stateful_set_spec(pod)["template"]["spec"]["containers"][0]["env"]
+            .as_array()
+            .unwrap()
         {
             let value = match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str() {
                 Some("metadata.name") => pod.to_owned(),

@@ -24,7 +24,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::documents::{PROCEDURE_MARKER, Block, blocks};
+use super::documents::{Block, PROCEDURE_MARKER, blocks};
 
 pub(super) const WRITTEN: &str = "a file is written";
 pub(super) const FOUNDED: &str = "a cluster is founded";

@@ -10,7 +10,7 @@ use dsync_tests::process::web::ask;
 use dsync_tests::source::root;
 use serde_json::Value;
 
-use super::guides::{leaf_commands, flags_in_help};
+use super::guides::{flags_in_help, leaf_commands};
 use super::readme::subcommands;
 use super::transcript::Terminal;
 
@@ -39,7 +39,11 @@ async fn the_generated_reference_pages_are_up_to_date() {
 
     let sections =
         catalog().map(|it| format!("## {}\n\nChecks that {}. {}\n", it.id, it.title, it.page));
-    assert_page_is_current("Findings", "dsctl doctor explain", &sections.collect::<Vec<_>>().join("\n"));
+    assert_page_is_current(
+        "Findings",
+        "dsctl doctor explain",
+        &sections.collect::<Vec<_>>().join("\n"),
+    );
 }
 
 fn assert_page_is_current(title: &str, source: &str, text: &str) {
@@ -60,7 +64,8 @@ fn format_row(name: &str, options: impl Iterator<Item = String>, description: &s
 
 fn command_rows() -> Vec<String> {
     let terminal = Terminal::new();
-    let all = subcommands(&terminal, "").into_iter().flat_map(|noun| leaf_commands(&terminal, &noun));
+    let all =
+        subcommands(&terminal, "").into_iter().flat_map(|noun| leaf_commands(&terminal, &noun));
     let of = |command: String| {
         let (_, help) = terminal.run(&format!("dsctl {command} --help"));
         // The help text has an example first, then the description, and later the usage line.

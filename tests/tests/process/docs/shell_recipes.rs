@@ -53,7 +53,11 @@ async fn the_cron_recipe_runs_its_job_on_only_one_host() {
         run.expect(0);
         assert_eq!((run.stdout.as_str(), run.stderr.as_str()), ("", ""), "host {host}");
     }
-    assert_eq!(recorded_runs(&cluster).len(), 1, "the first host is done, and the lock is still held");
+    assert_eq!(
+        recorded_runs(&cluster).len(),
+        1,
+        "the first host is done, and the lock is still held"
+    );
     // A command that cannot start does not keep the lock, and a failed command keeps its exit code.
     let never = ["lock", "run", "y", "--hold-at-least", "1h", "--", "/nonexistent"];
     cluster.dsctl(&never).await.expect(127);
@@ -74,7 +78,11 @@ async fn the_cron_recipe_runs_its_job_on_only_one_host() {
 async fn the_deploy_recipe_does_not_run_without_the_lock() {
     let (cluster, commands) = set_up_recipe("--fencing-token").await;
     run_shell(&cluster, &commands).await.expect(0);
-    assert!(recorded_runs(&cluster).concat().trim().starts_with("--fencing-token "), "{:?}", recorded_runs(&cluster));
+    assert!(
+        recorded_runs(&cluster).concat().trim().starts_with("--fencing-token "),
+        "{:?}",
+        recorded_runs(&cluster)
+    );
     cluster.dsctl(&["lock", "acquire", "deploy/prod", "--ttl", "1h"]).await.expect(0);
     let run = run_shell(&cluster, &commands.replace("--wait 30", "--wait 1")).await;
     assert!(run.expect(75).stdout.is_empty(), "{run}");

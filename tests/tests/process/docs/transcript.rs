@@ -38,7 +38,11 @@ pub(super) fn parse_console_blocks(page: &str) -> Vec<DocumentedCommand> {
         } else if inside && line == "$ echo $?" {
             asks_code = true;
         } else if let Some(command) = line.strip_prefix("$ ").filter(|_| inside) {
-            all.push(DocumentedCommand { command: command.to_owned(), output: Vec::new(), code: 0 });
+            all.push(DocumentedCommand {
+                command: command.to_owned(),
+                output: Vec::new(),
+                code: 0,
+            });
         } else if inside && asks_code {
             all.last_mut().unwrap().code = line.parse().unwrap();
             asks_code = false;
@@ -203,7 +207,11 @@ impl Terminal {
             normalize_lines(&mut expected()),
             "`{command}` prints something else\n{said}"
         );
-        assert_eq!(version_column(&mut said.lines()), version_column(&mut expected()), "`{command}`");
+        assert_eq!(
+            version_column(&mut said.lines()),
+            version_column(&mut expected()),
+            "`{command}`"
+        );
     }
 
     /// Runs a command in a shell; returns its exit code and its output.

@@ -49,7 +49,9 @@ async fn an_open_cluster_serves_a_burst() {
     let test = "http::bursts::an_open_cluster_serves_a_burst";
     let Some(network) = Namespace::enter(test) else { return };
     use_non_loopback_source(&network);
-    let cluster = Cluster::start_plan(Plan { lines: LONG_HANDSHAKE_TIMEOUT.to_owned(), ..Plan::default() }).await;
+    let cluster =
+        Cluster::start_plan(Plan { lines: LONG_HANDSHAKE_TIMEOUT.to_owned(), ..Plan::default() })
+            .await;
     let follower = &cluster.nodes[(cluster.wait_for_leader().await.at + 1) % 3].listen;
     acquire_in_burst("direct", BURST, async || Web::open(follower).await).await;
 }

@@ -29,7 +29,8 @@ async fn check_key_reuse_is_refused(nodes: &[String]) {
     assert_reused(&post_with_key(other, push, "push", "B").await);
     assert_reused(&post_with_key(other, &format!("{push}&priority=9"), "push", "A").await);
     // With a different delay the store does not recognize a retry, so it compares the jobs instead.
-    let same = post_with_key(&nodes[2], &format!("{push}&delay=1ms"), "push", "A").await.expect(200);
+    let same =
+        post_with_key(&nodes[2], &format!("{push}&delay=1ms"), "push", "A").await.expect(200);
     assert_eq!((&same["id"], &same["status"]), (&id, &json!("duplicate")));
     assert_eq!(post_with_key(other, push, "push", "A").await.json()["id"], id);
 
@@ -37,10 +38,13 @@ async fn check_key_reuse_is_refused(nodes: &[String]) {
     post_with_key(first, "queue/push-batch/batch", "batch", &jobs("b")).await.expect(200);
     assert_reused(&post_with_key(other, "queue/push-batch/batch", "batch", &jobs("c")).await);
 
-    let popped = post_with_key(first, "queue/pop/q?wait=20s&lease=10m", "pop", "").await.expect(200);
+    let popped =
+        post_with_key(first, "queue/pop/q?wait=20s&lease=10m", "pop", "").await.expect(200);
     let receipt = &popped["items"][0]["receipt"];
     assert_reused(&post_with_key(other, "queue/pop/q?ack", "pop", "").await);
-    post_with_key(first, "queue/ack/q", "ack", &json!({"receipt": receipt}).to_string()).await.expect(200);
+    post_with_key(first, "queue/ack/q", "ack", &json!({"receipt": receipt}).to_string())
+        .await
+        .expect(200);
     assert_reused(&post_with_key(first, push, "push", "B").await);
 }
 
@@ -57,7 +61,8 @@ async fn check_replies_to_reused_keys_are_accurate(nodes: &[String]) {
     assert_eq!(partly["failed"], 1);
 
     post_with_key(first, "queue/limit/both?max_jobs=500", "limit", "").await.expect(200);
-    let answer = post_with_key(other, "queue/limit/both?max_jobs=900", "limit", "").await.expect(200);
+    let answer =
+        post_with_key(other, "queue/limit/both?max_jobs=900", "limit", "").await.expect(200);
     let stats = ask(other, "GET /v1/queue/show/both", b"").await.expect(200);
     assert_eq!(answer["limits"], stats["limits"]);
 }
@@ -76,8 +81,10 @@ async fn count_waiting_pops(cluster: &Cluster) -> u32 {
 /// Checks that a waiting pop ends when its client disconnects, even if the pop was forwarded.
 async fn check_pop_ends_on_disconnect(cluster: &Cluster, nodes: &[String]) {
     let until_waiting = async |count| {
-        wait_until("pops to wait", async || (count_waiting_pops(cluster).await == count).then_some(()))
-            .await;
+        wait_until("pops to wait", async || {
+            (count_waiting_pops(cluster).await == count).then_some(())
+        })
+        .await;
     };
     let pop = "queue/pop/mails?lease=10m&owner=worker";
     let mut gone = Vec::new();
@@ -126,6 +133,9 @@ async fn cache_requests_honor_idempotency_keys() {
     assert_eq!(post_with_key(node, "cache/set/k", "set", "1").await.expect(200), first);
     // A request that was refused does not use up its key.
     post_with_key(node, "cache/incr/k?by=x", "add", "").await.expect(400);
-    assert_eq!(post_with_key(node, "cache/incr/k?by=2", "add", "").await.expect(200)["number"], "3");
+    assert_eq!(
+        post_with_key(node, "cache/incr/k?by=2", "add", "").await.expect(200)["number"],
+        "3"
+    );
     assert_reused(&post_with_key(node, "cache/incr/k?by=3", "add", "").await);
 }

@@ -93,7 +93,8 @@ async fn create_neighbor_data(admin: &Caller) -> BTreeMap<&'static str, String> 
     let shared = acquire("?names=web/s&names=PAYROLL/s&shared").await;
     acquire("/web/s?shared").await;
     let secret = acquire("/PAYROLL/b?owner=PAYROLL&note=PAYROLL").await;
-    let ticket = text_field(&acquire("?names=web/a&names=PAYROLL/w&wait=1h&poll=0s").await, "session");
+    let ticket =
+        text_field(&acquire("?names=web/a&names=PAYROLL/w&wait=1h&poll=0s").await, "session");
     let waiter = admin.clone();
     let poll = format!("POST /v1/lock/ticket/{ticket}?wait=20s");
     tokio::spawn(async move {

@@ -91,8 +91,10 @@ async fn multi_lock_shared_and_permit_acquires_work_over_http() {
 #[tokio::test]
 async fn an_upgrade_waits_for_the_other_holders() {
     let dev = Dev::start();
-    let (own, other) =
-        (acquire_token(&dev.lock, "a", "shared").await, acquire_token(&dev.lock, "a", "shared").await);
+    let (own, other) = (
+        acquire_token(&dev.lock, "a", "shared").await,
+        acquire_token(&dev.lock, "a", "shared").await,
+    );
     let convert = format!("POST /v1/lock/convert/a?token={own}&to=exclusive");
     assert_eq!(
         ask(&dev.lock, &format!("{convert}&wait=200ms"), b"").await.expect(423)["code"],

@@ -48,11 +48,18 @@ async fn ready_addresses(dev: &Dev) -> Vec<String> {
 }
 
 /// Starts a proxy with the configuration lines that the manual gives for closed clusters.
-pub(super) async fn start_proxy_for_closed_cluster(kind: Balancer, cluster: &Cluster) -> LoadBalancer {
+pub(super) async fn start_proxy_for_closed_cluster(
+    kind: Balancer,
+    cluster: &Cluster,
+) -> LoadBalancer {
     let authority = cluster.folder().join("dsync.pem");
     fs::write(&authority, &cluster.dsctl(&["ca"]).await.expect(0).stdout).unwrap();
     let documented = |beginning: &str| {
-        let line = read_proxy_manual().lines().find(|line| line.starts_with(beginning)).unwrap().to_owned();
+        let line = read_proxy_manual()
+            .lines()
+            .find(|line| line.starts_with(beginning))
+            .unwrap()
+            .to_owned();
         line.replace("/etc/dsync.pem", authority.to_str().unwrap())
     };
     let before = |text: &'static str, line: String| (text, &*format!("{line} {text}").leak());

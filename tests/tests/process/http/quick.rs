@@ -26,7 +26,13 @@ fn code_block(heading: &str, language: &str) -> String {
 
 /// Runs a quick start against the test's nodes instead of the default ports, and returns its
 /// output.
-fn run_quick_start(heading: &str, language: &str, file: &str, program: &str, options: &[&str]) -> String {
+fn run_quick_start(
+    heading: &str,
+    language: &str,
+    file: &str,
+    program: &str,
+    options: &[&str],
+) -> String {
     let dev = Dev::start();
     let code = code_block(heading, language);
     assert!(code.contains("localhost:8001"), "{code}");

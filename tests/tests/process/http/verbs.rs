@@ -156,7 +156,8 @@ async fn every_verb_answers_the_same_through_dsctl_and_http() {
             line => by_dsctl.dsctl(line).await,
         };
         let except: Vec<_> = step.outcome.split(' ').skip(2).collect();
-        let [dsctl, http] = [dsctl, http].map(|answer| answer.map(|one| mask_varying_fields(&one, &except)));
+        let [dsctl, http] =
+            [dsctl, http].map(|answer| answer.map(|one| mask_varying_fields(&one, &except)));
         let outcome = http.as_ref().err().map_or("ok", String::as_str);
         if dsctl != http || step.outcome.split(' ').next() != Some(outcome) {
             let request = step.request;

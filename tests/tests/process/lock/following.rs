@@ -8,7 +8,10 @@ use dsync_tests::process::{Cluster, dsctl};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWriteExt as _, BufReader, Lines};
 use tokio::net::TcpStream;
 
-async fn read_until_line_with(lines: &mut Lines<BufReader<impl AsyncRead + Unpin>>, text: &str) -> String {
+async fn read_until_line_with(
+    lines: &mut Lines<BufReader<impl AsyncRead + Unpin>>,
+    text: &str,
+) -> String {
     loop {
         let line = lines.next_line().await.unwrap().unwrap();
         if line.contains(text) {
@@ -54,9 +57,10 @@ async fn every_watch_reports_the_note_of_the_next_leader_after_an_outage() {
     let [released, granted] = library.await.unwrap();
     assert_eq!((released.is_granted, released.token), (false, first.token));
     assert_eq!((granted.note.as_deref(), granted.time.is_some()), (Some("at-b"), true));
-    for line in
-        [read_until_line_with(&mut printed, "granted").await, read_until_line_with(&mut streamed, "\"granted\"").await]
-    {
+    for line in [
+        read_until_line_with(&mut printed, "granted").await,
+        read_until_line_with(&mut streamed, "\"granted\"").await,
+    ] {
         assert!(line.contains(r#""note":"at-b""#) && line.contains(r#""time":"2"#), "{line}");
     }
 }

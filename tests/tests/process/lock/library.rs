@@ -46,7 +46,8 @@ async fn dropped_futures_leave_nothing_held_and_nobody_waiting() {
     stop.store(true, Ordering::Relaxed);
     let mut sessions = Vec::new();
     for worker in workers {
-        let ended = timeout(WORKER_TIMEOUT, worker).await.unwrap_or_else(|_| panic!("a worker hangs"));
+        let ended =
+            timeout(WORKER_TIMEOUT, worker).await.unwrap_or_else(|_| panic!("a worker hangs"));
         sessions.push(ended.unwrap_or_else(|error| panic!("{error}")));
     }
     let counts = (ledger.entered.load(Ordering::Relaxed), ledger.dropped.load(Ordering::Relaxed));

@@ -78,7 +78,9 @@ async fn an_invalid_note_or_max_hold_is_refused_without_taking_the_lock() {
     ] {
         let run = cluster.dsctl(&[&["lock", "acquire", "a"], &flags[..]].concat()).await;
         assert!(run.code != 0 && run.stderr.contains(words), "{run}");
-        let refused = request_expecting_status(&cluster, &format!("POST /v1/lock/acquire/a?{query}"), 400).await;
+        let refused =
+            request_expecting_status(&cluster, &format!("POST /v1/lock/acquire/a?{query}"), 400)
+                .await;
         assert!(refused["detail"].as_str().unwrap().contains(words), "{refused}");
     }
     request_expecting_status(&cluster, "GET /v1/lock/show/a", 404).await;
@@ -114,7 +116,8 @@ async fn a_command_that_reenters_a_lock_stops_at_the_earlier_max_hold() {
 #[tokio::test]
 async fn a_renewal_never_extends_a_lease_beyond_max_hold() {
     let cluster = Cluster::start(1).await;
-    let held = request_expecting_status(&cluster, "POST /v1/lock/acquire/a?ttl=1h&max_hold=1m", 200).await;
+    let held =
+        request_expecting_status(&cluster, "POST /v1/lock/acquire/a?ttl=1h&max_hold=1m", 200).await;
     let renew = format!("POST /v1/lock/renew/a?token={}&ttl=2h", held["token"].as_str().unwrap());
     for answer in [held, request_expecting_status(&cluster, &renew, 200).await] {
         assert!(answer["expires_in_ms"].as_u64().unwrap() <= 60_000, "{answer}");
@@ -164,7 +167,9 @@ async fn a_frozen_waiter_does_not_block_others_for_its_lease_and_waits_again_on_
         })
     });
     let waits = async || {
-        (request_expecting_status(&cluster, "GET /v1/lock/list", 200).await["items"][0]["waiters"] == 1).then_some(())
+        (request_expecting_status(&cluster, "GET /v1/lock/list", 200).await["items"][0]["waiters"]
+            == 1)
+            .then_some(())
     };
     cluster.wait_until("the request to wait", waits).await;
     pause.send(()).unwrap();
@@ -193,7 +198,12 @@ async fn until_an_upgrade_is_finished_waits_work_and_notes_are_refused() {
     );
     let refused = cluster.dsctl(&["lock", "acquire", "b", "--note", "n"]).await;
     assert!(refused.code != 0 && refused.stderr.contains("finish the upgrade"), "{refused}");
-    let ticket = request_expecting_status(&cluster, "POST /v1/lock/acquire/a?ttl=1h&wait=1h&poll=0&id=x", 202).await;
+    let ticket = request_expecting_status(
+        &cluster,
+        "POST /v1/lock/acquire/a?ttl=1h&wait=1h&poll=0&id=x",
+        202,
+    )
+    .await;
     cluster.dsctl(&["cluster", "upgrade", "--finish"]).await.expect(0);
     let shown = request_expecting_status(&cluster, "GET /v1/lock/show/a", 200).await;
     assert_eq!(shown["holders"][0]["held_ms"], Value::Null);

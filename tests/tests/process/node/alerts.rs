@@ -44,7 +44,7 @@ async fn metric(node: &Node, series: &str) -> f64 {
     line.unwrap_or_else(|| panic!("no {series} in {page}")).trim().parse().unwrap()
 }
 
-/// Returns the dashboard's PromQL queries, keyed by panel title and legend.
+/// Returns the dashboard's `PromQL` queries, keyed by panel title and legend.
 fn dashboard_queries() -> BTreeMap<(String, String), String> {
     let text = std::fs::read_to_string(root().join("docker/observability/grafana/dsync.json"));
     let board: Value = serde_json::from_str(&text.unwrap()).unwrap();

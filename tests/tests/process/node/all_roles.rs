@@ -134,7 +134,12 @@ async fn a_partially_added_node_blocks_neither_clients_nor_removals() {
     let mut newcomer = cluster.nodes.pop().unwrap();
     machines::found(&mut cluster).await;
     newcomer.spawn();
-    change_members_of_one_role(&cluster, Role::Lock, MemberRequest::Add(vec![newcomer.listen.clone()])).await;
+    change_members_of_one_role(
+        &cluster,
+        Role::Lock,
+        MemberRequest::Add(vec![newcomer.listen.clone()]),
+    )
+    .await;
     let votes = async || {
         let all = cluster.dsctl(&["cluster", "members", "--role", "lock", "-o", "json"]).await.ok();
         (all["items"][3]["state"] == "voter").then_some(())
@@ -177,7 +182,8 @@ async fn a_node_removed_from_one_role_keeps_serving_its_other_roles() {
     let mut cluster = machines::start(3, "").await;
     let remove = ["cluster", "remove", "m3", "--timeout", "60s"];
     cluster.dsctl(&[&remove[..], &["--role", "queue"]].concat()).await.expect(64);
-    change_members_of_one_role(&cluster, Role::Queue, MemberRequest::Remove(vec!["m3".to_owned()])).await;
+    change_members_of_one_role(&cluster, Role::Queue, MemberRequest::Remove(vec!["m3".to_owned()]))
+        .await;
     let is_told = async || {
         let found = Diagnosis::of(&cluster.endpoints()).await;
         let is_of_m3 =

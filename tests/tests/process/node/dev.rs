@@ -117,7 +117,10 @@ async fn a_low_open_file_limit_warns_once_and_every_node_serves() {
     let (_claimed, ports, _) = claim_ports();
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", r#"ulimit -n 1024; exec "$0" "$@""#]).arg(binaries::dsd());
-    let (_running, _) = spawn_and_read_banner(dev_command_from(shell, &ports, temporary.path(), &[]), temporary.path());
+    let (_running, _) = spawn_and_read_banner(
+        dev_command_from(shell, &ports, temporary.path(), &[]),
+        temporary.path(),
+    );
     for port in ports.split([' ', ',']) {
         let node = format!("127.0.0.1:{port}");
         for request in ["POST /v1/lock/acquire/", "POST /v1/queue/push/", "PUT /v1/cache/key/"] {

@@ -31,7 +31,8 @@ async fn a_long_filter_is_not_reprocessed_for_each_dead_letter() {
     let cluster = machines::start(1, "").await;
     let jobs = vec![json!({ "payload": "x", "max_attempts": 1 }); 1_000];
     send_json(&cluster, "POST /v1/queue/push-batch/q", &json!({ "jobs": jobs })).await.expect(200);
-    let popped = send_json(&cluster, "POST /v1/queue/pop/q", &json!({ "max": 1_000 })).await.expect(200);
+    let popped =
+        send_json(&cluster, "POST /v1/queue/pop/q", &json!({ "max": 1_000 })).await.expect(200);
     let receipts = popped["items"].as_array().unwrap().iter().map(|job| job["receipt"].clone());
     let failure = json!({ "receipt": receipts.collect::<Value>(), "error": "Ошибка" });
     send_json(&cluster, "POST /v1/queue/nack/q", &failure).await.expect(200);
@@ -44,7 +45,8 @@ async fn a_long_filter_is_not_reprocessed_for_each_dead_letter() {
         let found = assert_low_cpu_use(&cluster, send_json(&cluster, route, &parameters)).await;
         assert_eq!(found.expect(200)["items"], json!([]));
     }
-    let found = send_json(&cluster, "GET /v1/queue/dlq-list/q", &json!({ "error": "ОШИБКА" })).await;
+    let found =
+        send_json(&cluster, "GET /v1/queue/dlq-list/q", &json!({ "error": "ОШИБКА" })).await;
     assert_eq!(found.expect(200)["items"].as_array().unwrap().len(), 10);
 }
 
@@ -65,7 +67,9 @@ async fn a_release_uses_little_cpu_when_many_waiters_share_the_holders_id() {
     acquire("b", None).await.expect(202);
 
     let token = json!({ "token": held.expect(200)["token"] });
-    assert_low_cpu_use(&cluster, send_json(&cluster, "POST /v1/lock/release/b", &token)).await.expect(200);
+    assert_low_cpu_use(&cluster, send_json(&cluster, "POST /v1/lock/release/b", &token))
+        .await
+        .expect(200);
 }
 
 #[tokio::test]

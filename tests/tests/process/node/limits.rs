@@ -36,7 +36,12 @@ async fn expect_refusals(cluster: &Cluster, why: &str, least: u64, words: &str) 
     expect_counter_and_log(cluster, ("connections_refused", why), least, words).await;
 }
 
-async fn expect_counter_and_log(cluster: &Cluster, (what, why): (&str, &str), least: u64, words: &str) {
+async fn expect_counter_and_log(
+    cluster: &Cluster,
+    (what, why): (&str, &str),
+    least: u64,
+    words: &str,
+) {
     let enough = async || (read_counter(cluster, what, why).await >= least).then_some(());
     cluster.wait_until(&format!("{least} {what}: {why}"), enough).await;
     let log = cluster.nodes.first().map(Node::logged).unwrap();
@@ -52,8 +57,10 @@ async fn connection_limits_and_handshake_and_idle_timeouts_are_enforced() {
     for _ in 0..7 {
         silent.push(Raw::silent(&address).await.unwrap());
     }
-    expect_refusals(&cluster, "evicted", 3, "4 connections have not greeted yet (MAX_UNGREETED)").await;
-    expect_refusals(&cluster, "silent", 4, "clients do not greet within 1s (GREET_TIMEOUT_MS)").await;
+    expect_refusals(&cluster, "evicted", 3, "4 connections have not greeted yet (MAX_UNGREETED)")
+        .await;
+    expect_refusals(&cluster, "silent", 4, "clients do not greet within 1s (GREET_TIMEOUT_MS)")
+        .await;
     let mut seated = crowd(&address, 10).await;
     assert!(seated.len() <= 3, "{} have a seat", seated.len());
     expect_refusals(&cluster, "limit", 1, "the limit of 3 connections of clients is reached").await;

@@ -41,7 +41,9 @@ async fn surviving_nodes_log_a_leader_change_after_the_leader_dies() {
         .wait_until("all to tell of their start and of the leader", async || {
             let told = cluster.dsctl(&["events", "-o", "json"]).await.ok();
             let by_all = |event| {
-                names.iter().all(|name| items(&told).iter().any(|line| is_event_from(line, name, event)))
+                names
+                    .iter()
+                    .all(|name| items(&told).iter().any(|line| is_event_from(line, name, event)))
             };
             (by_all(NodeEvent::NodeStarted) && by_all(NodeEvent::LeaderChanged)).then_some(told)
         })
@@ -122,7 +124,8 @@ async fn logs_follow_includes_nodes_that_start_later() {
     let cluster = Cluster::start(1).await;
     let file = cluster.folder().join("followed");
     let out = File::create(&file).expect("the test's folder is writable");
-    let _following = FollowProcess::start(&cluster.endpoints(), &["logs", "-f", "-o", "jsonl"], out);
+    let _following =
+        FollowProcess::start(&cluster.endpoints(), &["logs", "-f", "-o", "jsonl"], out);
     let begun = async || (!printed_lines(&file).is_empty()).then_some(());
     cluster.wait_until("the first lines", begun).await;
     let lines = format!("CLUSTER_ADDRESSES={}\n", cluster.endpoints());
@@ -152,7 +155,10 @@ async fn events_follow_resumes_after_a_node_restarts() {
             let token = held["token"].as_str()?;
             let force = ["lock", "force-release", &lock, "--token", token, "--reason", "test"];
             cluster.dsctl(&force).await.expect(0);
-            printed_lines(&file).iter().any(|l| l["event"] == NodeEvent::LockForced.as_str()).then_some(())
+            printed_lines(&file)
+                .iter()
+                .any(|l| l["event"] == NodeEvent::LockForced.as_str())
+                .then_some(())
         })
         .await;
     for round in 1..=2 {
@@ -166,7 +172,8 @@ async fn events_follow_resumes_after_a_node_restarts() {
         cluster
             .wait_until("the restarted node to be followed", async || {
                 let lines = printed_lines(&file);
-                let count = |event| lines.iter().filter(|line| is_event_from(line, &name, event)).count();
+                let count =
+                    |event| lines.iter().filter(|line| is_event_from(line, &name, event)).count();
                 let ends = count(NodeEvent::NodeStopping);
                 let begins = count(NodeEvent::NodeStarted);
                 assert!(ends <= round && begins <= round, "told twice: {lines:#?}");
@@ -258,7 +265,10 @@ async fn a_debug_bundle_is_complete_and_contains_no_secrets() {
     let files = unpack_bundle(&file);
     for (name, bytes) in &files {
         let text = String::from_utf8_lossy(bytes);
-        assert!(!contains_text(bytes, PASSWORD) && !contains_text(bytes, "the-payload"), "{name}: {text}");
+        assert!(
+            !contains_text(bytes, PASSWORD) && !contains_text(bytes, "the-payload"),
+            "{name}: {text}"
+        );
     }
     let names: Vec<&str> = files.iter().map(|(name, _)| name.as_str()).collect();
     let wanted = ["README.txt", "doctor.json", "versions.json", "queues.json", "ring.json"];
@@ -302,7 +312,11 @@ async fn a_hung_node_is_listed_as_missing_and_delays_the_bundle_only_briefly() {
     assert_eq!(report["missing"][0]["what"], name.as_str(), "{report:#}");
     let files = unpack_bundle(Path::new(&file));
     let readme = files.iter().find(|(name, _)| name == "README.txt").expect("a README");
-    assert!(contains_text(&readme.1, &format!("- {name}: ")), "{}", String::from_utf8_lossy(&readme.1));
+    assert!(
+        contains_text(&readme.1, &format!("- {name}: ")),
+        "{}",
+        String::from_utf8_lossy(&readme.1)
+    );
     assert_within(slow, quick + Duration::from_secs(5));
 }
 
@@ -318,7 +332,10 @@ async fn a_line_is_as_old_as_its_node_reports_despite_clock_skew() {
     let run = cluster.dsctl(&["events", "--since", "5m", "-o", "json"]).await;
     let events = run.expect(0).json();
     let name = &cluster.nodes[0].name;
-    assert!(items(&events).iter().any(|line| is_event_from(line, name, NodeEvent::NodeStarted)), "{run}");
+    assert!(
+        items(&events).iter().any(|line| is_event_from(line, name, NodeEvent::NodeStarted)),
+        "{run}"
+    );
     assert!(run.stderr.contains("behind this machine"), "{run}");
 }
 

@@ -268,8 +268,7 @@ async fn wait_for_healthy_dns(cluster: &Cluster) {
 
 #[tokio::test]
 async fn a_client_caches_addresses_during_dns_outages_and_follows_changes() {
-    let test =
-        "node::networks::a_client_caches_addresses_during_dns_outages_and_follows_changes";
+    let test = "node::networks::a_client_caches_addresses_during_dns_outages_and_follows_changes";
     let Some(network) = Namespace::enter(test) else { return };
     let names = network.name_server(1);
     let mut cluster = Cluster::start(1).await;

@@ -365,7 +365,9 @@ async fn a_raft_call_for_another_node_or_cluster_is_refused() {
     assert_eq!(refused.code, Code::WrongCluster, "{refused}");
     assert!(refused.message.contains(&format!("raft call for {me:016x}")), "{refused}");
     let (id, new) = identity(&cluster, at).await;
-    send_stale_heartbeat(&cluster, at, Destination { cluster: id, to: new, from: 7 }).await.unwrap();
+    send_stale_heartbeat(&cluster, at, Destination { cluster: id, to: new, from: 7 })
+        .await
+        .unwrap();
 }
 
 /// A new node sends its hello to one member only. The others discover it through that member.

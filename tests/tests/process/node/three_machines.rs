@@ -119,8 +119,9 @@ async fn a_replacement_that_started_under_a_wrong_name_leaves_no_trace() {
     node.edit("NODE_ID=m3", "NODE_ID=new3");
     node.spawn();
     Diagnosis::finding(&cluster, "new3 is not a member").await;
-    let lists_the_voter =
-        async || run_at_terminal(&cluster, "cluster status || :").await.contains("m3: ").then_some(());
+    let lists_the_voter = async || {
+        run_at_terminal(&cluster, "cluster status || :").await.contains("m3: ").then_some(())
+    };
     cluster.wait_until("a row for the lost member", lists_the_voter).await;
     let node = cluster.node(2);
     node.kill();

@@ -243,7 +243,9 @@ async fn jobs_dropped_on_overflow_are_deleted_to_make_room(cluster: &Cluster) {
     let (count, _) = fill_backlog(cluster).await;
     assert!(count > 50, "another queue got only {count} jobs");
     cluster.dsctl(&["queue", "peek", "latest", "--id", "rejected"]).await.expect(0);
-    assert!(queue_memory_stats(cluster, "latest").await["deleted_dead_letters"].as_u64() > Some(500));
+    assert!(
+        queue_memory_stats(cluster, "latest").await["deleted_dead_letters"].as_u64() > Some(500)
+    );
 }
 
 async fn expired_jobs_block_only_their_queue_until_deletion_is_allowed(cluster: &Cluster) {
@@ -258,7 +260,9 @@ async fn expired_jobs_block_only_their_queue_until_deletion_is_allowed(cluster: 
     assert!(set.expect(0).stdout.contains("delete-oldest"), "{set}");
     assert_eq!(push_twice_the_memory(&queue, 1).await, None);
     cluster.dsctl(&["queue", "peek", "brief", "--id", "rejected"]).await.expect(0);
-    assert!(queue_memory_stats(cluster, "brief").await["deleted_dead_letters"].as_u64() > Some(500));
+    assert!(
+        queue_memory_stats(cluster, "brief").await["deleted_dead_letters"].as_u64() > Some(500)
+    );
     cluster.dsctl(&["queue", "limit", "brief", "--dead-letters", "keep"]).await.expect(0);
     assert!(push_twice_the_memory(&queue, 1).await.is_some());
 }
@@ -274,7 +278,8 @@ async fn a_trimmed_error_is_found_by_its_summary(cluster: &Cluster) {
     }
     fill_backlog(cluster).await;
     let is_trimmed = async || {
-        (queue_memory_stats(cluster, "failing").await["trimmed_errors"].as_u64() > Some(0)).then_some(())
+        (queue_memory_stats(cluster, "failing").await["trimmed_errors"].as_u64() > Some(0))
+            .then_some(())
     };
     cluster.wait_until("the errors to be trimmed", is_trimmed).await;
     cluster

@@ -119,7 +119,8 @@ async fn binary_payloads_round_trip_and_oversized_payloads_exit_65() {
     run_queue_with_stdin(&cluster, &["push", "q"], &largest).await.ok();
     let job = pop(&cluster, "q").await;
     assert_eq!(job["payload"].as_str().map(str::len), Some(largest.len()));
-    let larger = run_queue_with_stdin(&cluster, &["push", "q"], &[&largest[..], b"x"].concat()).await;
+    let larger =
+        run_queue_with_stdin(&cluster, &["push", "q"], &[&largest[..], b"x"].concat()).await;
     let message = larger.expect(65).json()["error"]["message"].clone();
     let message = message.as_str().unwrap();
     assert!(message.contains("524289") && message.contains("524288"), "{message}");
@@ -249,7 +250,8 @@ async fn jsonl_push_stops_at_the_first_invalid_line() {
     let cluster = start().await;
     let lines = (1..=2_500).map(|at| format!("{{\"payload\":\"job {at}\",\"id\":\"j{at}\"}}\n"));
     let mut lines = lines.collect::<Vec<_>>().concat();
-    let all = run_queue_with_stdin(&cluster, &["push", "q", "--jsonl"], lines.as_bytes()).await.ok();
+    let all =
+        run_queue_with_stdin(&cluster, &["push", "q", "--jsonl"], lines.as_bytes()).await.ok();
     assert_eq!((&all["pushed"], &all["created"]), (&2_500.into(), &2_500.into()));
     lines.push_str("\n{\"payload\":\"late\"}\n{\"payload\": \n{\"payload\":\"never\"}\n");
     let broken = run_queue_with_stdin(&cluster, &["push", "q", "--jsonl"], lines.as_bytes()).await;

@@ -231,7 +231,9 @@ async fn export_asks_before_overwriting_and_import_detects_truncation() {
 async fn export_warns_if_the_queue_changes_while_it_runs() {
     let cluster = start_on_raft().await;
     let job = [json!({"payload": "x".repeat(400_000)})];
-    run_queue(&cluster, &format!("push q @{} --jsonl", write_jsonl(&cluster, "job", &job))).await.ok();
+    run_queue(&cluster, &format!("push q @{} --jsonl", write_jsonl(&cluster, "job", &job)))
+        .await
+        .ok();
     let words = ["queue", "export", "q"];
     let mut export = dsctl::command(&cluster.endpoints(), &words);
     let mut export = export.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -299,7 +301,8 @@ async fn export_and_import_report_omissions_before_an_upgrade_is_finished() {
     let release = releases().into_iter().find(|folder| folder.ends_with("d86bcff")).unwrap();
     let old = Opened::start(&release, Role::Queue, false).await;
     let import =
-        run_queue(&old.cluster, &format!("import moved {}", write_jsonl(&new, "soon", &lines))).await;
+        run_queue(&old.cluster, &format!("import moved {}", write_jsonl(&new, "soon", &lines)))
+            .await;
     assert_eq!(import.ok()["created"], 1_208);
     assert!(import.stderr.contains("left out: defaults, schedules"), "{import}");
 

@@ -48,18 +48,29 @@ const TWO_VALID_LINES: &str = "{\"payload\":\"one\"}\n{\"payload\":\"two\"}\n";
 #[tokio::test]
 async fn lines_before_an_invalid_one_are_pushed_and_not_duplicated_on_retry() {
     let cluster = start().await;
-    let broken = run_queue_with_stdin(&cluster, &["push", "q", "--jsonl"], &format!("{TWO_VALID_LINES}oops\n")).await;
+    let broken = run_queue_with_stdin(
+        &cluster,
+        &["push", "q", "--jsonl"],
+        &format!("{TWO_VALID_LINES}oops\n"),
+    )
+    .await;
     let said = expect_error(&broken, 65);
     assert_eq!((&said["outcome"], &said["pushed"]), (&"done".into(), &2.into()), "{said:#}");
     let id = string_field(&said, "request_id");
     let hint = format!("repeat with --request-id {id}: lines already pushed are not duplicated");
     assert!(string_field(&said, "hint").contains(&hint), "{said:#}");
     let mended = format!("{TWO_VALID_LINES}{{\"payload\":\"three\"}}\n");
-    let again = run_queue_with_stdin(&cluster, &["push", "q", "--jsonl", "--request-id", id], &mended).await.ok();
+    let again =
+        run_queue_with_stdin(&cluster, &["push", "q", "--jsonl", "--request-id", id], &mended)
+            .await
+            .ok();
     assert_eq!((&again["created"], &again["duplicates"]), (&1.into(), &2.into()));
     assert_eq!(ready_count(&cluster).await, 3);
 
-    let first = expect_error(&run_queue_with_stdin(&cluster, &["push", "q", "--jsonl"], "oops\n").await, 65);
+    let first = expect_error(
+        &run_queue_with_stdin(&cluster, &["push", "q", "--jsonl"], "oops\n").await,
+        65,
+    );
     assert_eq!((&first["outcome"], &first["pushed"]), (&"none".into(), &0.into()), "{first:#}");
     assert_eq!(string_field(&first, "request_id").len(), 32);
 }
@@ -69,17 +80,32 @@ async fn lines_are_pushed_until_the_queue_is_full() {
     let cluster = start().await;
     run_queue(&cluster, &["push", "q", "x", "--id", "x"]).await.ok();
     run_queue(&cluster, &["limit", "q", "--max-jobs", "1"]).await.ok();
-    let none = expect_error(&run_queue_with_stdin(&cluster, &["push", "q", "--jsonl"], TWO_VALID_LINES).await, 69);
-    assert!(string_field(&none, "message").contains("full: 1 job: 2 lines from line 1 on"), "{none:#}");
+    let none = expect_error(
+        &run_queue_with_stdin(&cluster, &["push", "q", "--jsonl"], TWO_VALID_LINES).await,
+        69,
+    );
+    assert!(
+        string_field(&none, "message").contains("full: 1 job: 2 lines from line 1 on"),
+        "{none:#}"
+    );
     assert_eq!((&none["outcome"], &none["pushed"]), (&"none".into(), &0.into()), "{none:#}");
     run_queue(&cluster, &["limit", "q", "--max-jobs", "2"]).await.ok();
-    let some = expect_error(&run_queue_with_stdin(&cluster, &["push", "q", "--jsonl"], TWO_VALID_LINES).await, 69);
+    let some = expect_error(
+        &run_queue_with_stdin(&cluster, &["push", "q", "--jsonl"], TWO_VALID_LINES).await,
+        69,
+    );
     let message = string_field(&some, "message");
     assert!(message.ends_with("line 2 was refused; 1 job was pushed"), "{message}");
     assert_eq!((&some["outcome"], &some["pushed"]), (&"done".into(), &1.into()), "{some:#}");
     run_queue(&cluster, &["limit", "q", "--max-jobs", "0"]).await.ok();
     let id = string_field(&some, "request_id");
-    let again = run_queue_with_stdin(&cluster, &["push", "q", "--jsonl", "--request-id", id], TWO_VALID_LINES).await.ok();
+    let again = run_queue_with_stdin(
+        &cluster,
+        &["push", "q", "--jsonl", "--request-id", id],
+        TWO_VALID_LINES,
+    )
+    .await
+    .ok();
     // Both jobs count as created, because the first line gets the reply from the first attempt.
     assert_eq!((&again["created"], &again["duplicates"]), (&2.into(), &0.into()));
 }
@@ -203,7 +229,8 @@ async fn missing_queues_and_dead_letters_exit_66_and_are_listed() {
     assert_eq!(dead["items"][0]["cause"], "failed 1 time");
     // Peeking succeeds on a queue that exists but has no ready jobs.
     run_queue(&cluster, &["peek", "q"]).await.ok();
-    let some = expect_error(&run_queue(&cluster, &["dlq", "redrive", "q", "a", "j1", "zz"]).await, 66);
+    let some =
+        expect_error(&run_queue(&cluster, &["dlq", "redrive", "q", "a", "j1", "zz"]).await, 66);
     assert_eq!(string_field(&some, "message"), "q: a was redriven; j1, zz are not dead letters");
     assert_eq!(some["outcome"], "done");
 }
@@ -252,7 +279,9 @@ async fn slow_input_does_not_postpone_an_absolute_due_time() {
     let cluster = start().await;
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
     let at = (now + 2).to_string();
-    for (arguments, input) in [(&["push", "q"][..], "late"), (&["push", "q", "--jsonl"], TWO_VALID_LINES)] {
+    for (arguments, input) in
+        [(&["push", "q"][..], "late"), (&["push", "q", "--jsonl"], TWO_VALID_LINES)]
+    {
         let mut slow = std::process::Command::new("sh");
         slow.args(["-c", "sleep 3; printf %s \"$0\"", input]).stdout(Stdio::piped());
         let mut slow = slow.spawn().unwrap();

@@ -38,7 +38,9 @@ async fn several_queues_share_a_worker_by_their_weights() {
         let producer = Producer::new(&cluster.client("test"), queue).unwrap();
         producer.push_many(&(0..8).map(|_| Job::new("")).collect::<Vec<_>>()).await.unwrap();
     }
-    let work = async |options| cluster.dsctl(&worker_arguments(&cluster, options, "echo $DSYNC_QUEUE")).await;
+    let work = async |options| {
+        cluster.dsctl(&worker_arguments(&cluster, options, "echo $DSYNC_QUEUE")).await
+    };
     let run = work("empty q a:b,c=d --weight a:b,c=d=3 --max-jobs 8").await;
     assert_eq!(run.expect(0).stdout.lines().filter(|line| *line == "q").count(), 2, "{run}");
     let run = work("empty q a:b,c=d --drain -c 3").await;
@@ -58,8 +60,9 @@ async fn prefetch_preserves_order_and_does_not_exceed_max_jobs() {
     let (cluster, producer, queue) = start().await;
     let ids: Vec<_> = (0..40).map(|n| n.to_string()).collect();
     producer.push_many(&ids.iter().map(|id| job(id)).collect::<Vec<_>>()).await.unwrap();
-    let work =
-        async |options| cluster.dsctl(&worker_arguments(&cluster, options, "echo $DSYNC_JOB_ID")).await;
+    let work = async |options| {
+        cluster.dsctl(&worker_arguments(&cluster, options, "echo $DSYNC_JOB_ID")).await
+    };
     let run = work("q --prefetch 10 --max-jobs 25").await;
     assert_eq!(run.expect(0).stdout.lines().collect::<Vec<_>>(), ids[..25], "{run}");
     let next = queue.lookup("25").await.unwrap();
@@ -135,7 +138,8 @@ async fn a_cancellation_and_a_time_limit_stop_the_command() {
 async fn a_running_job_is_released_after_the_stop_timeout() {
     let (cluster, producer, queue) = start().await;
     producer.push(job("a")).await.unwrap();
-    let arguments = worker_arguments(&cluster, "q --stop-timeout 300ms", "touch \"$0/a\"; sleep 600");
+    let arguments =
+        worker_arguments(&cluster, "q --stop-timeout 300ms", "touch \"$0/a\"; sleep 600");
     let mut work = Background::start(&cluster.endpoints(), &arguments);
     wait_for_file(&cluster, "a").await;
     send(work.id(), Signal::TERM);

@@ -136,7 +136,11 @@ async fn a_restore_that_fails_changes_nothing() {
         (["--key-load-delay", "60000000"], "1", "did not load the snapshot within 1 s"),
         (["--rdb-key-save-delay", "8000000"], "3", "did not write its append-only file"),
     ] {
-        assert_exits(restore_command(here, "redis.rdb", &redis).args(options).env("TIMEOUT", timeout), 1, says);
+        assert_exits(
+            restore_command(here, "redis.rdb", &redis).args(options).env("TIMEOUT", timeout),
+            1,
+            says,
+        );
         assert_eq!(contents(redis.folder()), before, "{says}");
     }
     redis.restart().await;
@@ -195,7 +199,12 @@ async fn init_adds_backup_permissions_to_an_acl_file_of_the_first_release() {
 async fn restoring_into_a_new_deployment_is_not_reported_as_data_loss() {
     let lost = start_redis(&[]).await;
     let folder = TempDir::new().unwrap();
-    retry_until_output(&start_queue_node(&lost).await, &["queue", "push", "q", "kept", "--id", "kept"], "").await;
+    retry_until_output(
+        &start_queue_node(&lost).await,
+        &["queue", "push", "q", "kept", "--id", "kept"],
+        "",
+    )
+    .await;
     assert_exits(&mut save_command(folder.path(), &lost), 0, "saved");
 
     let mut redis = start_redis(&[]).await;
@@ -213,7 +222,10 @@ async fn restoring_into_a_new_deployment_is_not_reported_as_data_loss() {
 
 /// Starts a node, flushes the server that `choose` returns, and checks that `save` keeps the
 /// previous backup.
-async fn assert_save_refuses_flushed_server<'a>(lines: String, choose: impl Fn() -> Option<&'a Redis>) {
+async fn assert_save_refuses_flushed_server<'a>(
+    lines: String,
+    choose: impl Fn() -> Option<&'a Redis>,
+) {
     let role = Some(Role::Queue);
     let mut nodes = Cluster::prepare(Plan { role, size: 1, lines, ..Plan::default() });
     nodes.spawn_all().await;

@@ -107,7 +107,10 @@ async fn backup_reports_the_roles_whose_data_is_in_redis() {
     let cluster = machines::start(1, &lines).await;
     let file = backup_path(&cluster);
     let saved = cluster.dsctl(&["backup", &file, "-o", "json"]).await.ok();
-    assert_eq!((part_names(&saved), &saved["in_redis"]), (vec!["lock"], &json!(["queue", "cache"])));
+    assert_eq!(
+        (part_names(&saved), &saved["in_redis"]),
+        (vec!["lock"], &json!(["queue", "cache"]))
+    );
     let told = cluster.dsctl(&["backup", &file]).await;
     assert!(told.to_string().contains("queue and cache nodes keep their data in Redis"), "{told}");
 

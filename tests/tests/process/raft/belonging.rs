@@ -14,7 +14,9 @@ use dsync_tests::process::{Cluster, Plan, dsctl};
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
-use super::growing::{EXIT_REMOVED, LONG, spawn_and_add, change_members, assert_lock_still_held, wait_for_voters};
+use super::growing::{
+    EXIT_REMOVED, LONG, assert_lock_still_held, change_members, spawn_and_add, wait_for_voters,
+};
 
 const WAITING_TO_BE_ADDED: &str = "waits for `dsctl cluster add";
 const ACQUIRE_KEPT_LOCK: [&str; 7] = ["lock", "acquire", "kept", "--ttl", "1h", "--timeout", "30s"];
@@ -268,7 +270,8 @@ async fn start_with_waiting_nodes() -> (Cluster, Node, [Node; 2]) {
         addresses(&cluster, &[0, 1, 2]),
         queue.listen
     );
-    let mut newcomers = ["new-1", "new-2"].map(|name| prepare_extra_node(&mut cluster, name, &lines));
+    let mut newcomers =
+        ["new-1", "new-2"].map(|name| prepare_extra_node(&mut cluster, name, &lines));
     for node in &mut newcomers {
         node.spawn();
         node.until_logged(WAITING_TO_BE_ADDED).await;

@@ -241,7 +241,8 @@ async fn nearly_full_disks_refuse_pushes_but_allow_draining() {
 
 /// Uploads one chunk of a backup, without marking it as the last.
 async fn upload_backup_chunk(local: &Local, offset: u64) -> Result<(), Fault> {
-    let piece = AdminRequest::SnapshotWrite { id: 7, offset, data: vec![7; CHUNK_BYTES], done: false };
+    let piece =
+        AdminRequest::SnapshotWrite { id: 7, offset, data: vec![7; CHUNK_BYTES], done: false };
     let leader = Some(local.status(local.leader().await).await.unwrap().node);
     let options = CallOptions { target: leader, ..CallOptions::default() };
     local.client().admin(piece, options).await?.result.map(drop)

@@ -21,7 +21,12 @@ const SMALL_BUDGET: &str = "MAX_MEMORY_BYTES=16MiB";
 const LEASE: Duration = Duration::from_secs(600);
 
 pub(crate) fn small_queue_plan(size: usize) -> Plan {
-    Plan { size, role: Some(Role::Queue), lines: format!("STORE=raft\n{SMALL_BUDGET}"), ..Plan::default() }
+    Plan {
+        size,
+        role: Some(Role::Queue),
+        lines: format!("STORE=raft\n{SMALL_BUDGET}"),
+        ..Plan::default()
+    }
 }
 
 /// Pushes 100 kB jobs until one is refused. Returns the number of accepted jobs and the refusal.

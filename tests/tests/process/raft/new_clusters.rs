@@ -84,16 +84,18 @@ impl IssuedNumbers {
     async fn next(&mut self, cluster: &Cluster) {
         let name = format!("n{}", self.given.len());
         let next = match self.role {
-            Role::Lock => {
-                parse_number(&run_json(cluster, &format!("lock acquire {name} --ttl 1h")).await["token"])
-            }
+            Role::Lock => parse_number(
+                &run_json(cluster, &format!("lock acquire {name} --ttl 1h")).await["token"],
+            ),
             Role::Queue => {
                 run_json(cluster, &format!("queue push {name} x")).await;
                 let popped = run_json(cluster, &format!("queue pop {name}")).await;
                 let receipt = popped["items"][0]["receipt"].as_str().unwrap();
                 receipt.rsplit(':').next().unwrap().parse().unwrap()
             }
-            Role::Cache => parse_number(&run_json(cluster, &format!("cache set {name} x")).await["version"]),
+            Role::Cache => {
+                parse_number(&run_json(cluster, &format!("cache set {name} x")).await["version"])
+            }
         };
         let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
         let clock = of_clock(u64::try_from(now_ms).unwrap() + 1);
@@ -193,7 +195,10 @@ async fn a_token_of_a_lost_cluster_cannot_renew_or_release_in_the_new_one() {
     let token = parse_number(&old["token"]);
     post(&format!("renew/leader?token={token}")).await.expect(409);
     post(&format!("release/leader?token={token}")).await.expect(409);
-    assert!(parse_number(&new["token"]) > token && parse_number(&new["session"]) > parse_number(&old["session"]));
+    assert!(
+        parse_number(&new["token"]) > token
+            && parse_number(&new["session"]) > parse_number(&old["session"])
+    );
 
     // A new leader raises the token counter to its clock, and replicates that through the log.
     cluster.kill_all();
@@ -344,8 +349,13 @@ async fn a_restore_does_not_extend_a_lock_ttl() {
 #[tokio::test]
 async fn a_restore_does_not_extend_a_job_lease() {
     let begin = ["queue push q x --id a", "queue pop q --lease 1h"];
-    assert_restore_does_not_extend_ttl(Role::Queue, &begin, "queue peek q --id a", "/expires_in_ms")
-        .await;
+    assert_restore_does_not_extend_ttl(
+        Role::Queue,
+        &begin,
+        "queue peek q --id a",
+        "/expires_in_ms",
+    )
+    .await;
 }
 
 #[tokio::test]

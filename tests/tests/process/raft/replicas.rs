@@ -316,7 +316,9 @@ async fn assert_idle_divergent_node_is_detected(role: Role) {
     // A state loaded from an intact snapshot must not count as divergent.
     local.run(odd).await;
     let applied = local.converge().await[0].applied;
-    let compared = async || metric_of_all_nodes(&local, COMPARED).iter().all(|at| *at >= applied).then_some(());
+    let compared = async || {
+        metric_of_all_nodes(&local, COMPARED).iter().all(|at| *at >= applied).then_some(())
+    };
     wait_until("the states to be compared", compared).await;
     assert_eq!(metric_of_all_nodes(&local, DIFFERING), [0; 3]);
     assert!(alerts(&local, role, &[0, 1, 2]).is_empty());
@@ -334,7 +336,9 @@ async fn assert_idle_divergent_node_is_detected(role: Role) {
     local.wipe(odd);
     local.run(odd).await;
     let mended = async || {
-        (metric_of_all_nodes(&local, DIFFERING) == [0; 3] && metric_of_all_nodes(&local, COMPARED)[odd] > 0).then_some(())
+        (metric_of_all_nodes(&local, DIFFERING) == [0; 3]
+            && metric_of_all_nodes(&local, COMPARED)[odd] > 0)
+            .then_some(())
     };
     wait_until("the difference to be gone", mended).await;
 }
@@ -362,7 +366,8 @@ async fn two_nodes_that_differ_in_state_raise_an_alert_and_keep_serving() {
     let two = [odd, (odd + 1) % 3];
     local.stop((odd + 2) % 3).await;
     local.run(odd).await;
-    let found = async || two.iter().all(|at| metric_value(&local, DIFFERING, *at) == 1).then_some(());
+    let found =
+        async || two.iter().all(|at| metric_value(&local, DIFFERING, *at) == 1).then_some(());
     wait_until("both to find the difference", found).await;
     assert!(alerts(&local, Role::Lock, &two).contains(&"DsyncReplicasDiffer".to_owned()));
     let run = dsctl::run(&local.endpoints(), &["doctor", "cluster", "raft"]).await;

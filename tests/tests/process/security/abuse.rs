@@ -132,7 +132,8 @@ impl TargetNode {
 
     async fn open_connection(&self, right: Right) -> Raw {
         let mut raw = Raw::by(&net(), &self.address()).await.unwrap();
-        let line = raw.greet(&handshake(Plane::Client, "attacker", self.auth(right))).await.unwrap();
+        let line =
+            raw.greet(&handshake(Plane::Client, "attacker", self.auth(right))).await.unwrap();
         assert!(line.starts_with("DSYNC/1 OK "), "{line}");
         raw
     }
@@ -152,16 +153,22 @@ impl TargetNode {
             join_all(attacks::invalid_handshakes().into_iter().map(greet)).await;
         }
         let all = attacks::invalid_frames().into_iter().map(|it| (Right::Reader, it));
-        let all = all.chain(attacks::invalid_names(self.role).into_iter().map(|it| (Right::Writer, it)));
-        let all = all.chain(attacks::unusual_requests(self.role).into_iter().map(|it| (Right::Writer, it)));
-        join_all(all.map(async |(right, it)| send_attack(self.open_connection(right).await, it).await)).await;
+        let all =
+            all.chain(attacks::invalid_names(self.role).into_iter().map(|it| (Right::Writer, it)));
+        let all = all
+            .chain(attacks::unusual_requests(self.role).into_iter().map(|it| (Right::Writer, it)));
+        join_all(
+            all.map(async |(right, it)| send_attack(self.open_connection(right).await, it).await),
+        )
+        .await;
     }
 
     /// Floods the node with silent, slow and short-lived connections, handshakes and unread
     /// replies.
     async fn flood_with_connections(&self) {
         let address = self.address();
-        let hello = if self.closed { capture_tls_client_hello().await } else { b"DSYNC/1 pla".to_vec() };
+        let hello =
+            if self.closed { capture_tls_client_hello().await } else { b"DSYNC/1 pla".to_vec() };
         let silent = join_all((0..500).map(async |i: usize| {
             let mut raw = Raw::silent(&address).await.unwrap();
             drop(raw.send(&hello[..i % 8]).await);
@@ -295,14 +302,22 @@ impl TargetNode {
             (other, 1, Code::WrongCluster),
             (to, u64::MAX, Code::InvalidArgument),
         ] {
-            assert_eq!(self.request_vote(self.role, "node-9", to, term).await, code, "{to:?}, term {term}");
+            assert_eq!(
+                self.request_vote(self.role, "node-9", to, term).await,
+                code,
+                "{to:?}, term {term}"
+            );
         }
         if !self.closed {
             return;
         }
         for role in [Role::Lock, Role::Queue, Role::Cache] {
             if role != self.role {
-                assert_eq!(self.request_vote(role, "node-9", to, 1 << 40).await, Code::Denied, "{role}");
+                assert_eq!(
+                    self.request_vote(role, "node-9", to, 1 << 40).await,
+                    Code::Denied,
+                    "{role}"
+                );
             }
         }
         // Present the certificate of one node, but claim the name of another.

@@ -41,7 +41,11 @@ pub(super) fn invalid_handshakes() -> Vec<Attack> {
     let all: Vec<(&str, Vec<u8>, Expected)> = vec![
         ("half a greeting", b"DSYNC/1 pla".to_vec(), Expected::Waits),
         ("half a greeting of TLS", tls[..40].to_vec(), Expected::Waits),
-        ("a greeting without an end", [b"DSYNC/1 ", &[b'x'; 10_000][..]].concat(), Expected::Refused),
+        (
+            "a greeting without an end",
+            [b"DSYNC/1 ", &[b'x'; 10_000][..]].concat(),
+            Expected::Refused,
+        ),
         ("an HTTP/2 request", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), Expected::Refused),
         ("half an HTTP request", b"GET / HTTP/1.1\r\nHost: x\r\n".to_vec(), Expected::Waits),
         ("a broken Redis command", b"*1\r\n+PING\r\n".to_vec(), Expected::Refused),
@@ -157,9 +161,11 @@ pub(super) fn unusual_requests(role: Role) -> Vec<Attack> {
         ("no time".to_owned(), request_frame(1, (0, 0), &ping)),
         ("three years of time".to_owned(), request_frame(1, (three_years, 0), &ping)),
     ];
-    all.extend(extreme_requests(role).into_iter().map(|request| {
-        (format!("{request:.200?}"), request_frame(1, (30, 0), &encode(&request)))
-    }));
+    all.extend(
+        extreme_requests(role).into_iter().map(|request| {
+            (format!("{request:.200?}"), request_frame(1, (30, 0), &encode(&request)))
+        }),
+    );
     all.into_iter().map(|(what, bytes)| (what, bytes, Expected::StaysOpen)).collect()
 }
 
@@ -195,7 +201,8 @@ fn extreme_requests(role: Role) -> Vec<NodeRequest> {
             jobs.into_iter().map(|job| push("extreme", job)).chain(pops).collect()
         }
         Role::Cache => {
-            let mut all: Vec<_> = HUGE.map(|ttl_ms| cache_request("extreme", set_for("x", ttl_ms))).into();
+            let mut all: Vec<_> =
+                HUGE.map(|ttl_ms| cache_request("extreme", set_for("x", ttl_ms))).into();
             all.push(cache_request("number", Action::Increment { by: i64::MIN }));
             all.push(cache_request("number", Action::Increment { by: i64::MIN }));
             let many =

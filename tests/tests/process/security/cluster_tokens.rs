@@ -51,8 +51,10 @@ async fn assert_token_changes_reach_every_node(mut cluster: Cluster) {
     let old = create_admin_token(&first, "old", &[]).await;
     let kept = create_admin_token(&first, "kept", &[]).await;
     for node in &cluster.nodes {
-        wait_until("the node to accept it", async || accepts_token(node, &old).await?.then_some(()))
-            .await;
+        wait_until("the node to accept it", async || {
+            accepts_token(node, &old).await?.then_some(())
+        })
+        .await;
     }
 
     cluster.node(2).kill();
@@ -79,7 +81,10 @@ async fn assert_token_changes_reach_every_node(mut cluster: Cluster) {
 
 async fn assert_revoked_name_can_be_reused(cluster: &Cluster, old: &Token) {
     let again = create_admin_token(&cluster.nodes[0].listen, "old", &[]).await;
-    let answers = (accepts_token(&cluster.nodes[1], &again).await, accepts_token(&cluster.nodes[1], old).await);
+    let answers = (
+        accepts_token(&cluster.nodes[1], &again).await,
+        accepts_token(&cluster.nodes[1], old).await,
+    );
     assert_eq!(answers, (Some(true), Some(false)));
     cluster.dsctl(&["token", "create", "kept", "--role", "reader"]).await.expect(64);
     cluster.dsctl(&["token", "revoke", "none"]).await.expect(66);
@@ -92,8 +97,10 @@ async fn token_changes_reach_every_node_with_all_roles() {
 
 #[tokio::test]
 async fn token_changes_reach_every_lock_node() {
-    assert_token_changes_reach_every_node(Cluster::start_plan(Plan { lines: closed(), ..Plan::default() }).await)
-        .await;
+    assert_token_changes_reach_every_node(
+        Cluster::start_plan(Plan { lines: closed(), ..Plan::default() }).await,
+    )
+    .await;
 }
 
 /// A node on a new Redis serves before it has seen the format that permits cluster-wide tokens.
@@ -292,8 +299,10 @@ async fn a_revocation_that_cannot_be_persisted_exits_70_but_takes_effect() {
     let cluster = machines::start(1, &closed()).await;
     let node = &cluster.nodes[0];
     let endpoints = cluster.endpoints();
-    let tokens =
-        [("a", create_admin_token(&endpoints, "a", &[]).await), ("b", create_admin_token(&endpoints, "b", &[]).await)];
+    let tokens = [
+        ("a", create_admin_token(&endpoints, "a", &[]).await),
+        ("b", create_admin_token(&endpoints, "b", &[]).await),
+    ];
     let file = node.data_dir.join("stored-tokens");
     // Retry, because the node may still be storing the second token and recreate the file.
     while fs::create_dir(&file).is_err() {

@@ -207,7 +207,10 @@ async fn rotate_secret(heading: &str) {
 
     let new = site.secret();
     only_the_new_one_opens(&old, &new, &site.cluster.endpoints()).await;
-    assert!(site.redis_accepts_password(&new.redis_password()) && !site.redis_accepts_password(&old.redis_password()));
+    assert!(
+        site.redis_accepts_password(&new.redis_password())
+            && !site.redis_accepts_password(&old.redis_password())
+    );
     let reader = fs::read_to_string(site.file("reader.token")).unwrap();
     assert_eq!(reader, new.token(Right::Reader).expose());
     for node in &site.cluster.nodes {

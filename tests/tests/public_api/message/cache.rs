@@ -139,7 +139,8 @@ fn key_request() -> [KeyRequest; 9] {
     ]
 }
 
-fn messages_added_in_format_3() -> ([CacheRequest; 3], [CacheReply; 4], [Outcome; 3], [LoadTurn; 3]) {
+fn messages_added_in_format_3() -> ([CacheRequest; 3], [CacheReply; 4], [Outcome; 3], [LoadTurn; 3])
+{
     let _got: Option<(Vec<LongKeyView>, bool)> = any::<CacheReply>().into_page();
     (
         [CacheRequest::Key(any()), CacheRequest::Usage, CacheRequest::SetPolicy(any::<Policy>())],

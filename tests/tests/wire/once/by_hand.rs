@@ -8,8 +8,8 @@ use dsync_core::protocol::name::Name;
 use dsync_core::queue::{Command, Outcome};
 use dsync_tests::process::Cluster;
 
-use super::table::{send_command, job, pop_command};
-use super::{queue_stat, start_node, dsctl_queue, start_redis};
+use super::table::{job, pop_command, send_command};
+use super::{dsctl_queue, queue_stat, start_node, start_redis};
 
 /// Adds `letters` dead letters to the queue `q`.
 async fn add_dead_letters(cluster: &Cluster, letters: usize) {

@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::{queue_stat, start_node, dsctl_queue, start_redis};
+use super::{dsctl_queue, queue_stat, start_node, start_redis};
 
 /// The consumer whose first pop is not answered.
 const VICTIM: &str = "victim";
@@ -139,7 +139,8 @@ async fn a_pop_with_ack_takes_one_job_if_the_reply_from_redis_is_lost() {
         let relay = Relay::start(format!("127.0.0.1:{}", redis.port()), down).await;
         let cluster = start_node(Role::Queue, Some(relay.port)).await;
         push_three_jobs(&cluster).await;
-        assert_one_job_taken(&pop_as_victim(&cluster.endpoints()).await, down, (&cluster, &relay)).await;
+        assert_one_job_taken(&pop_as_victim(&cluster.endpoints()).await, down, (&cluster, &relay))
+            .await;
     }
 }
 
@@ -155,7 +156,8 @@ async fn a_pop_with_ack_is_not_retried_in_format_1() {
     cluster.spawn_all().await;
     cluster.dsctl(&["cluster", "wait", "--for", "all-up", "--timeout", "30s"]).await.expect(0);
     push_three_jobs(&cluster).await;
-    assert_one_job_taken(&pop_as_victim(&cluster.endpoints()).await, LONG, (&cluster, &relay)).await;
+    assert_one_job_taken(&pop_as_victim(&cluster.endpoints()).await, LONG, (&cluster, &relay))
+        .await;
 }
 
 #[tokio::test]

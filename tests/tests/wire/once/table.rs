@@ -77,7 +77,12 @@ fn change(queue: &Name, command: Command) -> QueueRequest {
 }
 
 /// Sends a queue command with the given request id. An id of 0 selects a new one.
-pub(super) async fn send_command(client: &Client, queue: &Name, command: Command, id: u128) -> Outcome {
+pub(super) async fn send_command(
+    client: &Client,
+    queue: &Name,
+    command: Command,
+    id: u128,
+) -> Outcome {
     match client.queue(change(queue, command), with_request_id(id)).await.unwrap().result.unwrap() {
         QueueReply::Outcome { outcome, .. } => outcome,
         other @ (QueueReply::Seen { .. }
@@ -133,7 +138,8 @@ impl QueueTarget {
         let seen = match self {
             Self::Machine(machine, now) => machine.query(*now, &query),
             Self::Node(client) => {
-                let answer = client.queue(QueueRequest::Read(query), with_request_id(0)).await.unwrap();
+                let answer =
+                    client.queue(QueueRequest::Read(query), with_request_id(0)).await.unwrap();
                 let Ok(QueueReply::Seen { seen, .. }) = answer.result else { panic!() };
                 seen
             }
@@ -245,7 +251,11 @@ async fn check_queue_commands(mut place: QueueTarget) {
     }
 }
 
-async fn send_lock_command(client: &Client, key: RequestKey, command: lock::Command) -> lock::Outcome {
+async fn send_lock_command(
+    client: &Client,
+    key: RequestKey,
+    command: lock::Command,
+) -> lock::Outcome {
     let request = LockRequest::Do(lock::Request { key, first_outstanding: 0, command });
     let expected = match key {
         RequestKey::Session { .. } => Idempotency::Idempotent,
@@ -317,7 +327,8 @@ fn lock_case(
 }
 
 async fn holders(client: &Client, lock: &Name) -> Vec<(Token, Mode, u32)> {
-    let reply = client.lock(LockRequest::Get { lock: lock.clone() }, with_request_id(0)).await.unwrap();
+    let reply =
+        client.lock(LockRequest::Get { lock: lock.clone() }, with_request_id(0)).await.unwrap();
     let Ok(LockReply::Lock(view)) = reply.result else { panic!("{reply:?}") };
     view.iter().flat_map(|view| &view.holders).map(|h| (h.token, h.mode, h.count)).collect()
 }
@@ -344,7 +355,12 @@ async fn check_lock_requests(client: &Client) {
     }
     for (number, kind) in golden::all_commands().iter().enumerate() {
         let lock = name(&format!("lock{number}"));
-        let opened = send_lock_command(client, RequestKey::Detached(rand::random()), open_session_command(false)).await;
+        let opened = send_lock_command(
+            client,
+            RequestKey::Detached(rand::random()),
+            open_session_command(false),
+        )
+        .await;
         let lock::Outcome::SessionOpened { session, .. } = opened else { panic!("{opened:?}") };
         send_lock_command(client, RequestKey::Session { session, seq: 1 }, acquire(&lock)).await;
         let (token, ..) = holders(client, &lock).await.remove(0);
@@ -354,8 +370,12 @@ async fn check_lock_requests(client: &Client) {
         {
             *wants = vec![LockSpec { lock: name(&format!("{lock}/other")), mode: Mode::Exclusive }];
             *max_hold_ms = HOUR_MS;
-            let opened =
-                send_lock_command(client, RequestKey::Detached(rand::random()), open_session_command(true)).await;
+            let opened = send_lock_command(
+                client,
+                RequestKey::Detached(rand::random()),
+                open_session_command(true),
+            )
+            .await;
             let lock::Outcome::SessionOpened { session, .. } = opened else { panic!("{opened:?}") };
             key = RequestKey::Session { session, seq: 1 };
         }

@@ -83,7 +83,11 @@ mod tests {
         for (known, is) in
             [("\"7\"", true), ("\"6\", W/\"7\"", true), ("*", true), ("\"6\"", false), ("7", false)]
         {
-            assert_eq!(matches_if_none_match(&headers(header::IF_NONE_MATCH, known), 7), is, "{known}");
+            assert_eq!(
+                matches_if_none_match(&headers(header::IF_NONE_MATCH, known), 7),
+                is,
+                "{known}"
+            );
         }
         assert!(!matches_if_none_match(&HeaderMap::new(), 7));
     }

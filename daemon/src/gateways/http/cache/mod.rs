@@ -21,7 +21,7 @@ const STATE: HeaderName = HeaderName::from_static("dsync-state");
 const TTL: HeaderName = HeaderName::from_static("dsync-ttl-ms");
 /// How long ago a stale value was last known to be current.
 const STALE: HeaderName = HeaderName::from_static("dsync-stale-ms");
-/// The description of the `ETag` header in the OpenAPI document.
+/// The description of the `ETag` header in the `OpenAPI` document.
 const VERSION: &str = "The version of the key, in quotes";
 /// The conditional headers that writes accept, with their descriptions.
 const CONDITIONS: &[(&str, &str)] = &[

@@ -88,7 +88,10 @@ fn unvisited_addresses(served: &[NodeReply<NodeInfo>]) -> Vec<NodeRef> {
 
 /// Returns the nodes that answered, without duplicates and with this node first. Nodes that have
 /// only sent hellos to the cluster are omitted.
-fn answering_members<'a>(served: &'a [NodeReply<NodeInfo>], by: &str) -> Vec<(&'a NodeRef, &'a NodeInfo)> {
+fn answering_members<'a>(
+    served: &'a [NodeReply<NodeInfo>],
+    by: &str,
+) -> Vec<(&'a NodeRef, &'a NodeInfo)> {
     let run = |info: &NodeInfo| (info.node.clone(), info.role, info.incarnation, info.pid);
     let answers = served.iter().filter_map(|one| Some((&one.known, one.answer.as_ref().ok()?)));
     let (first, others): (Vec<_>, Vec<_>) = answers.partition(|(_, info)| info.node == by);
@@ -104,7 +107,11 @@ fn answering_members<'a>(served: &'a [NodeReply<NodeInfo>], by: &str) -> Vec<(&'
 }
 
 /// Reports whether this node can reach another node, and if not, why.
-async fn check_reachability(backend: &HttpBackend, one: &NodeReply<NodeInfo>, by: &str) -> DialResult {
+async fn check_reachability(
+    backend: &HttpBackend,
+    one: &NodeReply<NodeInfo>,
+    by: &str,
+) -> DialResult {
     let NodeRef { node, role, address } = one.known.clone();
     let dial = match &one.answer {
         Ok(info) => {

@@ -81,7 +81,8 @@ impl OwnEndpoint for Events {
 /// Streams events until the client disconnects.
 async fn watch(mut context: Context) -> Result<Reply> {
     let Events { prefix, from, wait } = context.parameters()?;
-    let last = context.headers.get(LAST_EVENT_ID).and_then(|last| last.to_str().ok()).map(str::to_owned);
+    let last =
+        context.headers.get(LAST_EVENT_ID).and_then(|last| last.to_str().ok()).map(str::to_owned);
     let from = last.or(from);
     let next = match from.as_deref() {
         None | Some("") => Cursor::default(),

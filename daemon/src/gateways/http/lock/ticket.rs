@@ -26,7 +26,11 @@ impl OwnEndpoint for Ticket {
 }
 
 /// Returns the session of a ticket if the caller may use it, or `None` if the session has ended.
-async fn ticket_session(backend: &HttpBackend, id: SessionId, what: &str) -> Result<Option<SessionView>> {
+async fn ticket_session(
+    backend: &HttpBackend,
+    id: SessionId,
+    what: &str,
+) -> Result<Option<SessionView>> {
     match session(backend, id).await? {
         Some(view) if caller::may_use(backend, &view) => Ok(Some(view)),
         // A limited token does not learn which sessions exist.

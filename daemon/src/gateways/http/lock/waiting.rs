@@ -62,7 +62,9 @@ impl Waiter for NodeWaiter<'_> {
     async fn send(&self, request: LockRequest, timeout: Option<Duration>) -> Result<LockReply> {
         let mut attempt = self.backend.clone();
         attempt.until = if let LockRequest::Await { wait_ms, .. } = request {
-            attempt.until.min(Instant::now() + Duration::from_millis(wait_ms) + POLL_ATTEMPT_TIMEOUT)
+            attempt
+                .until
+                .min(Instant::now() + Duration::from_millis(wait_ms) + POLL_ATTEMPT_TIMEOUT)
         } else {
             // The request may have waited for hours, so measure this timeout from now.
             Instant::now() + timeout.unwrap_or(ANSWER_TIMEOUT)

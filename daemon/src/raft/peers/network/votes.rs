@@ -47,7 +47,9 @@ impl PeerNetwork {
                 .map_or(WRITE_TIMEOUT, |(election, _)| election.vote_timeout())
                 .max(connect_timeout),
         };
-        self.transport.elections().record_vote_request(term, pre, || self.transport.election_reason());
+        self.transport
+            .elections()
+            .record_vote_request(term, pre, || self.transport.election_reason());
         // Also try the persistent connection after a short delay. If packets of new connections are
         // dropped, the election cannot wait for the connect timeout.
         let transport = Arc::clone(&self.transport);

@@ -181,7 +181,8 @@ impl SegmentBytes {
         };
         let used = self.used();
         // The last bytes of a record may be zeros.
-        if self.bytes.len() >= known.bytes && (used >= known.bytes || self.matches_checksum(known)) {
+        if self.bytes.len() >= known.bytes && (used >= known.bytes || self.matches_checksum(known))
+        {
             return Ok(());
         }
         Err(self.shorter(format!("ends at byte {used}"), known))
@@ -195,7 +196,9 @@ impl SegmentBytes {
         bad: Option<RecordError>,
     ) -> Result<(), LogError> {
         match known.filter(|known| known.sequence == self.sequence) {
-            Some(known) if !self.matches_checksum(known) && end < known.bytes => Err(self.refusal(end, bad)),
+            Some(known) if !self.matches_checksum(known) && end < known.bytes => {
+                Err(self.refusal(end, bad))
+            }
             Some(known) if !self.matches_checksum(known) => {
                 Err(self.shorter("is not the file that this node wrote".to_owned(), known))
             }

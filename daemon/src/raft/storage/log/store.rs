@@ -295,7 +295,11 @@ impl LogStore {
     }
 
     /// Applies `remember` to the in-memory log, writes `change` to disk, and waits for the sync.
-    async fn write_and_sync(&self, change: Change, remember: impl FnOnce(&mut Memory)) -> io::Result<()> {
+    async fn write_and_sync(
+        &self,
+        change: Change,
+        remember: impl FnOnce(&mut Memory),
+    ) -> io::Result<()> {
         let (sender, receiver) = oneshot::channel();
         let permit = self.reserve_queue_slot().await?;
         remember(&mut self.shared.memory.write());

@@ -63,10 +63,12 @@ impl Cache {
     ) -> Vec<GetResult> {
         let mut bytes = reply_size(&first);
         let further =
-            keys.iter().skip(1).map_while(|key| self.read_stale_copy(key, most)).take_while(|got| {
-                bytes += reply_size(got);
-                bytes <= REPLY_BYTES
-            });
+            keys.iter().skip(1).map_while(|key| self.read_stale_copy(key, most)).take_while(
+                |got| {
+                    bytes += reply_size(got);
+                    bytes <= REPLY_BYTES
+                },
+            );
         let further: Vec<_> = further.collect();
         std::iter::once(first).chain(further).collect()
     }
@@ -133,7 +135,9 @@ impl Cache {
             | WriteResult::WatchFailed
             | WriteResult::TooLarge
             | WriteResult::Removed(_)
-            | WriteResult::Late => Err(CausedFault { effect: Effect::Unknown, ..unexpected_reply() }),
+            | WriteResult::Late => {
+                Err(CausedFault { effect: Effect::Unknown, ..unexpected_reply() })
+            }
         };
         changes.iter().zip(results).map(result).collect()
     }

@@ -54,7 +54,9 @@ impl CacheRole {
             self.cache.require_format(format, until).await?;
         }
         match request {
-            CacheRequest::Key(request) => self.handle_key_request(head.request_id, request, until).await,
+            CacheRequest::Key(request) => {
+                self.handle_key_request(head.request_id, request, until).await
+            }
             CacheRequest::Invalidate { of } => {
                 let id = head.request_id;
                 let scope = Scope::new(vec![of.clone()], None);
@@ -124,7 +126,8 @@ impl CacheRole {
             }
             KeyRequest::Load { key, lease_ms, wait_ms, stale_ms } => {
                 let left = until.saturating_duration_since(Instant::now());
-                let wait = Duration::from_millis(wait_ms).min(left.saturating_sub(LOAD_WAIT_MARGIN));
+                let wait =
+                    Duration::from_millis(wait_ms).min(left.saturating_sub(LOAD_WAIT_MARGIN));
                 let load =
                     LoadRequest { id, key, lease_ms, stale_ms, waits_until: Instant::now() + wait };
                 return Box::pin(self.cache.load(&load, until)).await.map(CacheReply::Load);

@@ -68,7 +68,11 @@ mod tests {
     fn heartbeats_of_silent_nodes_expire_unless_they_are_in_the_view() {
         let mut beats = Heartbeats::default();
         let begin = Instant::now();
-        let view = View { epoch: 1, members: vec![heartbeat_request("a", 1, false).member], ..View::default() };
+        let view = View {
+            epoch: 1,
+            members: vec![heartbeat_request("a", 1, false).member],
+            ..View::default()
+        };
         let names = |beats: Vec<MemberHeartbeat>| -> Vec<String> {
             beats.into_iter().map(|beat| beat.member.node.to_string()).collect()
         };

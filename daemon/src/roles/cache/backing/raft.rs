@@ -202,7 +202,11 @@ impl RaftBacking {
         done.map(drop).map_err(|fault| CausedFault::unavailable(fault.message))
     }
 
-    async fn serve_locally(&self, ask: &StoreRequest, until: Instant) -> Result<StoreReply, CausedFault> {
+    async fn serve_locally(
+        &self,
+        ask: &StoreRequest,
+        until: Instant,
+    ) -> Result<StoreReply, CausedFault> {
         let received_ms = self.now_ms();
         // Do not synchronise the clock for heartbeats, because a lease renewal must not wait for a
         // log write.
@@ -222,7 +226,9 @@ impl RaftBacking {
             StoreRequest::Report(report) => {
                 self.answer_report(report, until).await.map(StoreReply::Reported)
             }
-            StoreRequest::Look(query) => self.answer_query(query, until).await.map(StoreReply::Found),
+            StoreRequest::Look(query) => {
+                self.answer_query(query, until).await.map(StoreReply::Found)
+            }
             StoreRequest::Live(heartbeat) => {
                 self.handle_heartbeat(heartbeat, until).await.map(StoreReply::Seen)
             }
@@ -275,7 +281,11 @@ impl RaftBacking {
     /// Reads a key. If a value has expired by this leader's clock but not yet by the log, an entry
     /// removes it before the read is answered. Otherwise it would reappear with the next leader,
     /// whose clock starts at the end of the log.
-    async fn answer_query(&self, query: &Query, until: Instant) -> Result<QueryResult, CausedFault> {
+    async fn answer_query(
+        &self,
+        query: &Query,
+        until: Instant,
+    ) -> Result<QueryResult, CausedFault> {
         let mut query = query.clone();
         loop {
             let (found, index) = self.query_state(&query, until).await?;
@@ -415,7 +425,8 @@ impl LeaderCall for StoreCall<'_> {
         address: &str,
         until: Instant,
     ) -> Result<NodeAnswer<StoreReply>, CausedFault> {
-        let reply = self.backing.send_to(address, self.ask.clone(), !self.is_forwarded, until).await?;
+        let reply =
+            self.backing.send_to(address, self.ask.clone(), !self.is_forwarded, until).await?;
         Ok(self.backing.to_leader.forwarder().answer(Ok(reply)))
     }
 }

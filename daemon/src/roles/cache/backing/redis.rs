@@ -155,7 +155,9 @@ impl RedisBacking {
             StoreRequest::Look(_) => Some(self.expected_run(true)?),
         };
         let fenced = self.fence_if_outdated(request);
-        let result = self.send_and_decode(wanted.as_deref(), fenced.as_ref().unwrap_or(request), until).await;
+        let result = self
+            .send_and_decode(wanted.as_deref(), fenced.as_ref().unwrap_or(request), until)
+            .await;
         let result = result.map_err(|fault| match request {
             StoreRequest::Do(_) => fault,
             // Queries, heartbeats and reports are safe to retry, whatever their outcome was.
@@ -178,7 +180,9 @@ impl RedisBacking {
         requests: &[StoreRequest],
         until: Instant,
     ) -> Vec<BatchReply> {
-        let Ok(run) = self.expected_run(true) else { return vec![Err(Effect::None); requests.len()] };
+        let Ok(run) = self.expected_run(true) else {
+            return vec![Err(Effect::None); requests.len()];
+        };
         let mut told = Vec::with_capacity(requests.len());
         drop(tokio::time::timeout_at(until, self.send_all(&run, requests, &mut told)).await);
         let told =
@@ -202,7 +206,8 @@ impl RedisBacking {
         let mut writes = Vec::new();
         let mut reads = Gathered::default();
         for request in requests {
-            let call = encode(self.fence_if_outdated(request).as_ref().unwrap_or(request), self.limit);
+            let call =
+                encode(self.fence_if_outdated(request).as_ref().unwrap_or(request), self.limit);
             if let StoreRequest::Do(write) = request {
                 writes.push(self.writes.send(self, run, write.priority_and_order_key(), call));
             } else {
@@ -243,7 +248,11 @@ impl RedisBacking {
     }
 
     /// Sets the policy unless one has been chosen already. Returns whether it was set.
-    async fn set_policy_if_unset(&self, policy: Policy, until: Instant) -> Result<bool, CausedFault> {
+    async fn set_policy_if_unset(
+        &self,
+        policy: Policy,
+        until: Instant,
+    ) -> Result<bool, CausedFault> {
         let request = StoreRequest::Do(Command::SetPolicy { policy, if_none: true });
         let told = self.send_and_decode(Some(&self.expected_run(false)?), &request, until).await;
         let (reply, _) = told.map_err(|fault| CausedFault { effect: Effect::None, ..fault })?;
@@ -357,7 +366,11 @@ impl RedisBacking {
         self.link.run_at(wanted, &self.commands, &call).await
     }
 
-    fn record_result(&self, request: &StoreRequest, result: &Result<(StoreReply, String), CausedFault>) {
+    fn record_result(
+        &self,
+        request: &StoreRequest,
+        result: &Result<(StoreReply, String), CausedFault>,
+    ) {
         let mut known = self.known.lock();
         if let StoreRequest::Do(_) = request {
             known.failed = result.as_ref().err().and_then(|fault| fault.cause.clone());

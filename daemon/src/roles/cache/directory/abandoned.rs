@@ -226,7 +226,8 @@ impl Cache {
             None => (*bound.wait_for(Option::is_some).await.ok()?)?.max(seen),
         };
         if let Some(mut version) = in_flight
-            && let Ok(Ok(version)) = timeout(INVALIDATION_TIMEOUT, version.wait_for(Option::is_some)).await
+            && let Ok(Ok(version)) =
+                timeout(INVALIDATION_TIMEOUT, version.wait_for(Option::is_some)).await
         {
             bound = bound.max(version.unwrap_or(0));
         }

@@ -362,7 +362,8 @@ impl Home {
         found: Option<(Item<Value>, Option<u64>, u64)>,
     ) -> Vec<HomeWork> {
         let Some((item, ttl_ms, versions)) = found else {
-            return self.step_if_present(epoch, key, |entry, numbers, live| entry.unread(numbers, &live));
+            return self
+                .step_if_present(epoch, key, |entry, numbers, live| entry.unread(numbers, &live));
         };
         let mut keys = self.shard(key).lock();
         if keys.epoch != epoch {

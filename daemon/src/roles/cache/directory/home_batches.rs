@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::outbox::{BATCH_MAX, split_into_batches};
-use crate::roles::cache::shared::{STORE_TIMEOUT, Cache};
+use crate::roles::cache::shared::{Cache, STORE_TIMEOUT};
 use crate::task::spawn;
 
 /// How long to wait after a view change for the previous home to report the result of a change.

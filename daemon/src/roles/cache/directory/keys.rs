@@ -167,7 +167,12 @@ impl Cache {
         GetResult { value: item.value, version: item.version, from, ttl_ms }
     }
 
-    async fn wait_for_line(&self, key: &Key, mut waiting: Waiting, until: Instant) -> Attempt<GetResult> {
+    async fn wait_for_line(
+        &self,
+        key: &Key,
+        mut waiting: Waiting,
+        until: Instant,
+    ) -> Attempt<GetResult> {
         let early = until.min(Instant::now() + LINE_TIMEOUT);
         let mut reply = tokio::time::timeout_at(early, waiting.recv_reply()).await;
         if reply.is_err() {
@@ -288,7 +293,10 @@ impl Cache {
     ) -> Result<Changed, CausedFault> {
         check_ticket(&op)?;
         count(&self.shared.counters.writes);
-        self.record_write_size(key, op.action.value().map_or(0, |value| value.bytes.as_slice().len()));
+        self.record_write_size(
+            key,
+            op.action.value().map_or(0, |value| value.bytes.as_slice().len()),
+        );
         let mut pause = PAUSE;
         let mut is_contended = false;
         loop {
@@ -363,7 +371,9 @@ impl Cache {
         change: Merged,
         until: Instant,
     ) -> BoxFuture<'a, Attempt<Changed>> {
-        let has = self.with_context(false, |ctx| (self.shared.table.right(key, ctx), Vec::new())).is_some();
+        let has = self
+            .with_context(false, |ctx| (self.shared.table.right(key, ctx), Vec::new()))
+            .is_some();
         if has || self.shared.config.write == WritePolicy::Back {
             Box::pin(self.change_here(key, change, until))
         } else {

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::outbox::{BATCH_MAX, split_into_batches};
 use crate::roles::cache::directory::home::{Executed, HomeWork, RecentItem};
-use crate::roles::cache::shared::{STORE_TIMEOUT, Cache, count};
+use crate::roles::cache::shared::{Cache, STORE_TIMEOUT, count};
 use crate::roles::cache::transport::store_calls::AttemptHistory;
 use crate::task::spawn;
 
@@ -64,9 +64,10 @@ impl Cache {
         let key = key.clone();
         let (by, change) = match store_op {
             StoreOp::Read { .. } => return StoreRequest::Look(Query::Get(key)),
-            StoreOp::Execute { epoch, change, .. } => {
-                (Writer::Holder(shared.home.executor(), shared.home.executor_session(*epoch)), change)
-            }
+            StoreOp::Execute { epoch, change, .. } => (
+                Writer::Holder(shared.home.executor(), shared.home.executor_session(*epoch)),
+                change,
+            ),
             StoreOp::Overwrite { change, session, .. } => {
                 (Writer::Holder(shared.me.node.clone(), *session), change)
             }

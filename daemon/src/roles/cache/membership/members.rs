@@ -309,7 +309,9 @@ impl Members {
                     let to = member.incarnation;
                     match shared.peers.call(&member.address, to, call, until).await {
                         Ok(CacheAnswer::View(theirs)) if theirs == view => {
-                            return shared.notifier.send_event(Event::Ready(member.node, view.epoch));
+                            return shared
+                                .notifier
+                                .send_event(Event::Ready(member.node, view.epoch));
                         }
                         Ok(CacheAnswer::View(theirs)) if theirs.epoch > view.epoch => {
                             return shared.notifier.report_view(theirs);

@@ -274,7 +274,9 @@ impl LeaderCall for QueueCall<'_> {
 
     fn known_for(&self) -> Duration {
         match &self.request {
-            QueueRequest::Do { command, .. } => super::known_for(command, self.queues.supports_once()),
+            QueueRequest::Do { command, .. } => {
+                super::known_for(command, self.queues.supports_once())
+            }
             QueueRequest::Read(_)
             | QueueRequest::Ring { .. }
             | QueueRequest::Schedule { .. }

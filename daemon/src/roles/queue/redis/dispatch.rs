@@ -347,7 +347,10 @@ impl Task {
 
     /// Returns whether the queue is unused and nothing is pending.
     fn is_idle(&self) -> bool {
-        self.used.elapsed() >= IDLE_TIMEOUT && self.due.is_none() && !self.look && !self.is_awaited()
+        self.used.elapsed() >= IDLE_TIMEOUT
+            && self.due.is_none()
+            && !self.look
+            && !self.is_awaited()
     }
 
     fn accept_request(&mut self, request: DispatchRequest) {
@@ -402,7 +405,11 @@ async fn call(inner: Arc<Inner>, queue: Name, jobs: Vec<Job>) -> CallResult {
         Ok((mut done, _)) => {
             let outcomes: Vec<Outcome> = done.outcomes.drain(..).collect();
             let each = average_job_size(&outcomes);
-            send_replies(replies, build_answers(&inner, &commands, outcomes, done.full), inner.link.plain());
+            send_replies(
+                replies,
+                build_answers(&inner, &commands, outcomes, done.full),
+                inner.link.plain(),
+            );
             CallResult::Done {
                 done,
                 looked,
@@ -485,7 +492,11 @@ fn build_answers(
 }
 
 /// Sends each outcome to its caller. A caller that has gone will retry, or its lease will expire.
-fn send_replies(replies: Replies, outcomes: Vec<Result<Outcome, CausedFault>>, reached: Durability) {
+fn send_replies(
+    replies: Replies,
+    outcomes: Vec<Result<Outcome, CausedFault>>,
+    reached: Durability,
+) {
     for (reply, outcome) in replies.into_iter().zip(outcomes) {
         drop(reply.send(outcome.map(|outcome| (outcome, reached))));
     }

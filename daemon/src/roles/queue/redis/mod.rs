@@ -382,7 +382,8 @@ impl RedisQueues {
         let command = earlier.as_ref().unwrap_or(&pending.command);
         let wait = pending.wait_until.saturating_duration_since(Instant::now());
         if let (Some(durability), Command::Enqueue(_)) = (pending.durability, command) {
-            let named = super::serve::with_request_id(&pending.queue, command, self.dedup_id(pending));
+            let named =
+                super::serve::with_request_id(&pending.queue, command, self.dedup_id(pending));
             let push = self.service.store.submit_durably(&pending.queue, named, Some(durability));
             let done = tokio::time::timeout_at(until, push).await;
             let done = done.unwrap_or_else(|_| Err(self.service.timeout_fault()));
@@ -408,7 +409,8 @@ impl RedisQueues {
 
     /// Converts a command to the store's format. Returns `None` if it needs no conversion.
     fn in_active_format(&self, command: &Command) -> Result<Option<Command>, CausedFault> {
-        let stays_new = || self.link.auto_upgrades() && self.started.elapsed() > INITIAL_UPGRADE_WAIT;
+        let stays_new =
+            || self.link.auto_upgrades() && self.started.elapsed() > INITIAL_UPGRADE_WAIT;
         match self.check_format(command.spec()) {
             Err(fault) if fault.code == Code::Incompatible || stays_new() => {
                 command.for_format(self.link.format()).map(Some).ok_or(fault)

@@ -86,7 +86,8 @@ pub(super) async fn diagnose_schedules(
     let mut found = Vec::new();
     let mut after = None;
     loop {
-        let (mut page, more) = read_records(host, queue, ScheduleFilter::After(after), until).await?;
+        let (mut page, more) =
+            read_records(host, queue, ScheduleFilter::After(after), until).await?;
         for some in page.chunks(DIAGNOSED_PER_STEP) {
             let _turn = host.service().calendar_turn.lock().await;
             if begun.elapsed() > TIME_LIMIT {

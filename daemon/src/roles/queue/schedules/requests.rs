@@ -60,7 +60,8 @@ async fn try_change(
     until: Instant,
 ) -> Result<Option<ScheduleReply>, CausedFault> {
     let now_ms = host.time_of_day().now_ms(host).await?;
-    let (mut found, _) = read_records(host, queue, ScheduleFilter::Named(name.clone()), until).await?;
+    let (mut found, _) =
+        read_records(host, queue, ScheduleFilter::Named(name.clone()), until).await?;
     let stored = found.pop().map(|(_, stored)| stored);
     let mut wanted = ScheduleSwap {
         name: name.clone(),

@@ -190,7 +190,9 @@ impl RedisLink {
         let mut wire = up.checked.wire.clone();
         let asked = async {
             // The store may have been emptied since the last periodic check.
-            let number = losses::get_or_create_store_id(&mut wire, Some(up.checked.store), up.checked.store).await?;
+            let number =
+                losses::get_or_create_store_id(&mut wire, Some(up.checked.store), up.checked.store)
+                    .await?;
             redis::RedisResult::Ok((number, !losses::lost_run_ids(&mut wire).await?.is_empty()))
         };
         let (number, lost) =

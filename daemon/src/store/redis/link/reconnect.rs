@@ -26,12 +26,18 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 impl RedisLink {
     /// Updates the link with the result of a connection attempt. `failovers` is the number of
     /// failovers that had begun before the attempt.
-    pub(super) fn apply_connect_result(&self, outcome: Result<CheckedConnection, CannotConnect>, failovers: u64) {
+    pub(super) fn apply_connect_result(
+        &self,
+        outcome: Result<CheckedConnection, CannotConnect>,
+        failovers: u64,
+    ) {
         let state = match outcome {
             Ok(checked) => {
                 log_connection(&checked);
-                *self.shared.known.lock() =
-                    LastKnownStore { number: Some(checked.store), standing: Some(checked.standing) };
+                *self.shared.known.lock() = LastKnownStore {
+                    number: Some(checked.store),
+                    standing: Some(checked.standing),
+                };
                 let full = AtomicBool::new(checked.server.is_full(false));
                 let server = Mutex::new(checked.server.clone());
                 let durable = tokio::sync::Mutex::default();
@@ -121,9 +127,16 @@ impl RedisLink {
             return false;
         }
         let mut connection = up.checked.wire.clone();
-        let number = losses::get_or_create_store_id(&mut connection, Some(up.checked.store), up.checked.store).await;
+        let number = losses::get_or_create_store_id(
+            &mut connection,
+            Some(up.checked.store),
+            up.checked.store,
+        )
+        .await;
         if number.is_ok_and(|number| number != up.checked.store.to_string())
-            || history::promotion(&mut connection).await.is_ok_and(|now| now != up.checked.promotion)
+            || history::promotion(&mut connection)
+                .await
+                .is_ok_and(|now| now != up.checked.promotion)
             || !self.refresh_format(up).await
         {
             return false;
@@ -192,7 +205,10 @@ impl Up {
         let found = server.warnings();
         let known = std::mem::replace(&mut *self.server.lock(), server).warnings();
         for warning in found.iter().filter(|one| !known.contains(one)) {
-            tracing::warn!("the settings of Redis at {} were changed: {warning}", self.checked.address);
+            tracing::warn!(
+                "the settings of Redis at {} were changed: {warning}",
+                self.checked.address
+            );
         }
     }
 }

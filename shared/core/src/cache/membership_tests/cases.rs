@@ -135,7 +135,8 @@ fn starting_node_gives_members_one_lease_to_send_a_heartbeat() {
     );
     // Node `c` still sends no heartbeat.
     node.on_store_read(LEASE, LEASE + 1, &heartbeat_reply(&others, &[(&b, 1)]));
-    let later = node.on_store_read(2 * LEASE - 200, 2 * LEASE - 190, &heartbeat_reply(&others, &[(&b, 2)]));
+    let later =
+        node.on_store_read(2 * LEASE - 200, 2 * LEASE - 190, &heartbeat_reply(&others, &[(&b, 2)]));
     assert_eq!(next(later), Some(vec![a, b]));
 }
 

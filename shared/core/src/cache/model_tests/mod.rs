@@ -19,7 +19,7 @@ use std::fmt::Write as _;
 
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
-use self::world::{Act, NodeState, Budget, Setup, World, Wrong};
+use self::world::{Act, Budget, NodeState, Setup, World, Wrong};
 use super::item::Right;
 use super::line_events::WritePolicy;
 
@@ -197,7 +197,10 @@ fn two_nodes_whose_requests_for_sessions_come_late() {
 
 #[test]
 fn two_nodes_whose_renewals_come_late() {
-    assert_properties_hold(&setup(2, Budget { opens: 4, renewals: 1, expiries: 1, ..budget(1, 2) }));
+    assert_properties_hold(&setup(
+        2,
+        Budget { opens: 4, renewals: 1, expiries: 1, ..budget(1, 2) },
+    ));
 }
 
 #[test]
@@ -212,12 +215,16 @@ fn three_nodes_stay_coherent_after_a_lease_expiry_and_a_crash() {
 
 #[test]
 fn two_nodes_stay_coherent_with_all_faults_combined() {
-    assert_properties_hold(&setup(2, Budget { expiries: 1, crashes: 1, home_moves: 1, ..budget(1, 2) }));
+    assert_properties_hold(&setup(
+        2,
+        Budget { expiries: 1, crashes: 1, home_moves: 1, ..budget(1, 2) },
+    ));
 }
 
 #[test]
 fn two_nodes_that_write_back_and_a_lease_that_ends() {
-    let back = Setup { policy: WritePolicy::Back, ..setup(2, Budget { expiries: 1, ..budget(2, 2) }) };
+    let back =
+        Setup { policy: WritePolicy::Back, ..setup(2, Budget { expiries: 1, ..budget(2, 2) }) };
     assert_properties_hold(&back);
 }
 

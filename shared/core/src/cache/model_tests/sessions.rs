@@ -8,7 +8,7 @@ use super::super::directory::{Entry, Sequences};
 use super::super::item::Session;
 use super::super::line::Line;
 use super::super::session::{HomeSessions, OpenResult};
-use super::world::{NodeState, LEASE, Message, Node, Setup, World, Wrong};
+use super::world::{LEASE, Message, Node, NodeState, Setup, World, Wrong};
 
 /// A session message between a node and its home.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -5,7 +5,9 @@ use std::fmt::Write as _;
 
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
-use super::two_homes_world::{Act, NodeState, Budget, Message, Said, Setup, World, Wrong, home_index, rank};
+use super::two_homes_world::{
+    Act, Budget, Message, NodeState, Said, Setup, World, Wrong, home_index, rank,
+};
 use crate::cache::item::Right;
 
 impl Setup {
@@ -125,7 +127,8 @@ impl Model for Setup {
 
     fn next_state(&self, last: &World, act: Act) -> Option<World> {
         let mut world = last.clone();
-        let stale = matches!(act, Act::Direct(_)) && rank(world.backing.item()) < world.lowest_readable();
+        let stale =
+            matches!(act, Act::Direct(_)) && rank(world.backing.item()) < world.lowest_readable();
         if stale {
             world.bad = Some("a stale read of the memory");
         }
@@ -166,8 +169,12 @@ impl Model for Setup {
                     && world.nodes.iter().any(|at| at.right().is_some())
             }),
             Property::sometimes(RECALLED, |_, world: &World| world.used.recalls > 0),
-            Property::sometimes("nobody knows", |_, world: &World| has_store_reply_in_flight(world, Said::Unknown)),
-            Property::sometimes("not done", |_, world: &World| has_store_reply_in_flight(world, Said::Not)),
+            Property::sometimes("nobody knows", |_, world: &World| {
+                has_store_reply_in_flight(world, Said::Unknown)
+            }),
+            Property::sometimes("not done", |_, world: &World| {
+                has_store_reply_in_flight(world, Said::Not)
+            }),
         ]
     }
 }
@@ -198,7 +205,9 @@ impl World {
                 !home.gone && home.sessions.get(node) == Some(session)
             }
             Message::Execute { epoch } | Message::HomeReads { epoch } => !self.home(*epoch).gone,
-            Message::Acknowledge { epoch, .. } => *epoch > 0 && !self.homes[home_index(*epoch)].gone,
+            Message::Acknowledge { epoch, .. } => {
+                *epoch > 0 && !self.homes[home_index(*epoch)].gone
+            }
             Message::HomeFences { epoch, .. } => {
                 *epoch == self.backing.gate.serving() && !self.home(*epoch).gone
             }
@@ -255,12 +264,18 @@ fn budget(writes: u8, requests: u8) -> Budget {
 
 #[test]
 fn two_homes() {
-    assert_properties_hold(&setup(Budget { views: 1, ..budget(1, 2) }), &[CACHES, OLD, NEW, REFUSED]);
+    assert_properties_hold(
+        &setup(Budget { views: 1, ..budget(1, 2) }),
+        &[CACHES, OLD, NEW, REFUSED],
+    );
 }
 
 #[test]
 fn write_at_a_home_stays_coherent_across_a_view_change() {
-    assert_properties_hold(&setup(Budget { views: 1, executes: 1, ..budget(0, 2) }), &[CACHES, OLD, NEW]);
+    assert_properties_hold(
+        &setup(Budget { views: 1, executes: 1, ..budget(0, 2) }),
+        &[CACHES, OLD, NEW],
+    );
 }
 
 #[test]
@@ -286,12 +301,18 @@ fn answers_that_are_lost() {
 
 #[test]
 fn recent_items_with_expiry() {
-    assert_properties_hold(&setup(Budget { recalls: 2, expiries: 2, ..budget(1, 3) }), &[RECALLED, OVER]);
+    assert_properties_hold(
+        &setup(Budget { recalls: 2, expiries: 2, ..budget(1, 3) }),
+        &[RECALLED, OVER],
+    );
 }
 
 #[test]
 fn recent_items_with_writes_at_the_home_and_flushes() {
-    assert_properties_hold(&setup(Budget { recalls: 2, executes: 2, ..budget(0, 2) }), &[RECALLED, OVER]);
+    assert_properties_hold(
+        &setup(Budget { recalls: 2, executes: 2, ..budget(0, 2) }),
+        &[RECALLED, OVER],
+    );
 }
 
 /// This needs two writes: the key starts out absent, and a home does not cache an absent key.
@@ -302,12 +323,18 @@ fn recent_items_that_an_owner_overwrites() {
 
 #[test]
 fn recent_items_with_an_expired_owner() {
-    assert_properties_hold(&setup(Budget { recalls: 1, executes: 1, lapses: 1, ..budget(1, 2) }), &[RECALLED]);
+    assert_properties_hold(
+        &setup(Budget { recalls: 1, executes: 1, lapses: 1, ..budget(1, 2) }),
+        &[RECALLED],
+    );
 }
 
 #[test]
 fn recent_items_with_a_view_change_and_a_restore() {
-    assert_properties_hold(&setup(Budget { recalls: 2, views: 1, executes: 1, ..budget(0, 2) }), &[RECALLED, OLD, NEW]);
+    assert_properties_hold(
+        &setup(Budget { recalls: 2, views: 1, executes: 1, ..budget(0, 2) }),
+        &[RECALLED, OLD, NEW],
+    );
 }
 
 /// The checker must find a violation for each wrong assumption about the environment.

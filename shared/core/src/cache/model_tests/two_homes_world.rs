@@ -17,7 +17,7 @@ use super::super::directory::{HomeEffect, HomeRequest, Request, Sequences};
 use super::super::item::{GrantId, Item, Right, Session};
 use super::super::line::{Env, Line};
 use super::super::line_events::{Change, Effect, Grant, Revocation, WritePolicy, WriteResult};
-use super::world::{Home as Entry, KeyLine, Node, InfallibleJournal, Touch};
+use super::world::{Home as Entry, InfallibleJournal, KeyLine, Node, Touch};
 
 /// The state of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -448,7 +448,9 @@ impl Setup {
                 let epoch = world.nodes[node].epoch;
                 world.net.insert(Message::Execute { epoch });
             }
-            Act::Evict(node) => self.step_line(world, node, false, |line, env| line.evict(env).1)?,
+            Act::Evict(node) => {
+                self.step_line(world, node, false, |line, env| line.evict(env).1)?
+            }
             Act::Expire => {
                 world.used.expiries += 1;
                 world.backing.expire();

@@ -352,7 +352,9 @@ impl Setup {
                 // An expired lease may still be renewed, so the node must give up the line even
                 // then.
                 let session = world.nodes[node].session;
-                self.step_line_in_session(world, node, session, |line, env| line.revoke(env, revocation))?;
+                self.step_line_in_session(world, node, session, |line, env| {
+                    line.revoke(env, revocation)
+                })?;
             }
             Message::Acknowledge { node, id, kept, epoch } => {
                 if epoch == world.epoch {

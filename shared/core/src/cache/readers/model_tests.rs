@@ -58,7 +58,13 @@ fn follower_setup(events: Budget) -> Setup {
 
 #[test]
 fn renewals_reports_and_expiry() {
-    check(follower_setup(Budget { writes: 1, requests: 1, reports: 1, ticks: 2, ..Budget::default() }));
+    check(follower_setup(Budget {
+        writes: 1,
+        requests: 1,
+        reports: 1,
+        ticks: 2,
+        ..Budget::default()
+    }));
 }
 
 #[test]

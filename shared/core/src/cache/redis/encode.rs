@@ -40,7 +40,13 @@ fn encode_command(command: &Command, limit: u64) -> Args {
             number(*skip),
         ],
         Command::Replace { epoch, view } => {
-            vec![b"R".to_vec(), number(*epoch), number(view.epoch), view_bytes(view), encode_member_names(view)]
+            vec![
+                b"R".to_vec(),
+                number(*epoch),
+                number(view.epoch),
+                view_bytes(view),
+                encode_member_names(view),
+            ]
         }
         Command::TakeOver { epoch, skip } => vec![b"T".to_vec(), number(*epoch), number(*skip)],
         Command::Evict { by, keys } => {

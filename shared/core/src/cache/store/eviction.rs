@@ -108,8 +108,11 @@ impl<K, V> Shard<K, V> {
             self.drain_window();
             return None;
         }
-        let victim = self.oldest_undeclined(Segment::Probation).or_else(|| self.oldest_undeclined(Segment::Protected));
-        let candidate = if self.window_is_over() { self.oldest_undeclined(Segment::Window) } else { None };
+        let victim = self
+            .oldest_undeclined(Segment::Probation)
+            .or_else(|| self.oldest_undeclined(Segment::Protected));
+        let candidate =
+            if self.window_is_over() { self.oldest_undeclined(Segment::Window) } else { None };
         match (candidate, victim) {
             (Some(candidate), Some(victim))
                 if self.frequency(candidate) > self.frequency(victim) =>

@@ -54,7 +54,10 @@ fn child_mut<'a, K, V>(
 }
 
 /// Returns the position of the child that contains a key.
-pub(super) fn child_index<K: Borrow<Q>, V, Q: Ord + ?Sized>(rest: &[Sibling<K, V>], key: &Q) -> usize {
+pub(super) fn child_index<K: Borrow<Q>, V, Q: Ord + ?Sized>(
+    rest: &[Sibling<K, V>],
+    key: &Q,
+) -> usize {
     find(rest, key).map_or_else(|at| at, |at| at + 1)
 }
 

@@ -82,9 +82,14 @@ fn address_lists_ignore_spaces_and_empty_entries() {
 
 #[test]
 fn all_invalid_list_entries_are_reported_together() {
-    let found = parse_to_strings("a, b:0, c:65536, d:1, D:1, http://d:1, localhost:2, [::1]:2, 0.0.0.0:3");
+    let found =
+        parse_to_strings("a, b:0, c:65536, d:1, D:1, http://d:1, localhost:2, [::1]:2, 0.0.0.0:3");
     let loopback = "127.0.0.1:8001,127.0.0.2:8001,127.0.0.3:8001";
-    assert_eq!(parse_to_strings(loopback).map(|all| all.join(",")), Ok(loopback.to_owned()), "each is its own");
+    assert_eq!(
+        parse_to_strings(loopback).map(|all| all.join(",")),
+        Ok(loopback.to_owned()),
+        "each is its own"
+    );
     assert_eq!(
         found.unwrap_err(),
         [

@@ -76,7 +76,9 @@ fn errors_do_not_quote_an_invalid_line() {
         let (_, bad) = lines(text.as_bytes());
         assert!(!bad[0].contains("hunter2"), "{bad:?}");
     }
-    assert!(convert_parser_result("x.env", 3, None).unwrap_err().to_string().starts_with("x.env:3: "));
+    assert!(
+        convert_parser_result("x.env", 3, None).unwrap_err().to_string().starts_with("x.env:3: ")
+    );
 }
 
 #[test]

@@ -1,4 +1,4 @@
-use super::{file, resolve_with_valid_node, problems, resolve_file, setting, warnings};
+use super::{file, problems, resolve_file, resolve_with_valid_node, setting, warnings};
 use crate::config::{Inputs, Key, LogFormat, Redis, Secret, Store, Timers, resolve};
 use crate::node::Role;
 
@@ -234,7 +234,8 @@ fn node_without_peers_gets_a_warning() {
 #[test]
 fn store_is_derived_from_role_and_redis_settings() {
     let store = |lines: &str| {
-        resolve_file(&format!("NODE_ID=a\nNODE_PORT=1\n{lines}")).map(|resolved| resolved.config.store)
+        resolve_file(&format!("NODE_ID=a\nNODE_PORT=1\n{lines}"))
+            .map(|resolved| resolved.config.store)
     };
     assert_eq!(store("NODE_TYPE=queue"), Ok(Store::Raft));
     assert_eq!(store("NODE_TYPE=queue\nREDIS_HOST=r"), Ok(Store::Redis));
@@ -264,9 +265,10 @@ fn store_is_derived_from_role_and_redis_settings() {
 
 #[test]
 fn secrets_are_masked_everywhere() {
-    let resolved =
-        resolve_with_valid_node("REDIS_HOST=r\nREDIS_USERNAME=u\nREDIS_PASSWORD= a$b#c \nREDIS_DB=3\nREDIS_TLS=Yes\n")
-            .unwrap();
+    let resolved = resolve_with_valid_node(
+        "REDIS_HOST=r\nREDIS_USERNAME=u\nREDIS_PASSWORD= a$b#c \nREDIS_DB=3\nREDIS_TLS=Yes\n",
+    )
+    .unwrap();
     assert_eq!(
         resolved.config.redis,
         Some(Redis {
@@ -307,7 +309,8 @@ fn node_id_auto_generates_a_name_from_the_host_name() {
 
 #[test]
 fn raft_timers_are_validated_against_each_other() {
-    let timers = |lines: &str| resolve_with_valid_node(lines).map(|resolved| resolved.config.timers);
+    let timers =
+        |lines: &str| resolve_with_valid_node(lines).map(|resolved| resolved.config.timers);
     let good = "RAFT_HEARTBEAT_MS=50\nRAFT_ELECTION_MIN_MS=150\nRAFT_ELECTION_MAX_MS=300\n";
     let meant = Timers { heartbeat_ms: 50, election_min_ms: 150, election_max_ms: 300 };
     assert_eq!(timers(good), Ok(meant));
@@ -320,7 +323,9 @@ fn raft_timers_are_validated_against_each_other() {
 
 #[test]
 fn log_level_accepts_per_target_filters() {
-    let level = |text: &str| resolve_with_valid_node(&format!("LOG_LEVEL={text}\n")).unwrap().config.log_level;
+    let level = |text: &str| {
+        resolve_with_valid_node(&format!("LOG_LEVEL={text}\n")).unwrap().config.log_level
+    };
     assert_eq!(level("WARN"), "WARN");
     assert_eq!(level("info, dsd::raft=debug ,"), "info,dsd::raft=debug");
     assert_eq!(level("off"), "off");

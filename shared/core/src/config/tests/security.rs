@@ -1,6 +1,6 @@
 //! Access control: invalid values, and missing settings.
 
-use super::{GOOD, file, resolve_with_valid_node, problems, warnings};
+use super::{GOOD, file, problems, resolve_with_valid_node, warnings};
 use crate::config::{Inputs, LimitsConfig, files_to_read, is_exposed, resolve, secret_files};
 
 /// Returns the problems that `lines` cause in an otherwise valid node file.
@@ -142,7 +142,8 @@ fn secret_files_are_read_and_empty_or_unreadable_ones_are_rejected() {
 /// All nodes may share one environment, while only some can read the Redis password file.
 #[test]
 fn a_lock_node_needs_no_secret_of_redis() {
-    let inputs = inputs_with_secret_files("REDIS_HOST=r\nREDIS_USERNAME=u\nREDIS_PASSWORD_FILE=shut", &[]);
+    let inputs =
+        inputs_with_secret_files("REDIS_HOST=r\nREDIS_USERNAME=u\nREDIS_PASSWORD_FILE=shut", &[]);
     let config = resolve(inputs).unwrap().config;
     assert!(config.redis.is_some_and(|redis| redis.password.is_none()));
 }
@@ -172,7 +173,8 @@ fn inputs_with_secret_files(lines: &str, environment: &[(&str, &str)]) -> Inputs
 #[test]
 fn secret_overridden_by_the_environment_gets_a_warning() {
     let environment = [("CLUSTER_SECRET_FILE", "a"), ("CLUSTER_SECRET_PREVIOUS_FILE", "none")];
-    let told = |lines: &str| warnings(&resolve(inputs_with_secret_files(lines, &environment)).unwrap());
+    let told =
+        |lines: &str| warnings(&resolve(inputs_with_secret_files(lines, &environment)).unwrap());
     assert_eq!(told(""), [""; 0]);
     for same in ["CLUSTER_SECRET_FILE=a", "CLUSTER_SECRET_FILE=also-a"] {
         assert_eq!(told(same), [""; 0], "{same}");
@@ -187,7 +189,10 @@ fn secret_overridden_by_the_environment_gets_a_warning() {
             "{warning}"
         );
     }
-    let by_value = resolve(inputs_with_secret_files("CLUSTER_SECRET=hunter2", &[("CLUSTER_SECRET", "hunter3")]));
+    let by_value = resolve(inputs_with_secret_files(
+        "CLUSTER_SECRET=hunter2",
+        &[("CLUSTER_SECRET", "hunter3")],
+    ));
     let [warning] = &warnings(&by_value.unwrap())[..] else { panic!("one warning") };
     assert!(warning.contains("CLUSTER_SECRET has no effect") && !warning.contains("hunter"));
 }
@@ -195,7 +200,8 @@ fn secret_overridden_by_the_environment_gets_a_warning() {
 #[test]
 fn previous_secret_file_may_be_empty() {
     let other = |lines: &str| {
-        let resolved = resolve(inputs_with_secret_files(lines, &[("CLUSTER_SECRET_FILE", "a")])).unwrap();
+        let resolved =
+            resolve(inputs_with_secret_files(lines, &[("CLUSTER_SECRET_FILE", "a")])).unwrap();
         let previous = resolved.config.security.previous.clone();
         (previous.map(|secret| secret.expose().to_owned()), warnings(&resolved).len())
     };
@@ -207,7 +213,9 @@ fn previous_secret_file_may_be_empty() {
     );
     // A previous secret that equals the current one has no effect, so it causes a warning.
     assert_eq!(other("CLUSTER_SECRET_PREVIOUS_FILE=also-a"), (Some("a".to_owned()), 1));
-    let shut =
-        resolve(inputs_with_secret_files("CLUSTER_SECRET_PREVIOUS_FILE=shut", &[("CLUSTER_SECRET_FILE", "a")]));
+    let shut = resolve(inputs_with_secret_files(
+        "CLUSTER_SECRET_PREVIOUS_FILE=shut",
+        &[("CLUSTER_SECRET_FILE", "a")],
+    ));
     assert_eq!(problems(&shut.unwrap_err()).len(), 1);
 }

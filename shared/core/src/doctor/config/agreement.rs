@@ -146,20 +146,45 @@ mod tests {
 
     #[test]
     fn missing_members_are_reported() {
-        assert_eq!(differences_of(&["a: b c", "b: a c", "c: a"]), [expected_difference(2, "b", "")]);
+        assert_eq!(
+            differences_of(&["a: b c", "b: a c", "c: a"]),
+            [expected_difference(2, "b", "")]
+        );
         // Everybody knows the first one only.
-        assert_eq!(differences_of(&["a: b c", "b: a", "c: a"]), [expected_difference(1, "c", ""), expected_difference(2, "b", "")]);
-        assert_eq!(differences_of(&["b: a", "c: a"]), [expected_difference(0, "c", ""), expected_difference(1, "b", "")]);
-        assert_eq!(differences_of(&["a: b c", "b: a"]), [expected_difference(1, "c", "")], "one that is not known");
-        assert_eq!(differences_of(&["a: b c", "b c: a", "b c: a"]), [expected_difference(1, "b c", ""), expected_difference(2, "b c", "")]);
+        assert_eq!(
+            differences_of(&["a: b c", "b: a", "c: a"]),
+            [expected_difference(1, "c", ""), expected_difference(2, "b", "")]
+        );
+        assert_eq!(
+            differences_of(&["b: a", "c: a"]),
+            [expected_difference(0, "c", ""), expected_difference(1, "b", "")]
+        );
+        assert_eq!(
+            differences_of(&["a: b c", "b: a"]),
+            [expected_difference(1, "c", "")],
+            "one that is not known"
+        );
+        assert_eq!(
+            differences_of(&["a: b c", "b c: a", "b c: a"]),
+            [expected_difference(1, "b c", ""), expected_difference(2, "b c", "")]
+        );
     }
 
     #[test]
     fn wrong_addresses_are_reported_as_extra() {
-        assert_eq!(differences_of(&["a: b c", "b: a c", "c: a x"]), [expected_difference(2, "b", "x")]);
-        assert_eq!(differences_of(&["a: b c x", "b: a c", "c: a b"]), [expected_difference(0, "", "x")]);
+        assert_eq!(
+            differences_of(&["a: b c", "b: a c", "c: a x"]),
+            [expected_difference(2, "b", "x")]
+        );
+        assert_eq!(
+            differences_of(&["a: b c x", "b: a c", "c: a b"]),
+            [expected_difference(0, "", "x")]
+        );
         // The node itself has another address than the others think.
-        assert_eq!(differences_of(&["a: b c", "b: a c", "x: a b"]), [expected_difference(0, "x", "c"), expected_difference(1, "x", "c")]);
+        assert_eq!(
+            differences_of(&["a: b c", "b: a c", "x: a b"]),
+            [expected_difference(0, "x", "c"), expected_difference(1, "x", "c")]
+        );
     }
 
     #[test]

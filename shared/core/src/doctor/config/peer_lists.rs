@@ -84,7 +84,8 @@ fn has_port(address: &str, port: u16) -> bool {
 
 /// Checks that lists agree, and that they have only nodes of one type.
 pub(super) fn checks(nodes: &[Node]) -> Vec<Check> {
-    let mut found: Vec<Check> = nodes.iter().flat_map(|node| check_peer_roles(nodes, node)).collect();
+    let mut found: Vec<Check> =
+        nodes.iter().flat_map(|node| check_peer_roles(nodes, node)).collect();
     for role in [Role::Lock, Role::Queue, Role::Cache] {
         // Skip nodes that discover their peers through Redis or, with JOIN, through their cluster.
         let group = nodes.iter().filter(|node| node.config.role == role);
@@ -93,7 +94,9 @@ pub(super) fn checks(nodes: &[Node]) -> Vec<Check> {
             .collect();
         let lists: Vec<Members> = group.iter().map(|node| members(nodes, node)).collect();
         let different = differences(&lists).into_iter();
-        found.extend(different.filter_map(|one| Some(difference_finding(&group, group.get(one.at)?, &one))));
+        found.extend(
+            different.filter_map(|one| Some(difference_finding(&group, group.get(one.at)?, &one))),
+        );
         found.extend(group.iter().filter_map(|node| check_port_mapping(node)));
     }
     found
@@ -121,8 +124,9 @@ fn check_peer_roles(nodes: &[Node], node: &Node) -> Vec<Check> {
 }
 
 fn members(nodes: &[Node], node: &Node) -> Members {
-    let is_peer =
-        |peer: &&String| node_at(nodes, peer).is_none_or(|other| other.config.role == node.config.role);
+    let is_peer = |peer: &&String| {
+        node_at(nodes, peer).is_none_or(|other| other.config.role == node.config.role)
+    };
     let own = if node.own.is_empty() { vec![address_placeholder(node)] } else { node.own.clone() };
     Members { own, peers: node.peers.iter().filter(is_peer).cloned().collect() }
 }

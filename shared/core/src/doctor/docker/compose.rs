@@ -148,7 +148,9 @@ fn expand_at_depth(text: &str, known: &dyn Fn(&str) -> Option<String>, depth: u8
         }
         let (inside, next) = match after.strip_prefix('{') {
             Some(inside) => inside.split_at(find_closing_brace(inside)),
-            None => after.split_at(after.find(|c| !is_variable_name_char(c)).unwrap_or(after.len())),
+            None => {
+                after.split_at(after.find(|c| !is_variable_name_char(c)).unwrap_or(after.len()))
+            }
         };
         rest = if after.starts_with('{') { next.strip_prefix('}').unwrap_or(next) } else { next };
         all.push_str(&expand_variable(inside, known, depth));
@@ -185,7 +187,9 @@ fn expand_variable(inside: &str, known: &dyn Fn(&str) -> Option<String>, depth: 
     let default = rule.strip_prefix(":-").or_else(|| rule.strip_prefix('-'));
     match (value, default) {
         (Some(value), _) if !rule.contains('+') => value,
-        (None, Some(default)) if depth < MAX_DEFAULT_DEPTH => expand_at_depth(default, known, depth + 1),
+        (None, Some(default)) if depth < MAX_DEFAULT_DEPTH => {
+            expand_at_depth(default, known, depth + 1)
+        }
         _ => format!("${name}"),
     }
 }
@@ -274,7 +278,8 @@ fn check_common_network(compose: &Compose) -> Vec<Check> {
     // If two networks have the same number of nodes, prefer that of the included file.
     let most = on.into_iter().max_by_key(|(network, count)| (*count, network == NETWORK));
     let Some((common, _)) = most else { return Vec::new() };
-    let apart = nodes.iter().filter(known).filter(|one| !one.effective_networks().contains(&common));
+    let apart =
+        nodes.iter().filter(known).filter(|one| !one.effective_networks().contains(&common));
     apart
         .map(|service| {
             let name = &service.name;

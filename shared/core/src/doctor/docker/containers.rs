@@ -119,9 +119,10 @@ impl ContainerObservation {
                 format!("ran out of memory (exit code {exit_code}, restarted {restarts} times)"),
                 format!("give {name} more memory (mem_limit); then {anew}"),
             ),
-            "running" if self.is_off_network() => {
-                (format!("is not on {NETWORK}, but on {}", self.format_networks()), self.connect_command())
-            }
+            "running" if self.is_off_network() => (
+                format!("is not on {NETWORK}, but on {}", self.format_networks()),
+                self.connect_command(),
+            ),
             "running" if self.lacks_alias() => (
                 format!("is on {NETWORK} without the name {}", self.service),
                 format!(
@@ -181,10 +182,14 @@ pub fn check_containers(compose: Option<&Compose>, all: &[ContainerObservation])
     let mut found: Vec<Check> = inits.into_iter().map(failed_init_finding).collect();
     found.extend(others.into_iter().filter_map(|one| check_container_state(compose, one)));
     found.extend(
-        compose.filter(|_| has_begun).into_iter().flat_map(|compose| check_missing_containers(compose, all)),
+        compose
+            .filter(|_| has_begun)
+            .into_iter()
+            .flat_map(|compose| check_missing_containers(compose, all)),
     );
-    let odd =
-        all.iter().flat_map(|one| oddities::find_differences(one, all).into_iter().map(|it| it.finding(one)));
+    let odd = all
+        .iter()
+        .flat_map(|one| oddities::find_differences(one, all).into_iter().map(|it| it.finding(one)));
     found.extend(odd);
     if !all.is_empty() && found.iter().all(|check| check.id != "DS-DOCK-050") {
         let text = format!("{} containers are running", staying.count());

@@ -176,7 +176,11 @@ pub(super) fn checks(service: &str, file: &DockerfileObservation) -> Vec<Check> 
 }
 
 /// Reports crates in Cargo.lock that need a system library which the Dockerfile does not install.
-fn check_system_libraries(service: &str, file: &DockerfileObservation, all: &[Instruction]) -> Vec<Check> {
+fn check_system_libraries(
+    service: &str,
+    file: &DockerfileObservation,
+    all: &[Instruction],
+) -> Vec<Check> {
     let runs = |what: &str| all.iter().any(|one| one.name == "RUN" && one.rest.contains(what));
     let none = BTreeSet::new();
     let locked = file.locked.as_ref().unwrap_or(&none);
@@ -288,7 +292,10 @@ fn nearest_instruction(name: &str) -> Option<&'static str> {
         }
         row.last().copied().unwrap_or(usize::MAX)
     };
-    INSTRUCTION_NAMES.into_iter().min_by_key(|known| distance(known)).filter(|known| distance(known) <= 2)
+    INSTRUCTION_NAMES
+        .into_iter()
+        .min_by_key(|known| distance(known))
+        .filter(|known| distance(known) <= 2)
 }
 
 fn check_copy_sources(service: &str, file: &DockerfileObservation, text: &str) -> Vec<Check> {

@@ -35,7 +35,8 @@ pub fn is_ignored(patterns: &str, path: &str) -> bool {
 fn covers(pattern: &str, path: &str) -> bool {
     let wanted: Vec<&str> = pattern.split('/').collect();
     let parts: Vec<&str> = path.split('/').collect();
-    (1..=parts.len()).any(|upto| parts.get(..upto).is_some_and(|head| matches_segments(&wanted, head)))
+    (1..=parts.len())
+        .any(|upto| parts.get(..upto).is_some_and(|head| matches_segments(&wanted, head)))
 }
 
 fn matches_segments(pattern: &[&str], parts: &[&str]) -> bool {

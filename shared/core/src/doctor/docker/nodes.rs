@@ -150,12 +150,17 @@ fn check_peer_lists(compose: &Compose, nodes: &[Node<'_>]) -> Vec<Check> {
         };
         let lists: Vec<Members> = group.iter().map(members).collect();
         let different = differences(&lists).into_iter();
-        found.extend(different.filter_map(|one| difference_finding(nodes, group.get(one.at)?, one)));
+        found
+            .extend(different.filter_map(|one| difference_finding(nodes, group.get(one.at)?, one)));
     }
     found
 }
 
-fn check_peer_roles(compose: &Compose, nodes: &[Node<'_>], (service, node): &Node<'_>) -> Vec<Check> {
+fn check_peer_roles(
+    compose: &Compose,
+    nodes: &[Node<'_>],
+    (service, node): &Node<'_>,
+) -> Vec<Check> {
     let name = &service.name;
     let others = node.peers.iter().filter_map(|peer| {
         let (other, config) = named(nodes, &compose.at(service, peer)?.name)?;

@@ -67,7 +67,10 @@ impl ContainerObservation {
     /// Returns the volume mounted at `at`, as the Compose file names it. Returns `None` if nothing
     /// is mounted there or the volume is anonymous.
     fn volume(&self, at: &str) -> Option<&str> {
-        let source = self.mounts.get(at).filter(|it| it.contains('/') || it.len() != ANONYMOUS_VOLUME_NAME_LEN)?;
+        let source = self
+            .mounts
+            .get(at)
+            .filter(|it| it.contains('/') || it.len() != ANONYMOUS_VOLUME_NAME_LEN)?;
         Some(source.strip_prefix(&format!("{}_", self.project)).unwrap_or(source))
     }
 }
@@ -136,7 +139,11 @@ fn check_listen_address(one: &ContainerObservation) -> Option<Oddity> {
 }
 
 /// Checks the volume at one mount point: either all nodes share one volume, or each has its own.
-fn check_mount(one: &ContainerObservation, others: &[&ContainerObservation], at: &str) -> Option<Oddity> {
+fn check_mount(
+    one: &ContainerObservation,
+    others: &[&ContainerObservation],
+    at: &str,
+) -> Option<Oddity> {
     let theirs: Vec<&str> = others.iter().map(|other| other.volume(at)).collect::<Option<_>>()?;
     let service = &one.service;
     let mine = one.volume(at);

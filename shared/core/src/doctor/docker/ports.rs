@@ -1,5 +1,5 @@
 //! Checks for conflicts between services that run together: duplicate host ports and duplicate
-//! NODE_IDs.
+//! node ids.
 
 use std::net::IpAddr;
 

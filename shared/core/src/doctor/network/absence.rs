@@ -35,7 +35,9 @@ pub(super) fn check_any_node_answers(observed: &Observations) -> Option<Check> {
     let mut inits = observed.containers.iter().filter(|one| is_local && one.is_failed_init());
     let ended: Vec<_> = match inits.find(is_meant) {
         Some(init) => vec![init.describe_init_failure()],
-        None => behind.iter().filter_map(|one| one.describe_problem(&observed.containers)).collect(),
+        None => {
+            behind.iter().filter_map(|one| one.describe_problem(&observed.containers)).collect()
+        }
     };
     let down: Vec<&str> =
         behind.iter().filter(|one| one.state == "exited").map(|one| one.name.as_str()).collect();
@@ -77,7 +79,10 @@ pub(super) fn check_any_node_answers(observed: &Observations) -> Option<Check> {
 
 /// Returns the finding for nodes that reject the credentials of this caller.
 fn rejected_caller(observed: &Observations) -> Option<Check> {
-    let knocked = observed.reach.iter().find_map(|one| Some((one, access_failure_finding(&one.address, &one.dial)?)));
+    let knocked = observed
+        .reach
+        .iter()
+        .find_map(|one| Some((one, access_failure_finding(&one.address, &one.dial)?)));
     let (one, mut check) = knocked?;
     if one.dial.class == DialClass::Secret {
         // No node accepts this caller, so the nodes are probably not at fault.
@@ -95,17 +100,26 @@ fn rejected_caller(observed: &Observations) -> Option<Check> {
 
 /// True if some address accepts connections but does not answer.
 pub(super) fn is_any_unresponsive(observed: &Observations) -> bool {
-    observed.reach.iter().any(|one| one.dial.class.is_mute() || unanswered::is_silent_after_handshake(one))
+    observed
+        .reach
+        .iter()
+        .any(|one| one.dial.class.is_mute() || unanswered::is_silent_after_handshake(one))
 }
 
 /// Creates the finding for an address at which no node answers, including the node's exit reason or
 /// container state if known.
-pub(super) fn absent_node_finding(observed: &Observations, name: &str, address: &str, dial: &Dial) -> Check {
+pub(super) fn absent_node_finding(
+    observed: &Observations,
+    name: &str,
+    address: &str,
+    dial: &Dial,
+) -> Check {
     // The proxy of Docker accepts connections also for a container that has ended.
     let may_have_ended = dial.class.is_nobody() || dial.class.is_mute();
     let ended = exit_reason::finding(observed, name, address).filter(|_| may_have_ended);
-    ended
-        .unwrap_or_else(|| with_container(observed, address, failed_dial_finding(name, address, dial).at(name)))
+    ended.unwrap_or_else(|| {
+        with_container(observed, address, failed_dial_finding(name, address, dial).at(name))
+    })
 }
 
 /// Adds the state of the container at that address, which is closer to the cause.
@@ -115,7 +129,8 @@ pub(in super::super) fn with_container(
     check: Check,
 ) -> Check {
     let mut behind = observed.containers.iter().filter(|one| one.is_at(address));
-    let Some((said, fix)) = behind.find_map(|one| one.describe_problem(&observed.containers)) else {
+    let Some((said, fix)) = behind.find_map(|one| one.describe_problem(&observed.containers))
+    else {
         return check;
     };
     Check { summary: format!("{}: {said}", check.summary), is_vague: false, ..check }

@@ -64,7 +64,10 @@ pub(super) fn no_route_finding(name: &str, where_: &str, address: &str) -> Check
 
 /// Reports a node that its peers reach at the address in their lists, but not at the address that
 /// it advertises.
-pub(super) fn check_advertised_address(observed: &Observations, node: &NodeObservation) -> Option<Check> {
+pub(super) fn check_advertised_address(
+    observed: &Observations,
+    node: &NodeObservation,
+) -> Option<Check> {
     let name = &node.node;
     let told = &node.address;
     let leads = |dial: &Dial| dial.class == DialClass::Ok && dial.node.as_ref() == Some(name);

@@ -52,7 +52,10 @@ pub(super) fn checks(observed: &Observations) -> Vec<Check> {
 
 /// Creates one warning for all addresses that have never answered. It is not a failure, because
 /// after all other nodes restart, a stopped node looks like one that never existed.
-fn never_answered_finding(observed: &Observations, unheard: VecMap<String, Vec<String>>) -> Option<Check> {
+fn never_answered_finding(
+    observed: &Observations,
+    unheard: VecMap<String, Vec<String>>,
+) -> Option<Check> {
     let addresses: Vec<String> = unheard.keys().cloned().collect();
     let first = addresses.first()?;
     let lists = |node: &&NodeObservation| {

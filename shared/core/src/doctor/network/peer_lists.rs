@@ -39,7 +39,10 @@ pub(super) fn check_address_mismatch(
     let has_no_list =
         node.has_join_setting() && node.raft_now().is_some_and(|raft| !raft.voters.is_empty());
     let key = if node.has_join_setting() { "JOIN" } else { "PEER_ADDRESSES" };
-    if has_no_list || !dial.class.is_nobody() || exit_reason::find_exit_report(observed, peer, peer).is_some() {
+    if has_no_list
+        || !dial.class.is_nobody()
+        || exit_reason::find_exit_report(observed, peer, peer).is_some()
+    {
         return None;
     }
     if let Some(moved) = find_moved_node(observed, node, peer) {
@@ -62,7 +65,8 @@ pub(super) fn check_address_mismatch(
         }
         return Some(Check::fail("DS-NET-003", text).at(&moved.node).fix(Fix::restart(fix)));
     }
-    let (_, meant) = find_wrong_addresses(observed, node).into_iter().find(|(address, _)| address == peer)?;
+    let (_, meant) =
+        find_wrong_addresses(observed, node).into_iter().find(|(address, _)| address == peer)?;
     let text =
         format!("{} looks for {} at {peer} instead of {}", node.node, meant.node, meant.address);
     let fix = format!("replace {peer} with {} in {key} of {}", meant.address, node.node);
@@ -70,7 +74,11 @@ pub(super) fn check_address_mismatch(
 }
 
 /// Reports outdated peer lists if the Raft log already has the new address of the node that moved.
-fn check_outdated_lists(observed: &Observations, moved: &NodeObservation, old: &str) -> Option<Check> {
+fn check_outdated_lists(
+    observed: &Observations,
+    moved: &NodeObservation,
+    old: &str,
+) -> Option<Check> {
     let name = &moved.node;
     let new = &moved.address;
     moved.raft_now()?.voters.iter().find(|(voter, at)| voter == name && at == new)?;
@@ -164,11 +172,17 @@ pub(super) fn check_lists_agree(observed: &Observations) -> Vec<Check> {
             nodes.filter(|node| !is_found_by_redis(node) && !node.has_join_setting()).collect();
         let members = |node: &&NodeObservation| Members {
             own: vec![node.node.clone()],
-            peers: node.peers().iter().filter_map(|peer| resolve_member(observed, node, peer)).collect(),
+            peers: node
+                .peers()
+                .iter()
+                .filter_map(|peer| resolve_member(observed, node, peer))
+                .collect(),
         };
         let lists: Vec<Members> = nodes.iter().map(members).collect();
         let different = differences(&lists).into_iter();
-        found.extend(different.filter_map(|one| difference_finding(&nodes, nodes.get(one.at)?, one)));
+        found.extend(
+            different.filter_map(|one| difference_finding(&nodes, nodes.get(one.at)?, one)),
+        );
     }
     found
 }
@@ -286,7 +300,10 @@ mod tests {
     fn incomplete_lists_fail_before_formation_and_warn_afterwards() {
         let lists = ["h:8002,h:8003", "h:8001", "h:8001"];
         for (led, status) in [(false, Status::Fail), (true, Status::Warn)] {
-            assert_eq!(findings_for(lists, led), [missing_peer_finding(status, 2, 3), missing_peer_finding(status, 3, 2)]);
+            assert_eq!(
+                findings_for(lists, led),
+                [missing_peer_finding(status, 2, 3), missing_peer_finding(status, 3, 2)]
+            );
         }
     }
 

@@ -4,7 +4,13 @@ use super::*;
 
 /// Asserts the verdict and the root cause, and that its fix contains `fix`.
 #[track_caller]
-fn assert_root_cause_and_fix(observed: &Observations, verdict: Verdict, id: &str, node: Option<&str>, fix: &str) {
+fn assert_root_cause_and_fix(
+    observed: &Observations,
+    verdict: Verdict,
+    id: &str,
+    node: Option<&str>,
+    fix: &str,
+) {
     let root = assert_root_cause_is(observed, verdict, id, node).root_cause.unwrap();
     assert!(root.fix.contains(fix), "{root:?}");
 }
@@ -163,7 +169,13 @@ fn dropped_packets_and_missing_routes_get_network_fixes() {
     let mut observed = healthy();
     (observed.nodes, observed.write) = (Vec::new(), None);
     observed.reach.iter_mut().for_each(|one| one.dial = failed_dial(DialClass::Unreachable));
-    assert_root_cause_and_fix(&observed, Verdict::Failed, "DS-NET-001", None, "network of this machine");
+    assert_root_cause_and_fix(
+        &observed,
+        Verdict::Failed,
+        "DS-NET-001",
+        None,
+        "network of this machine",
+    );
 }
 
 fn fix_of(observed: &Observations, id: &str) -> String {
@@ -177,7 +189,13 @@ fn node_that_no_peer_can_reach_is_blamed_for_its_firewall() {
     for at in [0, 1] {
         observed.nodes[at].dials.insert(address(3), failed_dial(DialClass::Timeout));
     }
-    assert_root_cause_and_fix(&observed, Verdict::Failed, "DS-NET-009", Some("lock-3"), "firewall of lock-3");
+    assert_root_cause_and_fix(
+        &observed,
+        Verdict::Failed,
+        "DS-NET-009",
+        Some("lock-3"),
+        "firewall of lock-3",
+    );
 }
 
 /// The node completes every handshake, but answers no request.
@@ -190,7 +208,13 @@ fn node_that_is_silent_after_the_handshake_is_reported_as_hung() {
     {
         let silence = Some(Unanswered { through, why: why.clone() });
         observed.reach[2] = DialResult { silence, ..reach(3, listed) };
-        assert_root_cause_and_fix(&observed, Verdict::Failed, "DS-NET-012", Some("lock-3"), "kill -CONT");
+        assert_root_cause_and_fix(
+            &observed,
+            Verdict::Failed,
+            "DS-NET-012",
+            Some("lock-3"),
+            "kill -CONT",
+        );
         assert!(fix_of(&observed, "DS-RAFT-002").contains("kill -CONT"));
     }
     // A node is not reported as hung if the forwarding node could not connect to it.
@@ -201,7 +225,13 @@ fn node_that_is_silent_after_the_handshake_is_reported_as_hung() {
     (observed.nodes, observed.write) = (Vec::new(), None);
     let silence = Some(Unanswered { through: None, why });
     observed.reach = vec![DialResult { silence, ..reach(1, AddressSource::Endpoint) }];
-    assert_root_cause_and_fix(&observed, Verdict::Failed, "DS-NET-012", Some("lock-1"), "kill -CONT");
+    assert_root_cause_and_fix(
+        &observed,
+        Verdict::Failed,
+        "DS-NET-012",
+        Some("lock-1"),
+        "kill -CONT",
+    );
     assert_eq!(findings(&report(&observed)).len(), 1);
 }
 
@@ -227,13 +257,25 @@ fn node_with_a_different_secret_is_the_root_cause() {
             observed.nodes[odd].dials.insert(address(other + 1), failed_dial(DialClass::Secret));
         }
         let secret = "CLUSTER_SECRET_FILE";
-        assert_root_cause_and_fix(&observed, Verdict::Failed, "DS-SEC-001", Some(&name(odd + 1)), secret);
+        assert_root_cause_and_fix(
+            &observed,
+            Verdict::Failed,
+            "DS-SEC-001",
+            Some(&name(odd + 1)),
+            secret,
+        );
         // The node also rejects dsctl, and no other node knows its name.
         observed.nodes.remove(odd);
         observed.nodes.iter_mut().flat_map(|node| &mut node.raft).for_each(|raft| {
             raft.voters.retain(|(node, _)| *node != name(odd + 1));
         });
-        assert_root_cause_and_fix(&observed, Verdict::Failed, "DS-SEC-001", Some(&address(odd + 1)), secret);
+        assert_root_cause_and_fix(
+            &observed,
+            Verdict::Failed,
+            "DS-SEC-001",
+            Some(&address(odd + 1)),
+            secret,
+        );
     }
 }
 
@@ -247,8 +289,9 @@ fn outlier_secret_is_blamed_even_if_dsctl_shares_it() {
     for one in observed.reach.iter_mut().filter(|one| one.address != address(1)) {
         one.dial = failed_dial(DialClass::Secret);
     }
-    let root =
-        assert_root_cause_is(&observed, Verdict::Failed, "DS-SEC-001", Some(&name(1))).root_cause.unwrap();
+    let root = assert_root_cause_is(&observed, Verdict::Failed, "DS-SEC-001", Some(&name(1)))
+        .root_cause
+        .unwrap();
     assert!(!root.fix.contains(&name(2)) && !root.fix.contains("recovery"), "{root:?}");
 }
 
@@ -282,7 +325,13 @@ fn slow_disks_on_all_nodes_explain_a_missing_leader() {
     for raft in observed.nodes.iter_mut().flat_map(|node| &mut node.raft) {
         raft.fsync_p99_us = 1_000;
     }
-    assert_root_cause_and_fix(&observed, Verdict::Failed, "DS-RAFT-011", Some("lock-2"), "disk and CPU");
+    assert_root_cause_and_fix(
+        &observed,
+        Verdict::Failed,
+        "DS-RAFT-011",
+        Some("lock-2"),
+        "disk and CPU",
+    );
 }
 
 /// Nodes with generated names are in no list, but are still checked.
@@ -297,7 +346,13 @@ fn unlisted_node_is_reported_if_hung_but_not_if_stopped() {
         ..reach(1, AddressSource::Told)
     };
     observed.reach.push(DialResult { dial: failed_dial(DialClass::Silent), ..told });
-    assert_root_cause_and_fix(&observed, Verdict::Failed, "DS-NET-012", Some("box-1f"), "kill -CONT");
+    assert_root_cause_and_fix(
+        &observed,
+        Verdict::Failed,
+        "DS-NET-012",
+        Some("box-1f"),
+        "kill -CONT",
+    );
     // A refused connection means that the node was scaled down.
     observed.nodes[0].dials.insert(at, failed_dial(DialClass::Refused));
     assert_eq!(findings(&report(&observed)), []);
@@ -313,7 +368,13 @@ fn extra_node_is_blamed_instead_of_the_formed_cluster() {
         raft.voters.clear();
     }
     observed.nodes.push(fourth);
-    assert_root_cause_and_fix(&observed, Verdict::Failed, "DS-RAFT-014", Some("lock-4"), "stop lock-4");
+    assert_root_cause_and_fix(
+        &observed,
+        Verdict::Failed,
+        "DS-RAFT-014",
+        Some("lock-4"),
+        "stop lock-4",
+    );
     assert_eq!(findings(&report(&observed)).len(), 1, "{:#?}", report(&observed));
 }
 
@@ -325,12 +386,24 @@ fn an_own_certificate_that_has_expired_is_not_blamed_on_a_clock() {
     let mut observed = healthy();
     observed.nodes.iter_mut().for_each(|node| set(node, "TLS_CERT", "n.pem"));
     observed.nodes[2].problems = at(80).into_iter().collect();
-    assert_root_cause_and_fix(&observed, Verdict::Degraded, "DS-SEC-004", Some("lock-3"), "renew n.pem");
+    assert_root_cause_and_fix(
+        &observed,
+        Verdict::Degraded,
+        "DS-SEC-004",
+        Some("lock-3"),
+        "renew n.pem",
+    );
     observed.nodes[2].problems = at(91).into_iter().collect();
     for other in [0, 1] {
         observed.nodes[other].dials.insert(address(3), failed_dial(DialClass::Clock));
     }
-    assert_root_cause_and_fix(&observed, Verdict::Failed, "DS-SEC-004", Some("lock-3"), "renew n.pem");
+    assert_root_cause_and_fix(
+        &observed,
+        Verdict::Failed,
+        "DS-SEC-004",
+        Some("lock-3"),
+        "renew n.pem",
+    );
 }
 
 #[test]

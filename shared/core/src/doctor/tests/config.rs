@@ -60,7 +60,12 @@ fn each_mistake_is_reported_with_its_location() {
     let key = change(&|files| files[1].file.lines[2].key = "PEER_ADRESSES".to_owned());
     assert_root_cause(key, Verdict::Degraded, "DS-CONF-002", "PEER_ADRESSES");
     let id = change(&|files| set(&mut files[2], "NODE_ID", "lock-1"));
-    assert_root_cause(id, Verdict::Failed, "DS-CONF-003", "envs/lock_node1.env and envs/lock_node3.env");
+    assert_root_cause(
+        id,
+        Verdict::Failed,
+        "DS-CONF-003",
+        "envs/lock_node1.env and envs/lock_node3.env",
+    );
     let same = change(&|files| set(&mut files[2], "NODE_PORT", "8001"));
     assert_root_cause(same, Verdict::Failed, "DS-CONF-004", "127.0.0.1:8001");
     let one_way = change(&|files| set(&mut files[2], "PEER_ADDRESSES", "127.0.0.1:8001"));

@@ -68,7 +68,12 @@ fn healthy_project() -> DockerObservation {
 }
 
 #[track_caller]
-fn assert_root_cause(change: impl FnOnce(&mut DockerObservation), verdict: Verdict, id: &str, says: &str) {
+fn assert_root_cause(
+    change: impl FnOnce(&mut DockerObservation),
+    verdict: Verdict,
+    id: &str,
+    says: &str,
+) {
     let mut docker = healthy_project();
     change(&mut docker);
     let report = check_docker(&docker);
@@ -101,9 +106,19 @@ fn tools_that_are_missing_are_skipped() {
         assert!(report.checks.iter().any(|check| check.status == Status::Skip), "{report:#?}");
     }
     let down = Tool::Down("Cannot connect to the Docker daemon".to_owned());
-    assert_root_cause(|docker| docker.engine = down, Verdict::Failed, "DS-DOCK-002", "systemctl start docker");
+    assert_root_cause(
+        |docker| docker.engine = down,
+        Verdict::Failed,
+        "DS-DOCK-002",
+        "systemctl start docker",
+    );
     let denied = Tool::Denied("permission denied on the socket".to_owned());
-    assert_root_cause(|docker| docker.engine = denied, Verdict::Failed, "DS-DOCK-003", "usermod -aG docker");
+    assert_root_cause(
+        |docker| docker.engine = denied,
+        Verdict::Failed,
+        "DS-DOCK-003",
+        "usermod -aG docker",
+    );
 }
 
 fn service<'a>(docker: &'a mut DockerObservation, name: &str) -> &'a mut Service {
@@ -146,7 +161,12 @@ fn inconsistencies_in_a_compose_file_are_reported() {
         (service.container_name, service.replicas) = (Some("n".to_owned()), 3);
     };
     assert_root_cause(fixed, Failed, "DS-DOCK-015", "container_name: n");
-    assert_root_cause(|docker| set(docker, "NODE_ID", "node-1"), Failed, "DS-DOCK-016", "node_1 and node_2");
+    assert_root_cause(
+        |docker| set(docker, "NODE_ID", "node-1"),
+        Failed,
+        "DS-DOCK-016",
+        "node_1 and node_2",
+    );
     let port = |docker: &mut DockerObservation| {
         service(docker, "node_2").ports[0].target = "8003".to_owned();
     };
@@ -156,7 +176,12 @@ fn inconsistencies_in_a_compose_file_are_reported() {
         ("node_1:8009", "node_1 has NODE_PORT=8001"),
         ("localhost:8001", "localhost is the container itself"),
     ] {
-        assert_root_cause(|docker| set(docker, "PEER_ADDRESSES", peers), Failed, "DS-DOCK-018", why);
+        assert_root_cause(
+            |docker| set(docker, "PEER_ADDRESSES", peers),
+            Failed,
+            "DS-DOCK-018",
+            why,
+        );
     }
     assert_root_cause(
         |docker| set(docker, "REDIS_HOST", "localhost"),
@@ -227,8 +252,18 @@ fn the_settings_of_each_service_are_read_as_dsd_reads_them() {
     };
     assert_root_cause(without("NODE_ID"), Failed, "DS-DOCK-021", "NODE_ID is required");
     assert_root_cause(without("NODE_TYPE"), Failed, "DS-DOCK-021", "NODE_TYPE is required");
-    assert_root_cause(without("CLUSTER_SECRET_FILE"), Failed, "DS-DOCK-021", "without CLUSTER_SECRET");
-    assert_root_cause(without("PEER_ADDRESSES"), Failed, "DS-DOCK-022", "node_2 does not have node_1");
+    assert_root_cause(
+        without("CLUSTER_SECRET_FILE"),
+        Failed,
+        "DS-DOCK-021",
+        "without CLUSTER_SECRET",
+    );
+    assert_root_cause(
+        without("PEER_ADDRESSES"),
+        Failed,
+        "DS-DOCK-022",
+        "node_2 does not have node_1",
+    );
     for (key, value, id, says) in [
         ("NODE_TYPE", "locks", "DS-DOCK-021", "\"locks\" is not a node type"),
         ("STORE", "disk", "DS-DOCK-021", "is not a store"),
@@ -241,7 +276,12 @@ fn the_settings_of_each_service_are_read_as_dsd_reads_them() {
         without("PEER_ADDRESSES")(docker);
         set(docker, "PEER_ADDRESES", "node_1:8001");
     };
-    assert_root_cause(misspelt, Failed, "DS-DOCK-021", "write PEER_ADDRESSES instead of PEER_ADDRESES");
+    assert_root_cause(
+        misspelt,
+        Failed,
+        "DS-DOCK-021",
+        "write PEER_ADDRESSES instead of PEER_ADDRESES",
+    );
     let file = |docker: &mut DockerObservation| {
         service(docker, "node_2").file_problems = vec!["two.env: there is no such file".to_owned()];
     };
@@ -320,7 +360,11 @@ fn assert_dockerfile_fails(change: impl FnOnce(&mut DockerfileObservation), id: 
 
 #[test]
 fn dockerfile_mistakes_are_reported() {
-    assert_dockerfile_fails(|file| file.text = None, "DS-DOCK-013", "there is no docker/Dockerfile.node");
+    assert_dockerfile_fails(
+        |file| file.text = None,
+        "DS-DOCK-013",
+        "there is no docker/Dockerfile.node",
+    );
     assert_dockerfile_fails(|file| file.context = false, "DS-DOCK-013", "build context");
     for (text, says) in [
         ("RUN x\nFROM a\n", "docker/Dockerfile.node:1: RUN comes before FROM"),
@@ -361,7 +405,12 @@ fn missing_system_library_of_a_crate_is_a_warning() {
         }
     };
     let linked = lock("name = \"openssl-sys\"\n");
-    assert_root_cause(linked, Verdict::Degraded, "DS-DOCK-032", "apt-get install -y libssl-dev pkg-config");
+    assert_root_cause(
+        linked,
+        Verdict::Degraded,
+        "DS-DOCK-032",
+        "apt-get install -y libssl-dev pkg-config",
+    );
     let mut docker = healthy_project();
     lock("name = \"openssl-src\"\nname = \"openssl-sys\"\n")(&mut docker);
     assert!(check_docker(&docker).is_healthy());
@@ -396,9 +445,19 @@ fn low_resources_and_failed_containers_are_reported() {
         ..ContainerObservation::default()
     };
     let memory = ContainerObservation { out_of_memory: true, ..container("exited", 137) };
-    assert_root_cause(|docker| docker.containers = vec![memory], Failed, "DS-DOCK-050", "ran out of memory");
+    assert_root_cause(
+        |docker| docker.containers = vec![memory],
+        Failed,
+        "DS-DOCK-050",
+        "ran out of memory",
+    );
     let ended = container("exited", 78);
-    assert_root_cause(|docker| docker.containers = vec![ended], Failed, "DS-DOCK-050", "exit code 78");
+    assert_root_cause(
+        |docker| docker.containers = vec![ended],
+        Failed,
+        "DS-DOCK-050",
+        "exit code 78",
+    );
     // An exited container is only healthy if other services wait for its completion.
     let mut docker = healthy_project();
     docker.containers = vec![container("exited", 0), container("running", 0)];
@@ -411,7 +470,12 @@ fn low_resources_and_failed_containers_are_reported() {
     assert!(check_docker(&docker).is_healthy());
     let again = ContainerObservation { restarts: 9, ..container("running", 1) };
     let all = vec![again, running("node_2"), running("redis")];
-    assert_root_cause(|docker| docker.containers = all, Degraded, "DS-DOCK-050", "restarted 9 times");
+    assert_root_cause(
+        |docker| docker.containers = all,
+        Degraded,
+        "DS-DOCK-050",
+        "restarted 9 times",
+    );
     let apart = ContainerObservation { networks: Vec::new(), ..container("running", 0) };
     let join = "docker network connect --alias node_1 docker_dist_sys_net docker_node_1_1";
     assert_root_cause(|docker| docker.containers = vec![apart], Failed, "DS-DOCK-012", join);
@@ -433,7 +497,10 @@ fn a_failed_init_explains_the_containers_that_wait_for_it() {
     let fix = "docker logs --tail 20 docker-init-1";
     // Compose 2 creates the node containers after a failed init, and Compose 1 does not.
     for containers in [vec![node, init.clone()], vec![init]] {
-        let report = check_docker(&DockerObservation { containers: containers.clone(), ..good() });
+        let report = check_docker(&DockerObservation {
+            containers: containers.clone(),
+            ..healthy_project()
+        });
         let root = report.root_cause.unwrap();
         assert_eq!(root.summary, "init has failed, so Compose starts no other service");
         assert!(root.fix.starts_with(fix), "{root:?}");
@@ -443,7 +510,8 @@ fn a_failed_init_explains_the_containers_that_wait_for_it() {
         let address = "127.0.0.1:8001".to_owned();
         let dial = failed_dial(DialClass::Refused);
         docker.reach = vec![DialResult { address, dial, ..reach(1, AddressSource::Default) }];
-        let root = assert_root_cause_is(&docker, Verdict::Failed, "DS-NET-001", None).root_cause.unwrap();
+        let root =
+            assert_root_cause_is(&docker, Verdict::Failed, "DS-NET-001", None).root_cause.unwrap();
         assert!(root.fix.starts_with(fix), "{root:?}");
     }
 }

@@ -46,7 +46,11 @@ fn failed_probe_reports_the_error_that_a_client_would_get() {
     assert!(found.summary.ends_with("NOPERM evalsha") && found.effects.len() == 1, "{found:?}");
     // The queue nodes work, so the forwarding node is blamed.
     observed.probes = probes(Role::Queue, &[("lock-1", Some(&unknown)), ("queue-2", None)]);
-    assert!(assert_failed_root_cause(&observed, "DS-WRITE-006", "lock-1").fix.contains("CLUSTER_ADDRESSES of lock-1"));
+    assert!(
+        assert_failed_root_cause(&observed, "DS-WRITE-006", "lock-1")
+            .fix
+            .contains("CLUSTER_ADDRESSES of lock-1")
+    );
     observed.probes[0].fault = Some(CausedFault::unknown("it was sent, and not answered"));
     assert!(report(&observed).is_healthy());
     observed.probes[0].fault = Some(CausedFault::new(Code::WrongRole, "it has no address"));
@@ -102,7 +106,9 @@ fn a_node_with_the_wrong_role_is_blamed_and_not_its_peers() {
     let mut observed = healthy();
     observed.nodes[2].role = Role::Queue;
     observed.nodes[2].raft.clear();
-    assert!(assert_failed_root_cause(&observed, "DS-NET-008", "lock-3").fix.contains("NODE_TYPE=lock"));
+    assert!(
+        assert_failed_root_cause(&observed, "DS-NET-008", "lock-3").fix.contains("NODE_TYPE=lock")
+    );
     assert!(findings(&report(&observed)).iter().all(|(_, node)| *node == Some("lock-3")));
 }
 
@@ -112,13 +118,19 @@ fn exit_reports_are_matched_despite_a_wrong_name_or_port() {
     take_node_down(&mut observed, 3, DialClass::Refused);
     let in_use = Explanation::new("taken").of(Condition::DataDirInUse);
     observed.exits = vec![exit("lock-1", "h:8003", in_use)];
-    assert!(assert_failed_root_cause(&observed, "DS-NET-006", "lock-1").fix.contains("node at h:8003 its own NODE_ID"));
+    assert!(
+        assert_failed_root_cause(&observed, "DS-NET-006", "lock-1")
+            .fix
+            .contains("node at h:8003 its own NODE_ID")
+    );
     observed.exits = vec![exit(
         "lock-3",
         "h:8001",
         Explanation::new("taken").of(Condition::CannotListen { is_in_use: true }),
     )];
-    assert!(assert_failed_root_cause(&observed, "DS-NET-017", "lock-3").fix.contains("NODE_PORT=8003"));
+    assert!(
+        assert_failed_root_cause(&observed, "DS-NET-017", "lock-3").fix.contains("NODE_PORT=8003")
+    );
     // The exit reports of unrelated nodes are not attributed to this node.
     let other =
         |address| ExitReport { role: Role::Cache, ..exit("other", address, "its disk is full") };
@@ -161,7 +173,11 @@ fn container(service: &str, state: &str) -> ContainerObservation {
 #[test]
 fn fix_for_a_stopped_redis_is_to_start_it() {
     let mut observed = with_redis(|redis| redis.class = RedisClass::Dns);
-    assert!(assert_failed_root_cause(&observed, "DS-REDIS-001", "queue-1").fix.starts_with("start Redis"));
+    assert!(
+        assert_failed_root_cause(&observed, "DS-REDIS-001", "queue-1")
+            .fix
+            .starts_with("start Redis")
+    );
     observed.containers = vec![container("redis", "exited")];
     let fix = assert_failed_root_cause(&observed, "DS-REDIS-001", "queue-1").fix;
     assert_eq!(fix, "start the service redis: docker start p-redis-1");
@@ -278,7 +294,11 @@ fn loopback_address_advertised_from_a_container_is_reported() {
     observed.nodes[2].address = "localhost:8003".to_owned();
     assert!(report(&observed).is_healthy(), "on one machine, both names lead to it");
     observed.nodes[2].container = Some(true);
-    assert!(assert_failed_root_cause(&observed, "DS-NET-018", "lock-3").fix.starts_with("NODE_ADVERTISE=h:8003"));
+    assert!(
+        assert_failed_root_cause(&observed, "DS-NET-018", "lock-3")
+            .fix
+            .starts_with("NODE_ADVERTISE=h:8003")
+    );
 }
 
 #[test]

@@ -4,6 +4,7 @@
 use super::*;
 use crate::compat::released_texts::doctor as released;
 use crate::node::{ClusterId, Role};
+use crate::problem::{About, Condition, Explanation, NOT_SERVING, Problem};
 use crate::redis::errors::KnownError;
 
 mod cause;
@@ -88,7 +89,14 @@ fn node(number: usize) -> NodeObservation {
 
 fn reach(number: usize, listed: AddressSource) -> DialResult {
     let (node, role, silence) = (None, None, None);
-    DialResult { address: address(number), listed, node, role, dial: successful_dial(&name(number)), silence }
+    DialResult {
+        address: address(number),
+        listed,
+        node,
+        role,
+        dial: successful_dial(&name(number)),
+        silence,
+    }
 }
 
 fn probe() -> ProbeObservation {
@@ -167,7 +175,9 @@ fn report(observed: &Observations) -> Report {
         assert!(entry(check.id).is_some(), "{} is in the catalogue", check.id);
         assert!(!check.is_finding() || check.fix.is_some(), "{check:?} has a fix");
         assert!(
-            !check.is_finding() || !check.evidence.is_empty() || IDS_WITHOUT_EVIDENCE.contains(&check.id),
+            !check.is_finding()
+                || !check.evidence.is_empty()
+                || IDS_WITHOUT_EVIDENCE.contains(&check.id),
             "{check:?}"
         );
     }
@@ -181,7 +191,12 @@ fn findings(report: &Report) -> Vec<(&str, Option<&str>)> {
 }
 
 #[track_caller]
-fn assert_root_cause_is(observed: &Observations, verdict: Verdict, id: &str, node: Option<&str>) -> Report {
+fn assert_root_cause_is(
+    observed: &Observations,
+    verdict: Verdict,
+    id: &str,
+    node: Option<&str>,
+) -> Report {
     let report = report(observed);
     let root = report.root_cause.clone().unwrap_or_else(|| panic!("{report:#?}"));
     assert_eq!((report.verdict, root.id, root.node.as_deref()), (verdict, id, node), "{report:#?}");

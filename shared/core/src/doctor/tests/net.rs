@@ -434,11 +434,19 @@ fn container_state_explains_why_its_node_is_down() {
     };
     let ended = ContainerObservation { exit_code: 78, ..of("exited") };
     let name = "container docker_node_lock_3_1";
-    assert_container_explains_outage(ended, &format!("{name} exited with code 78"), "docker start docker_node_lock_3_1");
+    assert_container_explains_outage(
+        ended,
+        &format!("{name} exited with code 78"),
+        "docker start docker_node_lock_3_1",
+    );
     let full = ContainerObservation { exit_code: 137, out_of_memory: true, ..of("exited") };
     assert_container_explains_outage(full, "ran out of memory", "more memory");
     let again = ContainerObservation { restarts: 7, exit_code: 70, ..of("restarting") };
-    assert_container_explains_outage(again, "restarted 7 times, last after exit code 70", "docker logs");
+    assert_container_explains_outage(
+        again,
+        "restarted 7 times, last after exit code 70",
+        "docker logs",
+    );
     let apart = ContainerObservation { networks: vec!["bridge".to_owned()], ..of("running") };
     assert_container_explains_outage(
         apart,

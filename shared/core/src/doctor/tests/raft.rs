@@ -306,7 +306,12 @@ fn the_node_that_differs_from_the_majority_is_named() {
 #[test]
 fn without_a_majority_that_agrees_no_node_is_blamed() {
     for pairs in [&[(1, 2), (2, 1)][..], &[(1, 2), (2, 3), (3, 1)]] {
-        let report = assert_root_cause_is(&with_differing_states(pairs), Verdict::Failed, "DS-RAFT-015", None);
+        let report = assert_root_cause_is(
+            &with_differing_states(pairs),
+            Verdict::Failed,
+            "DS-RAFT-015",
+            None,
+        );
         assert!(fix(&report, "DS-RAFT-015").contains("choose the state to keep"));
     }
 }

@@ -65,8 +65,12 @@ fn unusable_redis_is_reported_once_for_all_nodes() {
         (RedisClass::Protected, "DS-REDIS-006"),
         (RedisClass::Denied, "DS-REDIS-006"),
     ] {
-        let report =
-            assert_root_cause_is(&with_redis(|redis| redis.class = class), Verdict::Failed, id, Some("queue-1"));
+        let report = assert_root_cause_is(
+            &with_redis(|redis| redis.class = class),
+            Verdict::Failed,
+            id,
+            Some("queue-1"),
+        );
         assert_eq!(findings(&report).len(), 1, "three nodes, one finding: {report:#?}");
     }
     let loading = with_redis(|redis| redis.class = RedisClass::Loading);
@@ -89,7 +93,9 @@ fn node_with_a_wrong_redis_setting_is_the_root_cause() {
         for (at, port) in [(3, "6379"), (4, port), (5, "6379")] {
             set(&mut observed.nodes[at], "REDIS_PORT", port);
         }
-        let root = assert_root_cause_is(&observed, Verdict::Failed, id, Some("queue-2")).root_cause.unwrap();
+        let root = assert_root_cause_is(&observed, Verdict::Failed, id, Some("queue-2"))
+            .root_cause
+            .unwrap();
         assert!(
             root.summary.starts_with("queue-2 cannot use") && root.fix.contains(fix),
             "{root:?}"
@@ -105,8 +111,9 @@ fn node_with_a_different_store_or_database_is_a_failure() {
     for at in [3, 5] {
         set(&mut observed.nodes[at], "REDIS_HOST", "redis");
     }
-    let root =
-        assert_root_cause_is(&observed, Verdict::Failed, "DS-REDIS-013", Some("queue-2")).root_cause.unwrap();
+    let root = assert_root_cause_is(&observed, Verdict::Failed, "DS-REDIS-013", Some("queue-2"))
+        .root_cause
+        .unwrap();
     assert!(
         root.fix.starts_with("set REDIS_HOST=redis for queue-2") && root.fix.contains("the others"),
         "{root:?}"
@@ -138,8 +145,9 @@ fn two_clusters_sharing_a_redis_database_is_a_warning() {
 #[test]
 fn redis_without_aof_fsync_is_a_warning() {
     let observed = with_redis(|redis| redis.detail.push_str(released::UNSYNCED));
-    let root =
-        assert_root_cause_is(&observed, Verdict::Degraded, "DS-REDIS-010", Some("queue-1")).root_cause.unwrap();
+    let root = assert_root_cause_is(&observed, Verdict::Degraded, "DS-REDIS-010", Some("queue-1"))
+        .root_cause
+        .unwrap();
     assert!(root.fix.contains("appendfsync everysec"), "{root:?}");
 }
 
@@ -254,7 +262,8 @@ fn sentinel_problems_reported_by_nodes_become_findings() {
     let mut observed = with_redis(|_| {});
     observed.nodes[4].problems =
         vec![released::parse_status_problem("cannot follow the Sentinel at s:26379: NOPERM", true)];
-    let root = assert_root_cause_is(&observed, Verdict::Degraded, "DS-REDIS-017", Some("queue-2")).root_cause;
+    let root = assert_root_cause_is(&observed, Verdict::Degraded, "DS-REDIS-017", Some("queue-2"))
+        .root_cause;
     assert!(root.unwrap().summary.contains("Sentinel at s:26379"));
 
     let observed = with_redis(|redis| {

@@ -122,7 +122,7 @@ mod tests {
 
     fn header_counts(mut command: Command) -> Vec<usize> {
         command.move_trace_into_headers();
-        assert_eq!(command.check(), Ok(()));
+        assert_eq!(crate::queue::check::check(&command), Ok(()));
         let Command::Enqueue(push) = command else { panic!("not a push") };
         push.submissions().map(|one| one.job.headers.len()).collect()
     }

@@ -88,7 +88,8 @@ impl<'a> Calls<'a> {
                     begun.moved += some;
                 }
                 (_, outcome) => {
-                    self.outcomes.push(std::mem::take(&mut begun).merge_with_rest(command, outcome));
+                    self.outcomes
+                        .push(std::mem::take(&mut begun).merge_with_rest(command, outcome));
                     finished += 1;
                 }
             }

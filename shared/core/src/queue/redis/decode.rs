@@ -3,7 +3,7 @@
 use super::PARTITION_QUEUES_MAX;
 use super::coalesce::{Kind, Run, group_into_runs};
 use super::record::{DeliveryHistory, Record};
-use crate::queue::push::{too_many_fences_message, queue_full_message};
+use crate::queue::push::{queue_full_message, too_many_fences_message};
 use crate::queue::schedules::{NO_ROOM, too_many_schedules_message};
 use crate::queue::{
     Command, Delivery, JobEventCounts, Outcome, Popped, Pushed, Receipt, Settled, State, check,
@@ -118,7 +118,11 @@ pub(super) fn decode_piece(
 
 /// Splits the reply to a run into its result and, if dead letters remain to be moved, the follow-up
 /// command.
-fn split_off_remainder(run: &Run, commands: &[Command], answer: Reply) -> Read<(Reply, Option<Command>)> {
+fn split_off_remainder(
+    run: &Run,
+    commands: &[Command],
+    answer: Reply,
+) -> Read<(Reply, Option<Command>)> {
     if run.kind != Kind::Single || !matches!(answer, Reply::List(_)) {
         return Ok((answer, None));
     }
@@ -306,7 +310,11 @@ fn next_number(numbers: &mut impl Iterator<Item = Reply>) -> Read<u64> {
 
 /// Decodes the result of pushing one job. `larger` yields the fencing tokens that caused refusals,
 /// and the generations of awaited jobs.
-fn decode_pushed_job(letter: u8, limit: &str, larger: &mut impl Iterator<Item = Reply>) -> Read<Pushed> {
+fn decode_pushed_job(
+    letter: u8,
+    limit: &str,
+    larger: &mut impl Iterator<Item = Reply>,
+) -> Read<Pushed> {
     Ok(match letter {
         b'c' => Pushed::Created,
         b'p' => Pushed::Replaced,

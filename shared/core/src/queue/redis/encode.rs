@@ -264,7 +264,9 @@ fn encode_command(args: &mut Vec<Vec<u8>>, command: &Command) -> usize {
 fn encode_change(args: &mut Vec<Vec<u8>>, id: &JobId, change: &JobChange) {
     let (kind, one, other) = match change {
         JobChange::Cancel => ("c", Vec::new(), Vec::new()),
-        JobChange::Reschedule { delay_ms, at_ms } => ("s", number(*delay_ms), optional_number(*at_ms)),
+        JobChange::Reschedule { delay_ms, at_ms } => {
+            ("s", number(*delay_ms), optional_number(*at_ms))
+        }
         JobChange::ForceRelease { reason, token } => {
             ("f", truncate_error(&force_release_message(reason)).into(), optional_u64_bytes(*token))
         }
@@ -328,7 +330,12 @@ fn encode_settle(
     error: &str,
     receipts: &[Receipt],
 ) {
-    args.extend([kind.into(), optional_number(ms), truncate_error(error).into(), number(receipts.len())]);
+    args.extend([
+        kind.into(),
+        optional_number(ms),
+        truncate_error(error).into(),
+        number(receipts.len()),
+    ]);
     args.extend(receipts.iter().map(receipt_bytes));
 }
 

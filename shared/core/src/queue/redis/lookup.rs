@@ -70,7 +70,8 @@ pub(super) fn decode_lookup(answer: Reply, now: u64) -> Read<JobLookup> {
 
 pub(super) fn decode_scan(answer: Reply, now: u64) -> Read<QueryResult> {
     let [items, next] = answer.array()?;
-    let items = items.list()?.into_iter().map(|one| decode_job_details(one, now)).collect::<Read<_>>()?;
+    let items =
+        items.list()?.into_iter().map(|one| decode_job_details(one, now)).collect::<Read<_>>()?;
     Ok(QueryResult::Scan { items, next: next.option().map(Reply::bytes).transpose()? })
 }
 
@@ -116,7 +117,8 @@ pub(super) fn decode_queue_details(answer: Reply) -> Read<QueueDetails> {
     let mut pairs = pairs.list()?.into_iter();
     let mut fences = Vec::new();
     while let Some((of, largest)) = pairs.next().zip(pairs.next()) {
-        fences.push(Fence { name: parse_optional_name(&of.text()?)?, token: decode_token(largest)? });
+        fences
+            .push(Fence { name: parse_optional_name(&of.text()?)?, token: decode_token(largest)? });
     }
     fences.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(QueueDetails {
@@ -138,8 +140,9 @@ pub(super) fn decode_queue_diagnostics(
     let [leased, first_waiting, group, in_group] = places.array()?;
     let [next_due, last_dead, died, oldest_dead] = ends.array()?;
     let one = |job: Reply| job.option().map(|job| decode_job_details(job, now)).transpose();
-    let all =
-        |jobs: Reply| jobs.list()?.into_iter().map(|job| decode_job_details(job, now)).collect::<Read<_>>();
+    let all = |jobs: Reply| {
+        jobs.list()?.into_iter().map(|job| decode_job_details(job, now)).collect::<Read<_>>()
+    };
     Ok(Box::new(QueueFacts {
         stats: decode_stats(queue.clone(), of_stats)?,
         settings: packed.option().map(|packed| decode_settings(&packed.bytes()?)).transpose()?,

@@ -3,11 +3,13 @@
 use super::decode::decode_state;
 use super::encode::{id_bytes, number, optional_number};
 use super::lookup::{
-    decode_census, decode_exported_jobs, decode_memory, decode_queue_diagnostics, decode_lookup,
-    decode_queue_details, decode_scan, decode_schedules,
+    decode_census, decode_exported_jobs, decode_lookup, decode_memory, decode_queue_details,
+    decode_queue_diagnostics, decode_scan, decode_schedules,
 };
 use super::options::{decode_successor, name_bytes};
-use super::record::{DeliveryHistory, Life, Record, decode_counters, decode_limits, parse_consumer};
+use super::record::{
+    DeliveryHistory, Life, Record, decode_counters, decode_limits, parse_consumer,
+};
 use super::{PARTITIONS, names_key, partition, prefix, queue_key};
 use crate::protocol::name::{NAME_MAX, Name};
 use crate::queue::export::FETCH_MAX;
@@ -66,9 +68,10 @@ pub fn encode_query(query: &Query, now_ms: Option<u64>) -> Vec<Call> {
         Query::Lookup { queue, id, whole } => {
             one(queue, vec!["L".into(), id_bytes(id), number(*whole)])
         }
-        Query::Scan { queue, state, cursor, whole } => {
-            one(queue, vec!["A".into(), cursor.clone(), state_letter(*state).into(), number(*whole)])
-        }
+        Query::Scan { queue, state, cursor, whole } => one(
+            queue,
+            vec!["A".into(), cursor.clone(), state_letter(*state).into(), number(*whole)],
+        ),
         Query::Awaited { queue, id, generation } => {
             one(queue, vec!["G".into(), id_bytes(id), generation.to_be_bytes().to_vec()])
         }
@@ -175,7 +178,8 @@ pub fn decode_query(query: &Query, replies: Vec<Reply>) -> Result<QueryResult, S
         Query::Fetch { .. } => decode_exported_jobs(answer, now).map(QueryResult::Fetched),
         Query::Scan { .. } => decode_scan(answer, now),
         Query::Successor { .. } => {
-            let found = answer.option().map(|value| decode_successor(&value.bytes()?)).transpose()?;
+            let found =
+                answer.option().map(|value| decode_successor(&value.bytes()?)).transpose()?;
             Ok(QueryResult::Successor(found.map(Box::new)))
         }
         Query::Details { .. } => {
@@ -300,13 +304,23 @@ mod tests {
 
     #[test]
     fn partition_results_are_merged_into_one_sorted_page() {
-        let lists = || vec![vec![empty_stats("b"), empty_stats("d")], vec![], vec![empty_stats("a"), empty_stats("c")]];
+        let lists = || {
+            vec![
+                vec![empty_stats("b"), empty_stats("d")],
+                vec![],
+                vec![empty_stats("a"), empty_stats("c")],
+            ]
+        };
         let names = |result: QueryResult| {
             let QueryResult::Queues { items, more } = result else { panic!("{result:?}") };
             (items.iter().map(|one| one.queue.to_string()).collect::<String>(), more)
         };
         assert_eq!(names(merge_partitions(lists(), 3)), ("abc".to_owned(), true));
         assert_eq!(names(merge_partitions(lists(), 4)), ("abcd".to_owned(), false));
-        assert_eq!(names(merge_partitions(lists(), 0)), ("a".to_owned(), true), "a page has at least one");
+        assert_eq!(
+            names(merge_partitions(lists(), 0)),
+            ("a".to_owned(), true),
+            "a page has at least one"
+        );
     }
 }

@@ -104,7 +104,8 @@ pub fn recognise(script: &[u8]) -> Option<Script> {
         return words.pattern.map(|pattern| Script::Clear(pattern.into_bytes()));
     }
     let of_library = OF_LIBRARIES.iter().find(|(known, _)| *known == hash);
-    let meaning = of_library.map(|(_, meaning)| *meaning).or_else(|| recognise_if_owned(&words.text));
+    let meaning =
+        of_library.map(|(_, meaning)| *meaning).or_else(|| recognise_if_owned(&words.text));
     meaning.or_else(|| recognise_counter(hash, &words.text)).map(Script::OnKey)
 }
 

@@ -72,7 +72,8 @@ fn counter_that_returns_its_ttl_is_incremented_without_a_version_check() {
     assert_eq!(renewed.edit, Some(increment(1, Expiry::After(900))));
     assert_eq!(reply(renewed, Outcome::Number(5)), pair(5, 900));
 
-    let endless = plan_for_unwatched_key(&[Step::Add(2), Step::TimeLeft(1)], existing_key("4", None), 0);
+    let endless =
+        plan_for_unwatched_key(&[Step::Add(2), Step::TimeLeft(1)], existing_key("4", None), 0);
     assert_eq!(endless.edit, Some(increment(2, Expiry::Kept)));
     let replies = endless.replies(Some(Outcome::Number(8))).unwrap().unwrap();
     assert_eq!(Reply::Array(replies), pair(8, -1));

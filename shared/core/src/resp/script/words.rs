@@ -33,7 +33,8 @@ pub(super) fn normalize(script: &[u8]) -> Option<Words> {
             words.push_string(string)?;
             after
         } else if is_word_char(first) {
-            let (word, after) = rest.split_at(rest.find(|c| !is_word_char(c)).unwrap_or(rest.len()));
+            let (word, after) =
+                rest.split_at(rest.find(|c| !is_word_char(c)).unwrap_or(rest.len()));
             if words.text.ends_with(is_word_char) {
                 words.text.push(' ');
             }

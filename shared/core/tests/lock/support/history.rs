@@ -365,7 +365,10 @@ impl Clients {
         // different name.
         *self = Self { next: self.next + 10, ..Self::default() };
         let sessions = machine.sessions(SessionId(0), 1_000).0;
-        sessions.iter().filter(|view| view.meta != NESTED).for_each(|view| self.track_session(view.session));
+        sessions
+            .iter()
+            .filter(|view| view.meta != NESTED)
+            .for_each(|view| self.track_session(view.session));
         for lock in machine.list("", false, None, 1_000).0 {
             for holder in &lock.holders {
                 self.grants.push((lock.name.clone(), holder.token, holder.session));

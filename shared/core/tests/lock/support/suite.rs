@@ -151,7 +151,11 @@ impl Run {
         clear_unmodeled_details(&mut expected);
         clear_unmodeled_details(&mut got);
         check_equal("what was done", &got, &expected)?;
-        check_equal("the locks", &self.machine.list("", false, None, 1_000).0, &self.reference.locks())?;
+        check_equal(
+            "the locks",
+            &self.machine.list("", false, None, 1_000).0,
+            &self.reference.locks(),
+        )?;
         let sessions = self.machine.sessions(SessionId(0), 1_000).0;
         check_equal("the sessions", &sessions, &self.reference.sessions())
     }
@@ -281,7 +285,11 @@ fn clear_unmodeled_details(applied: &mut Applied) {
     }
 }
 
-fn check_equal<T: PartialEq + std::fmt::Debug>(what: &str, got: &T, want: &T) -> Result<(), Violation> {
+fn check_equal<T: PartialEq + std::fmt::Debug>(
+    what: &str,
+    got: &T,
+    want: &T,
+) -> Result<(), Violation> {
     if got == want {
         return Ok(());
     }

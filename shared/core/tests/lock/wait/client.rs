@@ -81,8 +81,9 @@ impl Client {
         let kinds = [Kind::Take, Kind::Session, Kind::ShortLease, Kind::Ticket];
         let known = if world.machine.format().has(Rule::AcquireOptions) { 4 } else { 2 };
         let kind = kinds[usize::try_from(world.random_below(known)).unwrap()];
-        let wants =
-            wants([&LOCKS[..1], &LOCKS[1..], &LOCKS][usize::try_from(world.random_below(3)).unwrap()]);
+        let wants = wants(
+            [&LOCKS[..1], &LOCKS[1..], &LOCKS][usize::try_from(world.random_below(3)).unwrap()],
+        );
         let ending = String::new();
         let owner = name(owner);
         let mut request = world.request(command(kind, wants.clone(), owner.clone()));
@@ -144,7 +145,9 @@ impl Client {
                 }
             }
             _ if world.now < self.asleep_until => {}
-            _ if world.should_inject_fault(300) => self.asleep_until = world.now + world.random_below(10_000),
+            _ if world.should_inject_fault(300) => {
+                self.asleep_until = world.now + world.random_below(10_000)
+            }
             _ if world.should_inject_fault(500) => self.give_up(world, "Dropped"),
             Phase::Asks(request, sent) => self.send_initial_request(world, request.clone(), *sent),
             Phase::Waits => self.drive(world),

@@ -75,14 +75,23 @@ impl World {
     }
 
     fn random_arrival_time(&mut self) -> u64 {
-        self.now + if self.should_inject_fault(6) { self.random_below(8_000) } else { self.random_below(100) }
+        self.now
+            + if self.should_inject_fault(6) {
+                self.random_below(8_000)
+            } else {
+                self.random_below(100)
+            }
     }
 
     /// Sends a call, which may be dropped, delayed or duplicated. Returns the id that its reply
     /// will have.
     pub(super) fn send(&mut self, call: &Call) -> u64 {
         let id = self.new_id();
-        let copies = if self.should_inject_fault(10) { 0 } else { 1 + u64::from(self.should_inject_fault(4)) };
+        let copies = if self.should_inject_fault(10) {
+            0
+        } else {
+            1 + u64::from(self.should_inject_fault(4))
+        };
         for _ in 0..copies {
             let at = self.random_arrival_time();
             self.calls.push((at, id, call.clone()));

@@ -202,7 +202,11 @@ fn lock_group_is_validated_and_then_confirmed_by_renewing_a_new_grant() {
     assert_ends_with(lost, End::PartlyLost, CANCEL);
     exchange(wait, (10, Call::Validate(both.clone())), (15, Reply::Valid(true)));
     exchange(wait, (15, renew_level("b")), (20, renewed_reply(3_600_000)));
-    assert_ends_with(wait, End::Held { grants: both, lease: Lease { confirmed: ms(15), ttl: HOUR } }, None);
+    assert_ends_with(
+        wait,
+        End::Held { grants: both, lease: Lease { confirmed: ms(15), ttl: HOUR } },
+        None,
+    );
 }
 
 #[test]
@@ -245,7 +249,11 @@ fn parked_wait_ends_with_a_fresh_lease() {
     let wait = &mut ticket(1_000);
     let renewal = Call::KeepAlive(SESSION);
     exchange(wait, (1_000, renewal.clone()), (1_050, Reply::KeptAlive(Some(SHORT.ttl))));
-    assert_ends_with(wait, End::Parked { position: 2, lease: Lease { confirmed: ms(1_000), ..SHORT } }, CLOSE);
+    assert_ends_with(
+        wait,
+        End::Parked { position: 2, lease: Lease { confirmed: ms(1_000), ..SHORT } },
+        CLOSE,
+    );
     let wait = &mut ticket(1_000);
     exchange(wait, (1_000, renewal), (1_050, Reply::KeptAlive(None)));
     exchange(wait, (1_050, poll(ID, 0)), (1_055, done_reply(Outcome::Timeout)));

@@ -1,6 +1,6 @@
 //! A test harness for one queue, with a clock that the test controls.
 
-use crate::api::name::Name;
+use crate::api::protocol::name::Name;
 use crate::api::queue::{
     Backoff, Batch, Command, Delivery, JobChange, JobId, JobLookup, JobOptions, JobView, NewJob,
     Outcome, Popped, Pushed, Query, QueryResult, QueueMachine, Receipt, Request, Settings, Settled,

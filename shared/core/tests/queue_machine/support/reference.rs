@@ -56,11 +56,13 @@ impl Reference {
             Command::Nack { receipts, delay_ms, error } => {
                 self.settle_each(receipts, "nack", |me, at| me.fail(at, error, *delay_ms))
             }
-            Command::Reject { receipts, error } => self.settle_each(receipts, "reject", |me, at| {
-                me.jobs[at].errors.push(error.clone());
-                me.jobs[at].at = JobState::Dead(me.now);
-                Settled::Dead
-            }),
+            Command::Reject { receipts, error } => {
+                self.settle_each(receipts, "reject", |me, at| {
+                    me.jobs[at].errors.push(error.clone());
+                    me.jobs[at].at = JobState::Dead(me.now);
+                    Settled::Dead
+                })
+            }
             Command::Release { receipts } => self.settle_each(receipts, "release", Self::release),
             Command::GiveBack { request } => Outcome::Moved(self.give_back(*request)),
             Command::Extend { receipts, lease_ms } => {
@@ -116,7 +118,8 @@ impl Reference {
     fn forget_pops(&mut self) {
         let mut pops = std::mem::take(&mut self.pops);
         pops.retain(|(_, until, receipts, _)| {
-            *until > self.now || receipts.iter().any(|receipt| self.find_leased_job(receipt).is_some())
+            *until > self.now
+                || receipts.iter().any(|receipt| self.find_leased_job(receipt).is_some())
         });
         self.pops = pops;
     }
@@ -128,7 +131,8 @@ impl Reference {
         };
         let held = |me: &Self, receipt: &Receipt| {
             let at = me.find(&receipt.id)?;
-            matches!(me.jobs[at].at, JobState::Leased(token, _) if token == receipt.token).then_some(())
+            matches!(me.jobs[at].at, JobState::Leased(token, _) if token == receipt.token)
+                .then_some(())
         };
         let back: Vec<Receipt> =
             receipts.into_iter().rev().filter(|one| held(self, one).is_some()).collect();
@@ -158,7 +162,9 @@ impl Reference {
         let now = self.now;
         let due = |job: &Job| match job.at {
             JobState::Leased(token, until) if until <= now => Some((0, until, token)),
-            JobState::Ready(_) | JobState::Delayed(..) if job.ends.is_some_and(|end| end <= now) => {
+            JobState::Ready(_) | JobState::Delayed(..)
+                if job.ends.is_some_and(|end| end <= now) =>
+            {
                 Some((1, job.ends.unwrap(), 0))
             }
             JobState::Delayed(due) if due <= now => Some((2, due, 0)),
@@ -334,7 +340,8 @@ impl Reference {
 
     fn find_leased_job(&self, receipt: &Receipt) -> Option<usize> {
         let at = self.find(&receipt.id)?;
-        matches!(self.jobs[at].at, JobState::Leased(token, _) if token == receipt.token).then_some(at)
+        matches!(self.jobs[at].at, JobState::Leased(token, _) if token == receipt.token)
+            .then_some(at)
     }
 
     fn settle_each(

@@ -67,7 +67,8 @@ pub async fn change(
         _ => error,
     };
     let request = ScheduleRequest::Change { name: name.clone(), change };
-    let Served { reply, by } = send_schedule_request(backend, queue, request).await.map_err(explained)?;
+    let Served { reply, by } =
+        send_schedule_request(backend, queue, request).await.map_err(explained)?;
     let ScheduleReply::Changed { status, schedule } = reply else {
         return Err(Error::unexpected(&by));
     };
@@ -81,7 +82,8 @@ async fn fetch_page(
     queue: &Name,
     after: Option<JobId>,
 ) -> Result<(Vec<ScheduleView>, bool)> {
-    let Served { reply, by } = send_schedule_request(backend, queue, ScheduleRequest::List { after }).await?;
+    let Served { reply, by } =
+        send_schedule_request(backend, queue, ScheduleRequest::List { after }).await?;
     let ScheduleReply::Page { items, more } = reply else { return Err(Error::unexpected(&by)) };
     Ok((items, more))
 }
@@ -90,7 +92,8 @@ async fn fetch_page(
 pub async fn all(backend: &dyn Backend, queue: &Name) -> Result<Vec<ScheduleView>> {
     let mut all: Vec<ScheduleView> = Vec::new();
     loop {
-        let (items, more) = fetch_page(backend, queue, all.last().map(|one| one.name.clone())).await?;
+        let (items, more) =
+            fetch_page(backend, queue, all.last().map(|one| one.name.clone())).await?;
         all.extend(items);
         if !more {
             return Ok(all);

@@ -57,9 +57,7 @@ impl Filter {
                 wants_more = !matches(job) || accept(job);
                 wants_more
             };
-            match scan_jobs(backend, queue, State::Dead, skip, self.kind.is_some(), visit)
-                .await?
-            {
+            match scan_jobs(backend, queue, State::Dead, skip, self.kind.is_some(), visit).await? {
                 Some(next) if wants_more && !backend.is_paged() => skip = next,
                 next => return Ok(next),
             }
@@ -71,7 +69,6 @@ impl Filter {
 /// numbers, because users copy it from either.
 fn has_error(job: &JobView, text: &SearchText) -> bool {
     let error = error_summary_or_cause(job);
-    let forms =
-        [mask_numbers(&error), error, failure::last_error_summary(job).unwrap_or_default()];
+    let forms = [mask_numbers(&error), error, failure::last_error_summary(job).unwrap_or_default()];
     forms.iter().any(|form| text.is_in(&form.to_lowercase()))
 }

@@ -35,7 +35,9 @@ impl Operation for Redrive {
     type Answer = QueueChange;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueChange> {
-        self.of.redrive_or_purge(backend, "redriven", |ids, max| Command::Redrive { ids, max }).await
+        self.of
+            .redrive_or_purge(backend, "redriven", |ids, max| Command::Redrive { ids, max })
+            .await
     }
 }
 
@@ -54,7 +56,9 @@ impl Operation for Purge {
     type Answer = QueueChange;
 
     async fn run(self, backend: &dyn Backend) -> Result<QueueChange> {
-        self.of.redrive_or_purge(backend, "removed", |ids, max| Command::PurgeDead { ids, max }).await
+        self.of
+            .redrive_or_purge(backend, "removed", |ids, max| Command::PurgeDead { ids, max })
+            .await
     }
 }
 
@@ -129,7 +133,8 @@ impl DeadLetters {
         let mut moved = 0;
         let mut missed = Vec::new();
         for ids in self.ids.chunks(size) {
-            let some = send_move_command(backend, &self.queue, command(ids.to_vec(), BATCH), 0).await?;
+            let some =
+                send_move_command(backend, &self.queue, command(ids.to_vec(), BATCH), 0).await?;
             moved += some;
             if size == 1 && some == 0 {
                 missed.extend(ids.first());
@@ -168,7 +173,8 @@ impl DeadLetters {
         }
         let mut moved = 0;
         for batch in ids.chunks(BATCH_MAX) {
-            moved += send_move_command(backend, &self.queue, command(batch.to_vec(), BATCH), 0).await?;
+            moved +=
+                send_move_command(backend, &self.queue, command(batch.to_vec(), BATCH), 0).await?;
         }
         let mut answer = QueueChange::of(&self.queue, action, moved);
         // The matches have left the list, so the remaining dead letters have moved forward.
@@ -223,7 +229,8 @@ async fn move_oldest(backend: &dyn Backend, before: &Stats, command: MakeCommand
             }
             break;
         }
-        let some = send_move_command(backend, &before.queue, command(Vec::new(), max), number).await?;
+        let some =
+            send_move_command(backend, &before.queue, command(Vec::new(), max), number).await?;
         moved += some;
         if some == 0 || backend.is_paged() || is_chosen && some < u64::from(max) {
             break;
@@ -250,7 +257,12 @@ async fn check_permission(backend: &dyn Backend, queue: &Name, command: MakeComm
 
 /// Sends one command and returns the number of moved jobs. `number` gives otherwise identical
 /// commands of one run different request ids.
-async fn send_move_command(backend: &dyn Backend, queue: &Name, command: Command, number: u128) -> Result<u64> {
+async fn send_move_command(
+    backend: &dyn Backend,
+    queue: &Name,
+    command: Command,
+    number: u128,
+) -> Result<u64> {
     backend.renew_time();
     let call = Call::with_id(backend.request_id() ^ (number << 96));
     execute_as(backend, queue, command, call, None).await?.moved()
@@ -269,7 +281,9 @@ mod tests {
             let missed: Vec<JobId> = parsed(missed);
             let letters =
                 DeadLetters { queue, ids: parsed(ids), all: false, filter: Filter::NONE, skip: 0 };
-            letters.missing_ids_error("redriven", moved, &missed.iter().collect::<Vec<_>>()).into_fault()
+            letters
+                .missing_ids_error("redriven", moved, &missed.iter().collect::<Vec<_>>())
+                .into_fault()
         };
         let some = said(&["a", "j1", "zz"], &["j1"]);
         assert_eq!(some.message, "q: a, zz were redriven; j1 is not a dead letter");

@@ -130,7 +130,11 @@ impl NamedJob {
             return Err(Error::new(Code::NotFound, text).with("state", state.into()));
         };
         if !is_changed {
-            let text = format!("{queue}: job {id} is {}: {}", state.as_str(), refusal_reason(&change, state));
+            let text = format!(
+                "{queue}: job {id} is {}: {}",
+                state.as_str(),
+                refusal_reason(&change, state)
+            );
             let error = Error::new(Code::Conflict, text).because(Reason::WrongState);
             return Err(error.with("state", state.as_str().into()));
         }

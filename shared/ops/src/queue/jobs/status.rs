@@ -147,11 +147,12 @@ impl QueueJobStatus {
         Some(match (*state, &self.present) {
             ("done", _) => return None,
             (_, None) => error(Code::Conflict, "was cancelled").because(Reason::JobCancelled),
-            ("dead", Some(job)) => {
-                error(Code::Conflict, &format!("is a dead letter: {}", job.facts.cause_and_last_error()))
-                    .because(Reason::JobDead)
-                    .hint("`dsctl queue dlq redrive QUEUE ID` runs it again")
-            }
+            ("dead", Some(job)) => error(
+                Code::Conflict,
+                &format!("is a dead letter: {}", job.facts.cause_and_last_error()),
+            )
+            .because(Reason::JobDead)
+            .hint("`dsctl queue dlq redrive QUEUE ID` runs it again"),
             (_, Some(_)) => error(Code::Timeout, &format!("has not ended in time: it is {state}"))
                 .hint("the job stays in the queue; `dsctl queue job wait QUEUE ID` waits again"),
         })
@@ -186,7 +187,9 @@ impl End {
     }
 }
 
-fn non_empty_fields<const N: usize>(fields: [(&'static str, Option<Cell>); N]) -> Vec<(&'static str, Cell)> {
+fn non_empty_fields<const N: usize>(
+    fields: [(&'static str, Option<Cell>); N],
+) -> Vec<(&'static str, Cell)> {
     fields.into_iter().filter_map(|(name, cell)| Some((name, cell?))).collect()
 }
 

@@ -69,7 +69,14 @@ fn linearizable_unversioned_histories_pass() {
         sequential([with_ttl("a", 30), set("a"), found_value("a"), Found(Nothing)]),
         sequential([wrote("a", 1), with_ttl("b", 10), set("b"), Absent(2)]),
         sequential([with_ttl("b", 10), perhaps("b"), set("a"), Found(Nothing)]),
-        sequential([Found(Nothing), Counted(1, 7), PerhapsCounted, found_value("1"), Summed(3), Summed(4)]),
+        sequential([
+            Found(Nothing),
+            Counted(1, 7),
+            PerhapsCounted,
+            found_value("1"),
+            Summed(3),
+            Summed(4),
+        ]),
         with_overlapping(Summed(1), [Found(Nothing), Summed(2), found_value("2")]),
     ] {
         assert_eq!(violations("k", &entries), Vec::<String>::new());
@@ -124,16 +131,29 @@ fn reading_a_key_or_value_that_was_never_written_is_caught() {
     }
     assert_caught("nobody wrote", &sequential([found_value("a")]));
     assert_caught("before it was written", &sequential([found_value("a"), set("a")]));
-    assert_caught("was refused", &sequential([Observed::Refused("a".to_owned()), found_value("a")]));
-    let late = [sequential([with_ttl("a", 10), set("a")]), vec![entry(30_000, 30_001, found_value("a"))]];
+    assert_caught(
+        "was refused",
+        &sequential([Observed::Refused("a".to_owned()), found_value("a")]),
+    );
+    let late =
+        [sequential([with_ttl("a", 10), set("a")]), vec![entry(30_000, 30_001, found_value("a"))]];
     assert_caught("was over", &late.concat());
 }
 
 #[test]
 fn an_exchange_that_is_not_atomic_is_caught() {
-    assert_caught("replaced twice", &with_overlapping(swapped("a", "c"), [set("a"), swapped("a", "b")]));
-    assert_caught("not atomic", &with_overlapping(swapped("a", "c"), [set("a"), set("b"), found_value("c")]));
-    assert_caught("not atomic", &with_overlapping(swapped("a", "c"), [set("a"), Removed, found_value("c")]));
+    assert_caught(
+        "replaced twice",
+        &with_overlapping(swapped("a", "c"), [set("a"), swapped("a", "b")]),
+    );
+    assert_caught(
+        "not atomic",
+        &with_overlapping(swapped("a", "c"), [set("a"), set("b"), found_value("c")]),
+    );
+    assert_caught(
+        "not atomic",
+        &with_overlapping(swapped("a", "c"), [set("a"), Removed, found_value("c")]),
+    );
 }
 
 #[test]

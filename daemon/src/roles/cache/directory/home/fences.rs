@@ -72,7 +72,9 @@ impl Cache {
         // If these partitions belong to a later epoch, `fence_off` sends nothing.
         let mut partitions = self.shared.active.read().homes.beside(partition_of(key));
         let Some(skipping) = partitions.pop() else { return false };
-        for some in partitions.chunks(FENCE_CONCURRENCY.min(FENCE_ENTRIES_MAX * BATCH_REQUESTS.get())) {
+        for some in
+            partitions.chunks(FENCE_CONCURRENCY.min(FENCE_ENTRIES_MAX * BATCH_REQUESTS.get()))
+        {
             let fences: Vec<_> =
                 some.iter().map(|partition| self.fence_off(*partition, node, session, 0)).collect();
             if join_all(fences).await.contains(&false) {

@@ -56,7 +56,11 @@ fn keys_of_an_expired_session_are_reported_lost_only_if_the_node_failed() {
         let open = |number, now| home.open(&node, (1, number), now).0;
         let CacheAnswer::Opened(session) = open(1, 0) else { panic!("no session") };
         drop(home.request_line(&node, session, &key, Right::Exclusive));
-        home.complete_read(1, &key, Some((Item { version: 4, value: Some(Value::default()) }, None, 4)));
+        home.complete_read(
+            1,
+            &key,
+            Some((Item { version: 4, value: Some(Value::default()) }, None, 4)),
+        );
         home.expire_sessions(1_000, |_| true);
         assert!(home.unwritten_keys(&node, None).is_empty(), "it was taken back");
         if comes_back {
@@ -135,7 +139,11 @@ fn full_directory_keeps_the_newest_keys() {
                 drop(home.record_ack(1, &one.key, &node, revocation.id, false));
             }
         }
-        home.complete_read(1, &key, Some((Item { version: 4, value: Some(Value::default()) }, None, 4)));
+        home.complete_read(
+            1,
+            &key,
+            Some((Item { version: 4, value: Some(Value::default()) }, None, 4)),
+        );
         assert!(matches!(answer.try_recv(), Ok(HomeAnswer::Granted { .. })), "{key}");
         assert!(home.entries() <= SHARDS * ENTRIES_MAX.get(), "{} after {key}", home.entries());
     }

@@ -9,7 +9,11 @@ use crate::roles::cache::directory::local::lost_writes::UnwrittenKey;
 
 impl Home {
     /// Returns the keys that a node may change locally in `session`, or in any session if `None`.
-    pub(crate) fn unwritten_keys(&self, node: &Name, session: Option<Session>) -> Vec<UnwrittenKey> {
+    pub(crate) fn unwritten_keys(
+        &self,
+        node: &Name,
+        session: Option<Session>,
+    ) -> Vec<UnwrittenKey> {
         let mut all = Vec::new();
         for shard in &*self.shards {
             let keys = shard.lock();

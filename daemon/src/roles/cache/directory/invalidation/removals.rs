@@ -135,7 +135,8 @@ impl Cache {
         shared.removals.running.lock().insert(id);
         let mut running = self.track_removal(Removal { id, by, scope: scope.clone(), up_to: 0 });
         let until = Instant::now() + BUDGET;
-        let (_, answered, was_repeated) = self.send_command(command, || Instant::now() < until).await;
+        let (_, answered, was_repeated) =
+            self.send_command(command, || Instant::now() < until).await;
         let CommandResult::Claimed(up_to) = self.answer_to_result(answered)? else {
             return Ok(None);
         };

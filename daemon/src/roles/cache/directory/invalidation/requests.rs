@@ -234,7 +234,8 @@ impl Cache {
             let (page, more) = listed.map_err(|fault| partial_failure(deleted, fault))?;
             after = page.last().map(|view| view.key.clone());
             let deletions = page.into_iter().map(|view| delete(view, until));
-            let mut deletions = futures::stream::iter(deletions).buffer_unordered(DELETE_CONCURRENCY);
+            let mut deletions =
+                futures::stream::iter(deletions).buffer_unordered(DELETE_CONCURRENCY);
             while let Some(done) = deletions.next().await {
                 let done = done.map_err(|fault| partial_failure(deleted, fault))?;
                 deleted.fetch_add(u64::from(done), Ordering::Relaxed);

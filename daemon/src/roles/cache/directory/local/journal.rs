@@ -324,7 +324,10 @@ mod tests {
             journal.mark_clean(&key("k"));
         }
         assert!(fs::metadata(&path).unwrap().len() < 300_000);
-        assert_eq!(listed_losses(&Journal::open(&path, "n", true)), [("stays".to_owned(), 1, false)]);
+        assert_eq!(
+            listed_losses(&Journal::open(&path, "n", true)),
+            [("stays".to_owned(), 1, false)]
+        );
     }
 
     #[test]

@@ -232,7 +232,12 @@ impl Lines {
         }
     }
 
-    fn apply_effects(&mut self, key: &Key, effects: Vec<Effect<Value, Merged>>, work: &mut Vec<Work>) {
+    fn apply_effects(
+        &mut self,
+        key: &Key,
+        effects: Vec<Effect<Value, Merged>>,
+        work: &mut Vec<Work>,
+    ) {
         for effect in effects {
             match effect {
                 Effect::Ask { request, right, session } => {
@@ -247,7 +252,9 @@ impl Lines {
                 Effect::Changed { waiter, outcome, version } => {
                     self.reply_to_waiter(waiter, WaiterReply::Changed(outcome, version));
                 }
-                Effect::Fail { waiter, why } => self.reply_to_waiter(waiter, WaiterReply::Failed(why)),
+                Effect::Fail { waiter, why } => {
+                    self.reply_to_waiter(waiter, WaiterReply::Failed(why))
+                }
                 Effect::Acknowledge { id, kept } => {
                     // If the requester is gone, it will ask again.
                     if let Some((_, ack)) = self.acks.remove(&(key.clone(), id)) {

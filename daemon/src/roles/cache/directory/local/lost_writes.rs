@@ -44,7 +44,13 @@ impl Cache {
         count(&shared.counters.lost);
         let key = key.shortened();
         let node = shared.me.node.to_string();
-        shared.journal.record_losses(vec![LostKey { key, version, at_ms: wall_ms(), node, certain }]);
+        shared.journal.record_losses(vec![LostKey {
+            key,
+            version,
+            at_ms: wall_ms(),
+            node,
+            certain,
+        }]);
     }
 
     /// Ends expired sessions of other nodes.

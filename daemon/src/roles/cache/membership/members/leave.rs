@@ -8,7 +8,7 @@ use dsync_core::cache::line_events::WritePolicy;
 use dsync_core::cache::view::View;
 use tokio::time::Instant;
 
-use super::{Members, HEARTBEAT_GAP_MIN};
+use super::{HEARTBEAT_GAP_MIN, Members};
 use crate::task::join_few;
 
 /// How long a node keeps forwarding requests after it has left the view. Busy clients switch to the

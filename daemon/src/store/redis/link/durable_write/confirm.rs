@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::CONFIRM;
-use crate::store::redis::connect::{self, RESPONSE_TIMEOUT, CannotConnect, RedisConnection};
+use crate::store::redis::connect::{self, CannotConnect, RESPONSE_TIMEOUT, RedisConnection};
 use crate::store::redis::fault::{error_message, server_restarted_fault, unreachable_fault};
 use crate::store::redis::server::{Flush, Server};
 use crate::task::spawn;
@@ -114,10 +114,12 @@ async fn open(redis: &Redis, known: &Server) -> Result<(RedisConnection, Server)
         CannotConnect::NotNow(fault) => fault,
         CannotConnect::Refused(fault) => CausedFault { retryable: true, ..fault },
     };
-    let (connection, address) = connect::connect_to_master(redis, RESPONSE_TIMEOUT + CONFIRM).await.map_err(not_now)?;
+    let (connection, address) =
+        connect::connect_to_master(redis, RESPONSE_TIMEOUT + CONFIRM).await.map_err(not_now)?;
     let mut wire = RedisConnection::One(connection);
-    let server =
-        connect::query_server(&mut wire).await.map_err(|error| unreachable_fault(&address, &error))?;
+    let server = connect::query_server(&mut wire)
+        .await
+        .map_err(|error| unreachable_fault(&address, &error))?;
     if !server.runs.keys().eq(known.runs.keys()) {
         return Err(server_restarted_fault(&address));
     }

@@ -12,7 +12,9 @@ impl Sim {
         let least = self.position_of_view(view);
         for run in &self.runs {
             let theirs = run.standing.view();
-            if run.standing.epoch(run.clock(self.now)).is_some() && self.position_of_view(theirs) < least {
+            if run.standing.epoch(run.clock(self.now)).is_some()
+                && self.position_of_view(theirs) < least
+            {
                 let text = format!(
                     "{what} {} while {}/{} has a lease by {}",
                     view.epoch,
@@ -40,7 +42,8 @@ impl Sim {
         // write-back.
         let leased = |run: &&Run| run.standing.epoch(run.clock(self.now)).is_some();
         let back = self.runs.iter().filter(leased).filter(|run| run.standing.me().writes_back);
-        let back = back.map(|run| self.position_of_view(run.standing.view())).min().unwrap_or(usize::MAX);
+        let back =
+            back.map(|run| self.position_of_view(run.standing.view())).min().unwrap_or(usize::MAX);
         let blind = |run: &Run| {
             let view = run.standing.view();
             view.writes_through() && self.position_of_view(view) >= back

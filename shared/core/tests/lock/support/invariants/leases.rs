@@ -97,7 +97,10 @@ impl Checkers {
 
     /// Checks that every expired deadline is processed by the next entry, so that waiters get the
     /// lock (L4).
-    pub(super) fn check_no_overdue_lease(&mut self, machine: &LockMachine) -> Result<(), Violation> {
+    pub(super) fn check_no_overdue_lease(
+        &mut self,
+        machine: &LockMachine,
+    ) -> Result<(), Violation> {
         let live = machine.sessions(SessionId(0), 10_000).0;
         self.leases.retain(|id, _| live.iter().any(|view| view.session == *id));
         for view in live {

@@ -139,7 +139,8 @@ impl Checkers {
         for outcome in &applied.outcomes {
             if let Outcome::Converted(grant) = outcome
                 && grant.mode == Mode::Shared
-                && let Some(held) = self.held.iter_mut().find(|s| s.has_lock_and_token(&grant.lock, grant.token))
+                && let Some(held) =
+                    self.held.iter_mut().find(|s| s.has_lock_and_token(&grant.lock, grant.token))
             {
                 held.mode = Mode::Shared;
             }
@@ -168,7 +169,8 @@ impl Checkers {
     ) -> Result<(), Violation> {
         match &event.kind {
             EventKind::Granted { grant, owner, session } => {
-                let new = ObservedGrant::new(&grant.lock, grant.token, grant.mode, (*session, owner));
+                let new =
+                    ObservedGrant::new(&grant.lock, grant.token, grant.mode, (*session, owner));
                 let converted = self.held.iter().position(|s| s.lock == new.lock);
                 if let Some(old) = converted.filter(|_| is_upgrade(grant, applied)) {
                     let old = self.held.remove(old);
@@ -184,11 +186,15 @@ impl Checkers {
                 }
             }
             EventKind::Released { token, lock, why, .. } => {
-                let Some(place) = self.held.iter().position(|s| s.has_lock_and_token(lock, *token)) else {
+                let Some(place) = self.held.iter().position(|s| s.has_lock_and_token(lock, *token))
+                else {
                     return Err(violation("L2", format!("{event:?} ends what nobody holds")));
                 };
                 let ended = self.held.remove(place);
-                if why == "released" && !is_nested(&ended.owner) && !was_release_requested(&ended, batch) {
+                if why == "released"
+                    && !is_nested(&ended.owner)
+                    && !was_release_requested(&ended, batch)
+                {
                     let what = format!("{ended:?} was released though its owner did not ask");
                     return Err(violation("L2", what));
                 }

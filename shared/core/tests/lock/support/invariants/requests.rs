@@ -9,7 +9,11 @@ use super::{Checkers, Waiting, violation};
 
 impl Checkers {
     /// Checks that a repeated request gets the same answer and takes effect once (L8).
-    pub(super) fn check_idempotency(&mut self, batch: &Batch, applied: &Applied) -> Result<(), Violation> {
+    pub(super) fn check_idempotency(
+        &mut self,
+        batch: &Batch,
+        applied: &Applied,
+    ) -> Result<(), Violation> {
         if self.expect_no_effect && !(applied.events.is_empty() && applied.settled.is_empty()) {
             return Err(violation("L8", format!("{:?} acted again: {applied:?}", batch.requests)));
         }

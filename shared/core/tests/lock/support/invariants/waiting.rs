@@ -10,7 +10,7 @@ use dsync_core::lock::{
 use dsync_core::protocol::name::Name;
 
 use super::super::suite::Violation;
-use super::{Checkers, Waiting, conflict, are_compatible, is_nested, is_upgrade, violation};
+use super::{Checkers, Waiting, are_compatible, conflict, is_nested, is_upgrade, violation};
 
 fn is_same_owner(a: &Waiter, b: &Waiter) -> bool {
     a.session == b.session && a.owner == b.owner
@@ -30,7 +30,8 @@ impl Checkers {
     ) -> Result<(), Violation> {
         for event in &applied.events {
             let EventKind::Granted { grant, owner, session } = &event.kind else { continue };
-            let (Some(was), Some(is)) = (find_lock_view(before, &grant.lock), find_lock_view(&self.locks, &grant.lock))
+            let (Some(was), Some(is)) =
+                (find_lock_view(before, &grant.lock), find_lock_view(&self.locks, &grant.lock))
             else {
                 continue;
             };
@@ -39,7 +40,9 @@ impl Checkers {
                 continue; // Upgrades take priority over all waiters.
             }
             let place = was.waiters.iter().find(|w| of_grantee(w.session, &w.owner));
-            for passed in was.waiters.iter().filter(|w| is.waiters.iter().any(|o| is_same_owner(o, w))) {
+            for passed in
+                was.waiters.iter().filter(|w| is.waiters.iter().any(|o| is_same_owner(o, w)))
+            {
                 let still = pending_before.iter().any(|(key, p)| {
                     p.session == passed.session
                         && p.owner == passed.owner

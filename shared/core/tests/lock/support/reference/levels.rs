@@ -121,7 +121,8 @@ impl Reference {
     }
 
     pub(super) fn release_earliest_level(&mut self, held: &HeldGrant) -> Outcome {
-        let mut levels: Vec<Session> = self.levels_renewed_by_token(held).into_iter().cloned().collect();
+        let mut levels: Vec<Session> =
+            self.levels_renewed_by_token(held).into_iter().cloned().collect();
         levels.sort_by_key(|s| (s.expires, s.id));
         if let Some(first) = held.expired.first() {
             self.forget_expired(held, *first);
@@ -159,7 +160,11 @@ impl Reference {
 
     /// Returns the grant with this token, or its converted successor if the nested session `id` has
     /// a level in it.
-    fn find_current_grant(&self, (lock, token): (&Name, Token), id: SessionId) -> Option<HeldGrant> {
+    fn find_current_grant(
+        &self,
+        (lock, token): (&Name, Token),
+        id: SessionId,
+    ) -> Option<HeldGrant> {
         let has_line = self.session(id).is_some_and(|s| !s.line.is_empty());
         let mut later = self.grants.iter().filter(|g| g.lock == *lock && g.token > token);
         later.find(|g| has_line && g.levels().contains(&id)).or(self.held(lock, token)).cloned()
@@ -172,14 +177,17 @@ impl Reference {
             let mut own = self.tickets.iter().filter(|t| t.session == id).flat_map(|t| &t.wants);
             g.session == id && own.any(|(w, s)| w.lock == g.lock && *s == Standing::Upgrade)
         };
-        let levels = self.grants.iter().filter(converts).flat_map(|g| self.levels_renewed_by_token(g));
+        let levels =
+            self.grants.iter().filter(converts).flat_map(|g| self.levels_renewed_by_token(g));
         for level in levels.map(|s| s.id).collect::<Vec<_>>() {
             self.keep_alive(level);
         }
     }
 
     pub(super) fn release_level(&mut self, lock: &Name, token: Token, id: SessionId) -> Outcome {
-        let Some(held) = self.find_current_grant((lock, token), id) else { return self.not_holder(lock) };
+        let Some(held) = self.find_current_grant((lock, token), id) else {
+            return self.not_holder(lock);
+        };
         if !held.levels().contains(&id) {
             self.forget_expired(&held, id);
             self.not_holder(lock)
@@ -227,7 +235,9 @@ impl Reference {
         session: SessionId,
         ttl: Option<u64>,
     ) -> Outcome {
-        if !self.find_current_grant((lock, token), session).is_some_and(|held| held.levels().contains(&session))
+        if !self
+            .find_current_grant((lock, token), session)
+            .is_some_and(|held| held.levels().contains(&session))
         {
             return self.not_holder(lock);
         }

@@ -150,8 +150,11 @@ impl Reference {
         };
         let short = short.filter(|_| !self.session(session).unwrap().ephemeral);
         let kind = if short.is_some() { Kind::Short } else { Kind::Plain };
-        let outcome =
-            self.grant_or_wait(Ticket { age, max_hold: *max_hold_ms, kind, ..ticket }, wants, *policy);
+        let outcome = self.grant_or_wait(
+            Ticket { age, max_hold: *max_hold_ms, kind, ..ticket },
+            wants,
+            *policy,
+        );
         if let (Some(ttl), Outcome::Queued { .. }) = (short, &outcome) {
             self.begin_short_lease(session, seq, ttl);
         }

@@ -3,7 +3,7 @@
 use dsync_core::lock::{EventKind, Grant, LockSpec, Mode, Outcome, Policy, RequestKey, Token};
 use dsync_core::protocol::name::Name;
 
-use super::{HeldGrant, Kind, Reference, Standing, Ticket, conflict, are_compatible};
+use super::{HeldGrant, Kind, Reference, Standing, Ticket, are_compatible, conflict};
 
 impl Ticket {
     fn queued_mode(&self, lock: &Name) -> Option<(Mode, Standing)> {
@@ -19,7 +19,9 @@ impl Ticket {
     }
 
     fn is_ahead_of(&self, other: &Self, lock: &Name) -> bool {
-        let (Some((_, mine)), Some((_, theirs))) = (self.queued_mode(lock), other.queued_mode(lock)) else {
+        let (Some((_, mine)), Some((_, theirs))) =
+            (self.queued_mode(lock), other.queued_mode(lock))
+        else {
             return false;
         };
         (mine != Standing::Upgrade, self.id) < (theirs != Standing::Upgrade, other.id)
@@ -51,14 +53,16 @@ impl Reference {
     /// the next round.
     pub(super) fn serve(&mut self) {
         loop {
-            let clear: Vec<_> = self.tickets.iter().filter(|t| self.is_grantable(t)).cloned().collect();
+            let clear: Vec<_> =
+                self.tickets.iter().filter(|t| self.is_grantable(t)).cloned().collect();
             if clear.is_empty() {
                 return;
             }
             for ticket in clear {
                 self.tickets.retain(|t| t.id != ticket.id);
                 let ticket = self.with_reentrant_locks(&ticket);
-                let outcome = self.refuse_if_reentry_lost(&ticket).unwrap_or_else(|| self.grant_all(&ticket));
+                let outcome =
+                    self.refuse_if_reentry_lost(&ticket).unwrap_or_else(|| self.grant_all(&ticket));
                 let outcome = match outcome {
                     Outcome::Granted(all) if ticket.is_take() || ticket.kind == Kind::Short => {
                         self.taken_outcome(ticket.session, all)
@@ -188,9 +192,9 @@ impl Reference {
         let mut waiters: Vec<&Ticket> =
             self.tickets.iter().filter(|t| t.queued_mode(&want.lock).is_some()).collect();
         waiters.sort_by_key(|t| (t.queued_mode(&want.lock).unwrap().1 != Standing::Upgrade, t.id));
-        let waiter = waiters
-            .iter()
-            .find(|t| t.age < ticket.age && conflict(t.queued_mode(&want.lock).unwrap().0, want.mode));
+        let waiter = waiters.iter().find(|t| {
+            t.age < ticket.age && conflict(t.queued_mode(&want.lock).unwrap().0, want.mode)
+        });
         holder.map(|g| g.owner.clone()).or_else(|| waiter.map(|t| t.owner.clone()))
     }
 
@@ -281,7 +285,8 @@ impl Reference {
                 .filter(|(_, s)| *s != Standing::Queued)
                 .any(|(w, _)| self.reenterable_grant(t, &w.lock).is_some_and(ends))
         };
-        let mut stuck: Vec<&Ticket> = self.tickets.iter().filter(|t| !depends_on_ending_grant(t)).collect();
+        let mut stuck: Vec<&Ticket> =
+            self.tickets.iter().filter(|t| !depends_on_ending_grant(t)).collect();
         loop {
             let goes_on = stuck.iter().position(|t| {
                 t.wants.iter().filter(|(_, s)| *s != Standing::Held).all(|(want, standing)| {

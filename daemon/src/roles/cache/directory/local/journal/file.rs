@@ -73,7 +73,8 @@ impl NoteFile {
         } else {
             Err(io::Error::other("the existing file cannot be read"))
         };
-        let done = known.and_then(|()| encode_notes(notes, &mut bytes)).and_then(|()| self.write(&bytes));
+        let done =
+            known.and_then(|()| encode_notes(notes, &mut bytes)).and_then(|()| self.write(&bytes));
         match &done {
             Ok(()) => {
                 self.written += notes.len();
