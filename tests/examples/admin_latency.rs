@@ -56,16 +56,16 @@ async fn main() -> ExitCode {
 /// Prints all latency rows for one cluster. Returns the number of failures and the cluster's row of
 /// the memory table.
 async fn measure_cluster(name: &str, served: &mut LatencyRig, records: u64) -> (usize, String) {
-    let empty = served.beside(None).await;
+    let empty = served.measure_during(None).await;
     let mut faults = print_latency_row(name, "nothing, empty", &empty, empty.p99);
     let (before, _) = served.memory();
     served.fill(records).await;
     let full = served.memory().0;
     let leader = served.leader().await;
-    let full_one = served.beside(None).await;
+    let full_one = served.measure_during(None).await;
     faults += print_latency_row(name, "nothing", &full_one, empty.p99);
     for command in served.commands() {
-        let beside = served.beside(Some(command)).await;
+        let beside = served.measure_during(Some(command)).await;
         faults += print_latency_row(name, command, &beside, empty.p99);
     }
     let after = served.leader().await;

@@ -59,7 +59,7 @@ async fn measure_owned_writes(rounds: usize) {
         node.act("held", set_action(&value)).await.expect("it is set");
         let written = begun.elapsed();
         let begun = Instant::now();
-        node.got("held", None).await.expect("it is read");
+        node.get_with_version("held", None).await.expect("it is read");
         let read = begun.elapsed();
         let begun = Instant::now();
         redis::cmd("SET").arg("raw").arg(&value).exec(&mut raw).expect("it is set");

@@ -133,7 +133,7 @@ impl LatencyRig {
         let served = Self { role, cluster, redis, lasts, sessions: Vec::new() };
         // Warm up, so that opening connections and files and forming the first cache view are not
         // measured.
-        let first = async || served.beside(None).await.refused.is_empty().then_some(());
+        let first = async || served.measure_during(None).await.refused.is_empty().then_some(());
         served.cluster.wait_until("small writes", first).await;
         served
     }
@@ -161,7 +161,7 @@ impl LatencyRig {
     }
 
     /// Measures small writes while `command` runs, or on their own if it is `None`.
-    pub async fn beside(&self, command: Option<&str>) -> WriteLatencies {
+    pub async fn measure_during(&self, command: Option<&str>) -> WriteLatencies {
         let stop = Arc::new(AtomicBool::new(false));
         let writers: Vec<_> = (0..WRITERS)
             .map(|number| {

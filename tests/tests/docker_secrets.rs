@@ -3,7 +3,7 @@
 
 use dsync::secure::ClusterSecret;
 use dsync_tests::process::compose::Compose;
-use dsync_tests::process::steps::{Steps, only_the_new_one_opens};
+use dsync_tests::process::steps::{Steps, assert_only_new_secret_works};
 
 /// Follows docs/operate/secrets.md while lock and queue clients are active. The cache nodes are
 /// left out, because each restart takes time.
@@ -45,7 +45,7 @@ async fn the_documented_steps_rotate_the_secret_under_compose() {
     steps.site = format!("{}nodes='{}'\n", steps.site, NODES.join(" "));
     steps.take(&endpoints, home.path(), follow).await;
     let new = secret();
-    only_the_new_one_opens(&old, &new, &endpoints.join(",")).await;
+    assert_only_new_secret_works(&old, &new, &endpoints.join(",")).await;
     let opens = |secret: &ClusterSecret| {
         let password = secret.redis_password();
         let ping = ["redis-cli", "--user", "dsync", "--pass", &password, "PING"];

@@ -10,7 +10,7 @@ use dsync::Client;
 use dsync::api::{LockReply, LockRequest, RaftStatus};
 use dsync_core::lock::{Command, Event, EventKind, Outcome, Token};
 use dsync_core::node::Role;
-use dsync_tests::load::holdings::{self, acquire, call, name, picture, request};
+use dsync_tests::load::holdings::{self, acquire, call, lock_summaries, name, request};
 use dsync_tests::process::local::{Local, wait_until};
 
 /// Number of log entries between two snapshots.
@@ -53,7 +53,7 @@ async fn assert_serves_restored_state(
     watched: u64,
     held: &[holdings::LockSummary],
 ) {
-    assert_eq!(picture(client).await, held, "holders, tokens and waiters");
+    assert_eq!(lock_summaries(client).await, held, "holders, tokens and waiters");
     let (_, next, gap) = events(client, watched).await;
     assert!(gap, "events up to the snapshot are not known here");
     let session = holdings::open(client, "later", TTL_MS).await;
@@ -91,21 +91,21 @@ async fn a_follower_far_behind_gets_a_snapshot_and_then_leads() {
         local.status(leader).await.filter(|view| view.purged > last)
     })
     .await;
-    let held = picture(&client).await;
+    let held = lock_summaries(&client).await;
     local.run(behind).await;
     let views = local.converge().await;
     assert!(views[behind].snapshot > last, "{:?}", views[behind]);
     // The node's log starts after the snapshot, so it did not catch up entry by entry.
     assert_purged_past(&views[behind], last);
     assert!(views[behind].purged >= view.purged, "{:?}", views[behind]);
-    assert_eq!(picture(&client).await, held);
+    assert_eq!(lock_summaries(&client).await, held);
     local.lead(behind).await;
     assert_serves_restored_state(&client, watched, &held).await;
 
     // The node must serve equally well after a restart from its own disk.
     local.stop(behind).await;
     local.run(behind).await;
-    let held = picture(&client).await;
+    let held = lock_summaries(&client).await;
     local.converge().await;
     local.lead(behind).await;
     assert_serves_restored_state(&client, watched, &held).await;
@@ -126,7 +126,7 @@ async fn a_wiped_node_gets_a_snapshot_votes_and_leads() {
         local.status(leader).await.filter(|view| view.purged > 1)
     })
     .await;
-    let held = picture(&client).await;
+    let held = lock_summaries(&client).await;
     local.run(wiped).await;
     wait_until("the wiped node to vote again", async || {
         let view = local.status(local.leader().await).await?;

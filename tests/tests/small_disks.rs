@@ -42,14 +42,14 @@ async fn generate_log_traffic(client: QueueTestClient, stop: Arc<AtomicBool>) {
         let push = dsync_core::queue::Command::Push { jobs };
         let pop = QueueTestClient::pop_command(rand::random(), 3, Duration::from_secs(30), false);
         // Ignore the outcome. These jobs only add load, and the test verifies another queue.
-        if client.try_do(push, Duration::ZERO, None).await.is_err() {
+        if client.try_execute(push, Duration::ZERO, None).await.is_err() {
             sleep(pause).await;
         }
         if let Ok((dsync_core::queue::Outcome::Popped(popped), _)) =
-            client.try_do(pop, Duration::ZERO, None).await
+            client.try_execute(pop, Duration::ZERO, None).await
         {
             let ack = dsync_core::queue::Command::Ack { receipts: receipts(&popped.jobs) };
-            drop(client.try_do(ack, Duration::ZERO, None).await);
+            drop(client.try_execute(ack, Duration::ZERO, None).await);
         }
     }
 }

@@ -136,7 +136,7 @@ pub async fn read_at_one_node(
 }
 
 async fn read(user: &CacheTestClient, name: &str, work: &Work) -> Option<Observed> {
-    let got = user.got(name, None).await.ok()?;
+    let got = user.get_with_version(name, None).await.ok()?;
     if matches!(got.from, Source::Shared | Source::Exclusive | Source::Modified) {
         work.local.fetch_add(1, Ordering::Relaxed);
     }
@@ -164,7 +164,7 @@ async fn random_write(
         12 | 13 => set_if(&value, Condition::Absent),
         14..=16 => {
             // Compare-and-set on the current version, which another client may change first.
-            let Ok(now) = user.got(name, None).await else { return Vec::new() };
+            let Ok(now) = user.get_with_version(name, None).await else { return Vec::new() };
             set_if(&value, Condition::Version(now.version))
         }
         _ if deletes => return delete(user, name).await.into_iter().collect(),

@@ -113,7 +113,7 @@ impl Random {
     }
 
     /// Returns a random request of the kinds that format 3 added.
-    pub fn ask_later(&mut self, now: Now, version: impl Fn(&Key) -> u64) -> StoreRequest {
+    pub fn format3_request(&mut self, now: Now, version: impl Fn(&Key) -> u64) -> StoreRequest {
         let key = self.key();
         let (loading, ticket) = self.load.clone().unwrap_or_else(|| (key.clone(), 1));
         let lease_ms = 3_600_000;
@@ -157,7 +157,7 @@ impl Random {
     }
 
     /// Returns a random request of the kinds that format 4 added. `wall_ms` is the Unix time.
-    pub fn ask_latest(
+    pub fn format4_request(
         &mut self,
         now: Now,
         wall_ms: u64,

@@ -73,7 +73,11 @@ impl CacheTestClient {
     ///
     /// # Errors
     /// See [`Self::ask`].
-    pub async fn got(&self, name: &str, max_stale_ms: Option<u64>) -> Result<GetResult, Fault> {
+    pub async fn get_with_version(
+        &self,
+        name: &str,
+        max_stale_ms: Option<u64>,
+    ) -> Result<GetResult, Fault> {
         let request = KeyRequest::Get { keys: vec![key(name)], max_stale_ms }.into();
         match self.ask(request).await? {
             CacheReply::Read(mut got) => Ok(got.remove(0)),
@@ -86,7 +90,7 @@ impl CacheTestClient {
     /// # Errors
     /// See [`Self::ask`].
     pub async fn get(&self, name: &str) -> Result<Option<String>, Fault> {
-        Ok(self.got(name, None).await?.value.as_ref().map(text))
+        Ok(self.get_with_version(name, None).await?.value.as_ref().map(text))
     }
 
     /// Applies an action to a key.

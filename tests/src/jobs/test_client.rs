@@ -72,7 +72,7 @@ impl QueueTestClient {
     ///
     /// # Errors
     /// If the node refuses the command or cannot be reached.
-    pub async fn try_do(
+    pub async fn try_execute(
         &self,
         command: Command,
         wait: Duration,
@@ -88,13 +88,13 @@ impl QueueTestClient {
     }
 
     async fn execute(&self, command: Command, wait: Duration) -> Outcome {
-        let done = self.try_do(command.clone(), wait, None).await;
+        let done = self.try_execute(command.clone(), wait, None).await;
         done.unwrap_or_else(|fault| panic!("{}: {command:?}: {fault:?}", self.queue)).0
     }
 
     /// Sends a command that must be refused, and returns the error.
     pub async fn refused(&self, command: Command) -> Fault {
-        match self.try_do(command, Duration::ZERO, None).await {
+        match self.try_execute(command, Duration::ZERO, None).await {
             Err(fault) => fault,
             Ok(done) => panic!("{}: not refused: {done:?}", self.queue),
         }
@@ -166,7 +166,7 @@ impl QueueTestClient {
 
     /// Sends an extend, nack, reject, release and ack for one receipt, and returns the five
     /// results.
-    pub async fn all_five(&self, receipt: &Receipt) -> Vec<Settled> {
+    pub async fn settle_in_all_ways(&self, receipt: &Receipt) -> Vec<Settled> {
         let receipts = || vec![receipt.clone()];
         let error = || "too late".to_owned();
         let mut settled = Vec::new();

@@ -98,7 +98,7 @@ pub async fn list(client: &Client) -> Vec<LockView> {
 }
 
 /// Returns the holders and waiters of every lock, without the times, which keep changing.
-pub async fn picture(client: &Client) -> Vec<LockSummary> {
+pub async fn lock_summaries(client: &Client) -> Vec<LockSummary> {
     list(client)
         .await
         .into_iter()

@@ -184,7 +184,7 @@ impl Local {
             for at in 0..3 {
                 views.push(self.status(at).await?);
             }
-            one_state(&views).map(|_| views)
+            common_state_hash(&views).map(|_| views)
         })
         .await
     }
@@ -205,7 +205,7 @@ impl Local {
 
 /// Returns the nodes' common state hash once all have applied the same entries. Panics if the
 /// hashes differ.
-pub fn one_state(views: &[RaftStatus]) -> Option<u64> {
+pub fn common_state_hash(views: &[RaftStatus]) -> Option<u64> {
     let first = views.first()?;
     let same =
         |view: &RaftStatus| view.applied == first.applied && view.applied == view.last_log_index;

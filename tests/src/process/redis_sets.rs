@@ -146,7 +146,7 @@ impl Watched {
     }
 
     /// Returns the `.env` lines that point a node at only the first sentinel.
-    pub fn lines_of_one(&self) -> String {
+    pub fn lines_with_one_sentinel(&self) -> String {
         lines_of(&self.sentinels.iter().take(1).collect::<Vec<_>>())
     }
 
@@ -299,7 +299,7 @@ impl Shards {
     }
 
     /// Starts migrating the key's slot to the next server, and leaves the migration unfinished.
-    pub fn begin_to_move(&self, key: &str) {
+    pub fn begin_slot_migration(&self, key: &str) {
         let from = self.master_of(key).expect("one of them has the slot");
         let port = |at: usize| self.servers.get(at % 3).map_or(0, Redis::port);
         let text = |port, words: &[&str]| -> String {
@@ -326,7 +326,7 @@ impl Shards {
         };
         let slot = text(ask(0, &["CLUSTER", "KEYSLOT", key]));
         let from = self.master_of(key).expect("one of them has the slot");
-        self.begin_to_move(key);
+        self.begin_slot_migration(key);
         let to = (from + 1) % self.servers.len();
         let to_id = text(ask(to, &["CLUSTER", "MYID"]));
         let port = self.servers.get(to).map_or(0, Redis::port).to_string();

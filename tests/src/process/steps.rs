@@ -94,7 +94,11 @@ fn shell_blocks(text: &str) -> Vec<String> {
 ///
 /// # Panics
 /// If the new credentials are rejected, or the old ones are accepted.
-pub async fn only_the_new_one_opens(old: &ClusterSecret, new: &ClusterSecret, endpoints: &str) {
+pub async fn assert_only_new_secret_works(
+    old: &ClusterSecret,
+    new: &ClusterSecret,
+    endpoints: &str,
+) {
     assert_ne!(old, new);
     let [new, old] = [new, old].map(|one| Access::of(std::slice::from_ref(one), Right::Admin));
     // This client trusts the new authority, but presents a token from the old secret.

@@ -57,9 +57,9 @@ impl Source for Values {
             let request = if self.format >= FOURTH && self.random.chance(2) {
                 StoreRequest::Do(Command::SetClock(EPOCH_MS + self.random.below(2_000)))
             } else if self.format >= FOURTH && self.random.chance(15) {
-                self.random.ask_latest(now, EPOCH_MS + machine.now_ms(), version)
+                self.random.format4_request(now, EPOCH_MS + machine.now_ms(), version)
             } else if self.format >= THIRD && self.random.chance(50) {
-                self.random.ask_later(now, version)
+                self.random.format3_request(now, version)
             } else {
                 self.random.ask(now, version)
             };

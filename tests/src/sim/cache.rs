@@ -460,7 +460,7 @@ async fn check_backup_restore(hands: &[CacheTestClient], any: &Client) -> Vec<St
     }
     let mut found = Vec::new();
     for user in hands {
-        match user.got("saved", None).await {
+        match user.get_with_version("saved", None).await {
             // Eviction normally spares the newest tenth of the keys, but a store of five keys is
             // too small for that.
             Ok(got) if got.value.is_none() && is_evicting().await => {}
@@ -511,7 +511,7 @@ async fn read_all(hands: &[CacheTestClient], journal: &Journal) -> Vec<String> {
     for key in journal.keys() {
         for (at, user) in hands.iter().chain(hands).enumerate() {
             let begun = journal.now();
-            match user.got(&key, None).await {
+            match user.get_with_version(&key, None).await {
                 Ok(got) => journal.note("asker", &key, begun, seen(&got)),
                 Err(fault) => found.push(format!("{key} cannot be read at {at}: {fault}")),
             }

@@ -31,5 +31,5 @@ pub use faults::{
 pub use invariants::{CheckCounts, Invariants, NodeObservation};
 pub use members::Founding;
 pub use queue::{QueueRun, run_queue};
-pub use recovery_time::{WAY_BACK_KINDS, run_way_back};
+pub use recovery_time::{WAY_BACK_KINDS, measure_recovery_time};
 pub use trace::Trace;

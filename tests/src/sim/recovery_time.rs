@@ -39,7 +39,7 @@ fn faults(seed: u64, leader: usize) -> Vec<Fault> {
 ///
 /// # Panics
 /// If one of the other nodes never serves.
-pub fn run_way_back(seed: u64) -> (Vec<Fault>, Duration) {
+pub fn measure_recovery_time(seed: u64) -> (Vec<Fault>, Duration) {
     seed_this_thread(seed);
     let _drawn = draw(seed);
     let nodes = if (seed / WAY_BACK_KINDS).is_multiple_of(2) { 3 } else { 5 };

@@ -9,7 +9,7 @@ use super::Raw;
 ///
 /// # Panics
 /// If the node answers the handshake with anything but `OK` or `busy`.
-pub async fn crowd(address: &str, most: usize) -> Vec<Raw> {
+pub async fn open_idle_connections(address: &str, most: usize) -> Vec<Raw> {
     let mut seated = Vec::new();
     while seated.len() < most {
         match try_connect(address).await {

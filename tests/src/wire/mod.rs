@@ -11,7 +11,7 @@ mod service;
 
 pub use clock::Shifted;
 pub use counting::Counting;
-pub use idle_connections::crowd;
+pub use idle_connections::open_idle_connections;
 pub use locks::Locks;
-pub use raw::{Raw, answering, frame, many_descriptors, request_frame};
+pub use raw::{Raw, frame, raise_open_file_limit, request_frame, spawn_canned_server};
 pub use service::{HandlerCounts, Service, TestServer, hail, name, net};

@@ -79,7 +79,7 @@ impl Raw {
     ///
     /// # Panics
     /// If the handshake fails.
-    pub async fn greeted(address: &str) -> Self {
+    pub async fn after_handshake(address: &str) -> Self {
         let mut raw = Self::silent(address).await.expect("connect");
         raw.send(b"DSYNC/1 plane=client id=raw ver=0.1.0\r\n").await.expect("send");
         let line = raw.line().await.expect("a greeting");
@@ -158,7 +158,7 @@ impl Raw {
 ///
 /// # Panics
 /// When it cannot listen.
-pub async fn answering(bytes: &'static [u8]) -> String {
+pub async fn spawn_canned_server(bytes: &'static [u8]) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("listen");
     let address = listener.local_addr().expect("address").to_string();
     tokio::spawn(async move {
@@ -182,7 +182,7 @@ pub async fn answering(bytes: &'static [u8]) -> String {
 ///
 /// # Panics
 /// When the limit cannot be set.
-pub fn many_descriptors() {
+pub fn raise_open_file_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("a limit");

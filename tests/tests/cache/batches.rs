@@ -96,7 +96,7 @@ async fn with_write_back_concurrent_increments_stay_at_their_node() {
     // A round may meet the periodic write to the store.
     let stays_dirty = async || {
         join_all((0..40).map(|_| hand.act("n", Action::Increment { by: 1 }))).await;
-        (hand.got("n", None).await.unwrap().from == Source::Modified).then_some(())
+        (hand.get_with_version("n", None).await.unwrap().from == Source::Modified).then_some(())
     };
     nodes.cluster.wait_until("increments that the store has not seen", stays_dirty).await;
 }
@@ -159,7 +159,8 @@ async fn readers_after_a_write_do_not_ask_the_store(nodes: &Nodes) {
     let keeps_its_copy = async || {
         clients[0].set("shared", "last").await.unwrap();
         clients[1].get("shared").await.unwrap();
-        (clients[0].got("shared", None).await.unwrap().from == Source::Shared).then_some(())
+        (clients[0].get_with_version("shared", None).await.unwrap().from == Source::Shared)
+            .then_some(())
     };
     nodes.cluster.wait_until("a writer that keeps its copy", keeps_its_copy).await;
 }

@@ -78,7 +78,7 @@ async fn check_invalid_requests_have_no_effect(on_redis: bool) {
 async fn check_requests_at_the_limits_succeed(client: &CacheTestClient) {
     let largest = set_with(VALUE_MAX, TAGS_MAX, Some(TTL_STORED_MAX_MS));
     assert_eq!(client.act("large", largest).await.unwrap().outcome, Outcome::Set);
-    let got = client.got("large", None).await.unwrap().value.unwrap();
+    let got = client.get_with_version("large", None).await.unwrap().value.unwrap();
     assert_eq!((got.bytes.as_slice().len(), got.tags.len()), (VALUE_MAX, TAGS_MAX));
     let longest = "k".repeat(NAME_MAX);
     client.set(&longest, "x").await.unwrap();

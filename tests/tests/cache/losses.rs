@@ -118,7 +118,7 @@ async fn check_dirty_keys_are_listed_as_lost(on_redis: bool) {
 
 async fn assert_lost_versions_are_not_reused(nodes: &Nodes, one: &Dirty) {
     let hand = nodes.at(1);
-    let got = hand.got(&one.name, None).await.unwrap();
+    let got = hand.get_with_version(&one.name, None).await.unwrap();
     assert_eq!(got.version, one.kept, "{one:?}");
     for lost in [one.first, one.last] {
         let unmet = hand.act(&one.name, set_if("x", Condition::Version(lost))).await.unwrap();
@@ -186,7 +186,7 @@ async fn a_killed_write_through_node_loses_nothing() {
         assert!(hand.get(&name).await.unwrap().is_some());
         hand.set(&name, "two").await.unwrap();
     }
-    let versions = nodes.at(1).got("k/0", None).await.unwrap().version;
+    let versions = nodes.at(1).get_with_version("k/0", None).await.unwrap().version;
     nodes.cluster.node(0).kill();
     nodes.all_serve(2).await;
     nodes.cluster.spawn_all().await;

@@ -119,7 +119,7 @@ async fn a_write_that_is_resent_after_its_key_expired_is_seen_only_once() {
     // The reader gets no reply from the home, and turns to the store while the first copy is alive.
     let read = async {
         wait_until("the first copy", async || was_lost.load(Ordering::SeqCst).then_some(())).await;
-        reader.got("k", None).await.unwrap()
+        reader.get_with_version("k", None).await.unwrap()
     };
     let (written, read) = tokio::join!(writer.act("k", set_for(VALUE, 900)), read);
     let written = written.unwrap();

@@ -31,12 +31,13 @@ async fn check_writes_are_visible_at_all_nodes(on_redis: bool) {
     assert_eq!(a.get("k").await.unwrap(), None);
     let first = b.set("k", "one").await.unwrap();
     assert_eq!(a.get("k").await.unwrap().as_deref(), Some("one"), "not the absence it had");
-    let got = a.got("k", None).await.unwrap();
+    let got = a.get_with_version("k", None).await.unwrap();
     assert_eq!((got.version, got.ttl_ms), (first, None));
     for client in [&b, &c] {
         assert_eq!(client.get("k").await.unwrap().as_deref(), Some("one"));
-        let is_local =
-            async || (client.got("k", None).await.unwrap().from == Source::Shared).then_some(());
+        let is_local = async || {
+            (client.get_with_version("k", None).await.unwrap().from == Source::Shared).then_some(())
+        };
         nodes.cluster.wait_until("a read at the node itself", is_local).await;
     }
     let second = c.set("k", "two").await.unwrap();
@@ -62,7 +63,7 @@ async fn check_writes_are_visible_at_all_nodes(on_redis: bool) {
 
 async fn check_conditions_increments_and_ttls(nodes: &Nodes) {
     let [a, b] = [nodes.at(0), nodes.at(1)];
-    let two = a.got("k", None).await.unwrap().version;
+    let two = a.get_with_version("k", None).await.unwrap().version;
     let unmet = a.act("k", set_if("x", Condition::Absent)).await.unwrap();
     assert_eq!(unmet.outcome, Outcome::Unmet(Some(two)));
     let met = b.act("k", set_if("three", Condition::Version(two))).await.unwrap();
@@ -80,7 +81,7 @@ async fn check_conditions_increments_and_ttls(nodes: &Nodes) {
     let value = Value { bytes: Bytes::from(&b"short"[..]), tags: tags_of(Vec::new()) };
     let brief = Action::Set { value, condition: Condition::Always, ttl_ms: Some(3_000) };
     a.act("t", brief).await.unwrap();
-    let got = b.got("t", None).await.unwrap();
+    let got = b.get_with_version("t", None).await.unwrap();
     assert!(got.value.is_some() && got.ttl_ms.is_some_and(|left| left <= 3_000), "{got:?}");
     sleep(Duration::from_millis(3_500)).await;
     for client in [&a, &b] {
@@ -136,7 +137,7 @@ async fn check_repeated_key_in_one_batch(nodes: &Nodes) {
     for (name, last) in [("o/z", 5), ("o/a", 4), ("o/m", 3)] {
         let of_key = names.iter().zip(&versions).filter(|(other, _)| **other == name);
         assert!(of_key.map(|(_, version)| version).is_sorted_by(|one, next| one < next), "{name}");
-        let got = b.got(name, None).await.unwrap();
+        let got = b.get_with_version(name, None).await.unwrap();
         assert_eq!((text(&got.value.unwrap()), got.version), (last.to_string(), versions[last]));
     }
 }
@@ -277,10 +278,10 @@ async fn redis_outage_fails_requests_unless_stale_reads_are_allowed() {
     };
     let fault = short(&b).get("k").await.unwrap_err();
     assert_eq!(fault.code, Code::Unavailable, "{fault:?}");
-    let stale = short(&b).got("k", Some(60_000)).await.unwrap();
+    let stale = short(&b).get_with_version("k", Some(60_000)).await.unwrap();
     assert!(matches!(stale.from, Source::Stale(age) if age < 10_000), "{stale:?}");
     assert_eq!(text(stale.value.as_ref().unwrap()), "one");
-    let fault = short(&b).got("k", Some(1)).await.unwrap_err();
+    let fault = short(&b).get_with_version("k", Some(1)).await.unwrap_err();
     assert_eq!(fault.code, Code::Unavailable, "older than that: {fault:?}");
     let fault = short(&a).set("k", "two").await.unwrap_err();
     assert_eq!(fault.code, Code::Unavailable, "{fault:?}");

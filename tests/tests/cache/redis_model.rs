@@ -47,9 +47,9 @@ fn run_history(
     }
     for asked in 0..ASKED {
         let req = if is_later && random.chance(12) {
-            random.ask_latest(both.now(), dsd::telemetry::wall_ms(), |key| both.version(key))
+            random.format4_request(both.now(), dsd::telemetry::wall_ms(), |key| both.version(key))
         } else if is_later && random.chance(60) {
-            random.ask_later(both.now(), |key| both.version(key))
+            random.format3_request(both.now(), |key| both.version(key))
         } else {
             random.ask(both.now(), |key| both.version(key))
         };
@@ -83,7 +83,7 @@ fn compare_batched_requests(
     let draw = |at: usize| {
         let version = |key: &_| both.version(key);
         if is_later && at % 2 == 1 {
-            random.ask_later(both.now(), version)
+            random.format3_request(both.now(), version)
         } else {
             random.ask(both.now(), version)
         }

@@ -15,7 +15,7 @@ use dsync_core::queue::{
 };
 use dsync_tests::jobs::test_client::{ids, job, receipts};
 use dsync_tests::jobs::{Load, Mix, QueueTestClient};
-use dsync_tests::process::local::{Local, one_state, wait_until};
+use dsync_tests::process::local::{Local, common_state_hash, wait_until};
 use dsync_tests::process::{Cluster, Plan};
 use tokio::time::sleep;
 
@@ -33,7 +33,7 @@ async fn wait_for_same_state(cluster: &Cluster) -> u64 {
     cluster
         .wait_until("one state on all nodes", async || {
             let views: Option<Vec<RaftStatus>> = cluster.raft().await.into_iter().collect();
-            one_state(&views?)
+            common_state_hash(&views?)
         })
         .await
 }

@@ -113,7 +113,7 @@ async fn rejecting_many_large_jobs_returns_a_result_for_each() {
     let client = QueueTestClient::new(cluster.client("hand"), "large");
     let push = async || {
         let push = Command::Push { jobs: vec![job("first", "x")] };
-        client.try_do(push, Duration::ZERO, None).await.ok()
+        client.try_execute(push, Duration::ZERO, None).await.ok()
     };
     cluster.wait_until("the first push", push).await;
     let mut taken = receipts(&client.pop(1, LEASE, Duration::ZERO).await);

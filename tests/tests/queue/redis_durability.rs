@@ -87,7 +87,7 @@ impl Traced {
             for number in 0..each {
                 let id = format!("{name}-{queue}-{number}-job");
                 let push = Command::Push { jobs: vec![job(&id, "")] };
-                match user.try_do(push, NONE, Some(Durability::Fsync)).await {
+                match user.try_execute(push, NONE, Some(Durability::Fsync)).await {
                     Ok((_, Durability::Fsync)) => told.confirmed.push((id, now())),
                     Ok(_) => {}
                     Err(fault) => {
@@ -242,7 +242,7 @@ async fn fsync_is_not_confirmed_until_a_new_aof_is_complete() {
     };
     let told = traced.cluster.wait_until("the node to see the file", taken).await;
     let push = Command::Push { jobs: vec![job("plain", "")] };
-    let plain = queue_client(&traced.cluster, "q").try_do(push, NONE, None).await;
+    let plain = queue_client(&traced.cluster, "q").try_execute(push, NONE, None).await;
     // This also ends the process that writes the file.
     traced.command(&["CONFIG", "SET", "appendonly", "no"]).unwrap();
     assert!(told.confirmed.is_empty(), "{told:?}");
@@ -257,7 +257,7 @@ async fn confirmed_jobs_are_on_the_replica_and_queues_share_the_wait() {
     let push = async |queue: String| {
         let push = Command::Push { jobs: vec![job("a", "")] };
         let done =
-            queue_client(&cluster, &queue).try_do(push, NONE, Some(Durability::Replica)).await;
+            queue_client(&cluster, &queue).try_execute(push, NONE, Some(Durability::Replica)).await;
         done.map(|(_, reached)| reached)
     };
     let is_ready = async || {

@@ -47,13 +47,15 @@ async fn push_and_pop_until_done(hand: &QueueTestClient, done: &AtomicBool) {
     for round in (0_u32..).take_while(|_| !done.load(Ordering::Relaxed)) {
         let jobs = ["a", "b"].map(|part| job(&format!("{round}{part}"), ""));
         let names = jobs.clone().map(|job| job.id.to_string());
-        if hand.try_do(Command::Push { jobs: jobs.into() }, NONE, None).await.is_ok() {
+        if hand.try_execute(Command::Push { jobs: jobs.into() }, NONE, None).await.is_ok() {
             pushed.extend(names);
         }
         // Retry with the same request ID until there is a reply, so that no leased job goes unseen.
         let pop = QueueTestClient::pop_command(rand::random(), 1, LONG, false);
         loop {
-            if let Ok((Outcome::Popped(popped), _)) = hand.try_do(pop.clone(), NONE, None).await {
+            if let Ok((Outcome::Popped(popped), _)) =
+                hand.try_execute(pop.clone(), NONE, None).await
+            {
                 taken.extend(popped.jobs);
                 break;
             }
@@ -99,7 +101,7 @@ async fn planned_failovers_by_sentinel_lose_nothing() {
     let server = dsync_tests::process::redis::program("redis-server");
     let version = Program::new(server).arg("--version").output().unwrap().stdout;
     let watched = Watched::start().await;
-    let cluster = start(2, watched.lines_of_one()).await;
+    let cluster = start(2, watched.lines_with_one_sentinel()).await;
     let plan = Plan { role: Some(Role::Cache), size: 1, lines: watched.lines(), ..Plan::default() };
     let mut cache = Nodes { cluster: Cluster::prepare(plan), redis: None };
     cache.cluster.spawn_all().await;
@@ -186,8 +188,9 @@ async fn a_cluster_is_found_when_its_only_seed_is_dead() {
     redis::cmd("WAIT").arg(1).arg(0).exec(&mut connection).unwrap();
     shards.servers[seed].kill9();
     for id in ["after", "restarted"] {
-        let push =
-            async || user.try_do(Command::Push { jobs: vec![job(id, "")] }, NONE, None).await.ok();
+        let push = async || {
+            user.try_execute(Command::Push { jobs: vec![job(id, "")] }, NONE, None).await.ok()
+        };
         cluster.wait_until("the replica to take a job", push).await;
         cluster.kill_all();
         cluster.spawn_all().await;
@@ -241,7 +244,7 @@ async fn pushes_to_a_slot_stuck_in_migration_fail_without_effect() {
     let cluster = start(1, shards.lines()).await;
     let user = queue_client(&cluster, "q");
     user.create([job("a", "")]).await;
-    shards.begin_to_move(&slot_key(&user));
+    shards.begin_slot_migration(&slot_key(&user));
     let pushed = cluster.dsctl(&["queue", "push", "q", "x", "--timeout", "4s", "-o", "json"]).await;
     let said = format!("{pushed:?}");
     assert!(pushed.code != 0 && said.contains("TRYAGAIN"), "{said}");

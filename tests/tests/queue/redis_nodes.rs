@@ -84,7 +84,7 @@ async fn lock_and_queue_nodes_forward_requests_to_each_other() {
         .wait_until("the lock nodes to know queue nodes", async || {
             for at in 0..3 {
                 let user = queue_client_at(&locks, at, "probe");
-                user.try_do(Command::Resume, NONE, None).await.ok()?;
+                user.try_execute(Command::Resume, NONE, None).await.ok()?;
             }
             Some(())
         })

@@ -54,7 +54,7 @@ async fn push_with_durability(
     id: &str,
     wanted: Durability,
 ) -> Result<(Outcome, Durability), dsync_core::Fault> {
-    hand.try_do(Command::Push { jobs: vec![job(id, "")] }, NONE, Some(wanted)).await
+    hand.try_execute(Command::Push { jobs: vec![job(id, "")] }, NONE, Some(wanted)).await
 }
 
 fn created() -> Outcome {
@@ -217,7 +217,7 @@ async fn a_push_reports_its_durability_or_is_rejected_if_unattainable() {
     let user = queue_client(&cluster, "q");
     let done = push_with_durability(&user, "a", Durability::Fsync).await;
     assert_eq!(done, Ok((created(), Durability::Fsync)));
-    let plain = user.try_do(Command::Push { jobs: vec![job("b", "")] }, NONE, None).await;
+    let plain = user.try_execute(Command::Push { jobs: vec![job("b", "")] }, NONE, None).await;
     assert_eq!(plain, Ok((created(), Durability::Fsync)), "as safe as the server makes it");
     let fault = push_with_durability(&user, "c", Durability::Replica).await.unwrap_err();
     assert_eq!(fault.code, Code::InvalidArgument);
@@ -338,7 +338,7 @@ async fn nodes_on_different_redis_servers_report_it_and_reject_jobs() {
     for node in 0..2 {
         let push = Command::Push { jobs: vec![job("a", "")] };
         let fault =
-            queue_client_at(&cluster, node, "q-0").try_do(push, NONE, None).await.unwrap_err();
+            queue_client_at(&cluster, node, "q-0").try_execute(push, NONE, None).await.unwrap_err();
         assert!(fault.message.contains("serves no jobs"), "{fault:?}");
         assert_eq!(fault.effect, dsync_core::Effect::None);
     }
@@ -349,13 +349,15 @@ async fn nodes_on_different_redis_servers_report_it_and_reject_jobs() {
     let ours = info(both.client(), &met).await.unwrap().cluster.unwrap();
     let other = queue_client_at(&cluster, 1 - at, "q-0");
     let pinned = other.client().clone().expect_cluster(Role::Queue, ours);
-    let fault =
-        QueueTestClient::new(pinned, "q-0").try_do(Command::Resume, NONE, None).await.unwrap_err();
+    let fault = QueueTestClient::new(pinned, "q-0")
+        .try_execute(Command::Resume, NONE, None)
+        .await
+        .unwrap_err();
     assert_eq!(fault.code, Code::WrongCluster, "{fault:?}");
     cluster.node(at).kill();
     // Wait until the client has noticed the kill. Otherwise it would use the broken connection.
     sleep(Duration::from_millis(500)).await;
-    let fault = both.try_do(Command::Resume, NONE, None).await.unwrap_err();
+    let fault = both.try_execute(Command::Resume, NONE, None).await.unwrap_err();
     assert!(fault.message.contains("belongs to cluster"), "{fault:?}");
     assert_eq!(fault.effect, dsync_core::Effect::None);
     // Once the other node is stopped, the remaining one serves without a restart.

@@ -31,7 +31,11 @@ pub(crate) async fn a_nacked_job_is_redelivered_after_its_delay_or_backoff(place
         let begun = Instant::now();
         assert_eq!(two.nack(&taken.receipt, delay, &error).await, Settled::Done);
         let nacked = Instant::now();
-        assert_eq!(one.all_five(&taken.receipt).await[0], Settled::Stale, "no lease to extend");
+        assert_eq!(
+            one.settle_in_all_ways(&taken.receipt).await[0],
+            Settled::Stale,
+            "no lease to extend"
+        );
         taken = three.take(LONG, SOON).await;
         let pause = Duration::from_millis(pause);
         assert!(begun.elapsed() + Duration::from_millis(1) >= pause, "{:?}", begun.elapsed());

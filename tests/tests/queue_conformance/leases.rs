@@ -25,7 +25,7 @@ pub(crate) async fn a_dead_consumers_job_is_redelivered_when_its_lease_expires(p
     assert_eq!(again.last_error.as_deref(), Some("the lease of tester ran out"));
     assert!(again.receipt.token > kept.receipt.token, "tokens rise");
     assert_within(taken.elapsed(), lease + SLACK);
-    assert_eq!(three.all_five(&lost.receipt).await, [Settled::Stale; 5]);
+    assert_eq!(three.settle_in_all_ways(&lost.receipt).await, [Settled::Stale; 5]);
     assert_eq!(one.ids(State::Leased).await.len(), 2, "what is stale has no effect");
     let settled = three.ack(vec![again.receipt, kept.receipt, lost.receipt]).await;
     assert_eq!(settled, [Settled::Done, Settled::Done, Settled::Stale]);

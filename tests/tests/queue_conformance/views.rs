@@ -64,7 +64,7 @@ pub(crate) async fn an_unknown_queue_is_empty(place: &Deployment) {
     let receipt = Receipt { id: JobId::parse("nobody").unwrap(), token: 1 };
     assert_eq!(one.try_stats().await, None);
     assert!(two.pop(1, LONG, NONE).await.is_empty());
-    assert_eq!(three.all_five(&receipt).await, [Settled::Stale; 5]);
+    assert_eq!(three.settle_in_all_ways(&receipt).await, [Settled::Stale; 5]);
     assert_eq!(one.show("nobody").await, None);
     assert_eq!(two.peek(State::Ready, 0, 10).await, (Vec::new(), false));
     assert_eq!(three.moved(Command::Purge).await, 0);

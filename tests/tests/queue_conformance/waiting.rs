@@ -50,7 +50,7 @@ pub(crate) async fn a_push_at_any_node_wakes_a_waiting_consumer(place: &Deployme
     assert!(took >= Duration::from_millis(690), "{took:?}");
     assert_within(took, SLACK);
     let fault = clients[1]
-        .try_do(QueueTestClient::pop_command(3, 1, LONG, false), Duration::from_secs(21), None)
+        .try_execute(QueueTestClient::pop_command(3, 1, LONG, false), Duration::from_secs(21), None)
         .await
         .unwrap_err();
     assert!(fault.message.contains("21000 ms"), "{fault:?}");

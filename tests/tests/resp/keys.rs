@@ -64,7 +64,8 @@ async fn redis_clients_and_native_clients_share_the_same_keys() {
     assert!(client.ask("SET dsync:doctor/x v").await.contains("reserved"));
     let moment = [("SET m v PXAT 99999999999123", "+OK"), ("PEXPIRETIME m", ":99999999999123")];
     client.expect(&moment).await;
-    let years = native.got("m", None).await.unwrap().ttl_ms.unwrap() / (365 * 24 * 3_600_000);
+    let years =
+        native.get_with_version("m", None).await.unwrap().ttl_ms.unwrap() / (365 * 24 * 3_600_000);
     assert!(years > 3_000, "{years}");
     client.expect(&[("EXISTS first", ":0"), ("FLUSHALL", "+OK"), ("RANDOMKEY", "$-1")]).await;
 

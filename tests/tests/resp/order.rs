@@ -207,7 +207,7 @@ async fn write_back_can_be_turned_on_and_off_under_load() {
             nodes.all_serve(3).await;
             let has_effect = async || {
                 nodes.at(2).set("own", "value").await.ok()?;
-                let got = nodes.at(2).got("own", None).await.ok()?;
+                let got = nodes.at(2).get_with_version("own", None).await.ok()?;
                 (got.from == source).then_some(())
             };
             nodes.cluster.wait_until("the effect of the write policy", has_effect).await;

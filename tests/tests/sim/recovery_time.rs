@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dsync_tests::sim::{WAY_BACK_KINDS, run_way_back};
+use dsync_tests::sim::{WAY_BACK_KINDS, measure_recovery_time};
 
 use super::{report_to_parent, run_in_subprocess, seed_count};
 
@@ -24,7 +24,7 @@ fn one_seed_that_is_asked_for() {
     // Set `DSYNC_SIM_SEED` to reproduce a failure. The default seed is arbitrary.
     let seed = std::env::var("DSYNC_SIM_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or(1_000);
     super::init_logging();
-    let (faults, took) = run_way_back(seed);
+    let (faults, took) = measure_recovery_time(seed);
     assert!(took <= WITHIN, "seed {seed}: {faults:?}: served after {took:?}");
     report_to_parent(&took);
 }

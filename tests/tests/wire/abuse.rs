@@ -18,7 +18,7 @@ use dsync_core::config::LimitsConfig;
 use dsync_core::lock::RequestKey;
 use dsync_tests::timeouts::assert_within;
 use dsync_tests::wire::{
-    Counting, Raw, TestServer, frame, hail, many_descriptors, name, net, request_frame,
+    Counting, Raw, TestServer, frame, hail, name, net, raise_open_file_limit, request_frame,
 };
 use tokio::io::AsyncWriteExt;
 
@@ -47,7 +47,7 @@ async fn wait_until(done: impl Fn() -> bool) {
 /// A client is still served while 2 000 other connections send nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn silent_connections_do_not_lock_out_other_clients() {
-    many_descriptors();
+    raise_open_file_limit();
     // With this handshake timeout, connections are only closed to make room for new ones.
     let server =
         TestServer::with(Limits { greet: LONG * 10, ungreeted: 256, ..Limits::default() }).await;
@@ -113,7 +113,7 @@ async fn a_connection_is_closed_when_its_handshake_times_out() {
 async fn a_slow_caller_is_served_and_an_idle_one_is_closed() {
     let limits = Limits { idle: Duration::from_secs(1), ..Limits::default() };
     let server = TestServer::with(limits).await;
-    let mut raw = Raw::greeted(&server.address).await;
+    let mut raw = Raw::after_handshake(&server.address).await;
     let message = postcard::to_stdvec(&ping()).unwrap();
     for byte in request_frame(1, (30, 0), &message) {
         raw.send(&[byte]).await.unwrap();
@@ -139,7 +139,7 @@ async fn a_slow_caller_is_served_and_an_idle_one_is_closed() {
 async fn a_client_waiting_for_a_reply_does_not_count_as_idle() {
     let idle = Duration::from_millis(500);
     let server = TestServer::with(Limits { idle, ..Limits::default() }).await;
-    let mut raw = Raw::greeted(&server.address).await;
+    let mut raw = Raw::after_handshake(&server.address).await;
     let wait_ms = u64::try_from(3 * idle.as_millis()).unwrap();
     let request = LockRequest::Await { key: RequestKey::Detached(1), wait_ms };
     raw.request(1, &NodeRequest::Lock { head: RequestHeader::default(), request }).await.unwrap();
@@ -154,7 +154,7 @@ async fn a_client_waiting_for_a_reply_does_not_count_as_idle() {
 #[tokio::test]
 async fn a_connection_with_a_partial_message_times_out() {
     let server = TestServer::with(Limits::default()).await;
-    let mut raw = Raw::greeted(&server.address).await;
+    let mut raw = Raw::after_handshake(&server.address).await;
     raw.send(request_frame(1, (30, 0), &[0; 4_000]).split_at(2_000).0).await.unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;
     tokio::time::pause();
@@ -177,7 +177,7 @@ async fn idle_connections_between_nodes_stay_open() {
         assert!(raw.line().await.unwrap().starts_with("DSYNC/1 OK "), "{plane}");
         nodes.push(raw);
     }
-    let mut client = Raw::greeted(&server.address).await;
+    let mut client = Raw::after_handshake(&server.address).await;
     assert!(client.until_closed().await.is_empty());
     tokio::time::sleep(5 * idle).await;
     let counters = server.counters.read();
@@ -192,7 +192,7 @@ async fn idle_connections_between_nodes_stay_open() {
 async fn a_client_that_never_reads_replies_is_throttled_and_disconnected() {
     let limits = Limits { write_stall: Duration::from_millis(300), ..Limits::default() };
     let server = TestServer::with(limits).await;
-    let mut raw = Raw::greeted(&server.address).await;
+    let mut raw = Raw::after_handshake(&server.address).await;
     let list = LockRequest::List { prefix: String::new(), waiting: false, after: None, limit: 400 };
     let list = NodeRequest::Lock { head: RequestHeader::default(), request: list };
     let message = postcard::to_stdvec(&list).unwrap();
@@ -215,7 +215,7 @@ async fn a_client_that_never_reads_replies_is_throttled_and_disconnected() {
 #[tokio::test]
 async fn requests_in_flight_have_a_limit() {
     let server = TestServer::with(Limits { in_flight_client: 8, ..Limits::default() }).await;
-    let mut raw = Raw::greeted(&server.address).await;
+    let mut raw = Raw::after_handshake(&server.address).await;
     let wait = LockRequest::Await { key: RequestKey::Detached(1), wait_ms: 200 };
     let wait = NodeRequest::Lock { head: RequestHeader::default(), request: wait };
     for id in 0..20 {
@@ -232,7 +232,7 @@ async fn requests_in_flight_have_a_limit() {
 #[tokio::test]
 async fn duplicate_request_ids_and_cancels_of_unknown_requests_are_ignored() {
     let server = TestServer::start().await;
-    let mut raw = Raw::greeted(&server.address).await;
+    let mut raw = Raw::after_handshake(&server.address).await;
     let wait = LockRequest::Await { key: RequestKey::Detached(1), wait_ms: 300 };
     let wait = NodeRequest::Lock { head: RequestHeader::default(), request: wait };
     let wait = request_frame(1, (30, 0), &postcard::to_stdvec(&wait).unwrap());
@@ -278,8 +278,8 @@ async fn clients_of_other_protocols_get_a_readable_error() {
 #[tokio::test]
 async fn clients_over_the_connection_limit_get_a_busy_error() {
     let server = TestServer::with(Limits { clients: 2, ..Limits::default() }).await;
-    let first = Raw::greeted(&server.address).await;
-    let _second = Raw::greeted(&server.address).await;
+    let first = Raw::after_handshake(&server.address).await;
+    let _second = Raw::after_handshake(&server.address).await;
     let report = dial::check(&net(), &server.address, &hail(Plane::Client), LONG).await;
     assert_eq!(report.class, Class::Busy.as_str());
     let told = "the limit of 2 connections of clients is reached";
@@ -320,7 +320,7 @@ async fn shutdown_lets_requests_in_flight_finish() {
 async fn shutdown_drops_requests_that_exceed_the_drain_timeout() {
     let limits = Limits { drain: Duration::from_millis(100), ..Limits::default() };
     let server = TestServer::with(limits).await;
-    let mut raw = Raw::greeted(&server.address).await;
+    let mut raw = Raw::after_handshake(&server.address).await;
     let wait = LockRequest::Await { key: RequestKey::Detached(1), wait_ms: 600_000 };
     raw.request(1, &NodeRequest::Lock { head: RequestHeader::default(), request: wait })
         .await
@@ -339,7 +339,7 @@ async fn pipelined_replies_are_batched_into_few_writes() {
     let listener = TcpNetwork.listen("127.0.0.1:0").await.unwrap();
     let listener = Box::new(Counting::new(listener, Arc::clone(&writes)));
     let server = TestServer::on(listener, "node-1", Limits::default());
-    let mut raw = Raw::greeted(&server.address).await;
+    let mut raw = Raw::after_handshake(&server.address).await;
     let before = writes.load(SeqCst);
     let get = LockRequest::Get { lock: name("a") };
     let get =

@@ -17,7 +17,7 @@ use dsync::{CallOptions, Client, ClientConfig, NodeConnection};
 use dsync_core::lock::{Command, Request, RequestKey};
 use dsync_core::node::{ClusterId, Role};
 use dsync_core::{Code, Effect, Fault};
-use dsync_tests::wire::{TestServer, answering, frame, hail, name, net};
+use dsync_tests::wire::{TestServer, frame, hail, name, net, spawn_canned_server};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const LONG: Duration = Duration::from_secs(60);
@@ -71,7 +71,9 @@ async fn a_dead_endpoint_is_skipped() {
 
 #[tokio::test]
 async fn a_connect_error_lists_why_each_endpoint_failed() {
-    let redis = answering(b"-ERR unknown command 'DSYNC/1', with args beginning with: \r\n").await;
+    let redis =
+        spawn_canned_server(b"-ERR unknown command 'DSYNC/1', with args beginning with: \r\n")
+            .await;
     let dead = unused_address().await;
     let bad = "no-port";
     let fault = ping(&client(&[&dead, &redis, bad]).fail_fast()).await.unwrap_err();
@@ -118,7 +120,7 @@ async fn incompatible_servers_are_identified_in_the_error() {
         ),
     ];
     for (bytes, code, words) in cases {
-        let address = answering(bytes).await;
+        let address = spawn_canned_server(bytes).await;
         let client = client(&[&address]);
         let fault = tokio::time::timeout(LONG / 2, ping(&client)).await.unwrap().unwrap_err();
         assert_eq!(fault.code, code, "{fault}");
@@ -134,7 +136,7 @@ async fn errors_distinguish_a_silent_server_from_one_that_hangs_up() {
     config.connect_timeout = Duration::from_millis(100);
     let fault = ping(&Client::new(config, net()).fail_fast()).await.unwrap_err();
     assert!(fault.message.contains("did not answer within 100 ms"), "{fault}");
-    let closing = answering(b"").await;
+    let closing = spawn_canned_server(b"").await;
     let fault = ping(&client(&[&closing]).fail_fast()).await.unwrap_err();
     assert!(fault.message.contains("closed without an answer"), "{fault}");
 }
@@ -314,7 +316,7 @@ async fn an_unknown_outcome_error_includes_the_request_id() {
 const GREETING: &[u8] = b"DSYNC/1 OK id=deaf role=lock cluster=- proto=1..1 ver=0.1.0\r\n";
 
 async fn server_that_closes_after_handshake() -> String {
-    answering(GREETING).await
+    spawn_canned_server(GREETING).await
 }
 
 #[tokio::test]

@@ -63,7 +63,7 @@ async fn spawn_long_call(
 #[tokio::test]
 async fn requests_with_extreme_deadlines_are_served() {
     let server = TestServer::start().await;
-    let mut raw = Raw::greeted(&server.address).await;
+    let mut raw = Raw::after_handshake(&server.address).await;
     let message = postcard::to_stdvec(&ping()).unwrap();
     let deadlines = [(u64::MAX, 0), (u64::MAX, u32::MAX), (94_608_000, 0), (0, 0), (5, u32::MAX)];
     for (id, deadline) in (1..).zip(deadlines) {
@@ -77,7 +77,7 @@ async fn requests_with_extreme_deadlines_are_served() {
 #[tokio::test]
 async fn handlers_are_dropped_when_their_client_disconnects() {
     let server = TestServer::start().await;
-    let mut raw = Raw::greeted(&server.address).await;
+    let mut raw = Raw::after_handshake(&server.address).await;
     let request =
         NodeRequest::Lock { head: RequestHeader::default(), request: await_request(60_000) };
     for id in 0..3 {
@@ -191,7 +191,7 @@ async fn an_oversize_request_is_refused_before_it_is_sent() {
 #[tokio::test]
 async fn an_unknown_method_or_variant_fails_only_that_request() {
     let server = TestServer::start().await;
-    let mut raw = Raw::greeted(&server.address).await;
+    let mut raw = Raw::after_handshake(&server.address).await;
     raw.request(
         1,
         &NodeRequest::Lock { head: RequestHeader::default(), request: await_request(60_000) },
@@ -278,7 +278,7 @@ async fn a_frame_that_does_not_decode_ends_its_connection_only() {
         &random,
     ];
     for bytes in bad {
-        let mut raw = Raw::greeted(&server.address).await;
+        let mut raw = Raw::after_handshake(&server.address).await;
         // The node may close before all is sent.
         let _sent = raw.send(bytes).await;
         assert!(raw.until_closed().await.is_empty());
@@ -293,7 +293,7 @@ async fn a_frame_that_does_not_decode_ends_its_connection_only() {
 #[tokio::test]
 async fn huge_length_fields_are_rejected_without_allocating() {
     let server = TestServer::start().await;
-    let mut raw = Raw::greeted(&server.address).await;
+    let mut raw = Raw::after_handshake(&server.address).await;
     for (id, claim) in (1..).zip([1_u64 << 32, 1 << 40, u64::MAX]) {
         // Encodes a `Lock` request with an empty header, then `List` with a prefix of the claimed
         // length.

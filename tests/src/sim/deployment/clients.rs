@@ -40,7 +40,7 @@ async fn write(client: &Client, role: Role, id: usize) -> Result<(), Fault> {
         Role::Queue => {
             let push = queue::Command::Push { jobs: vec![job(&key, "x")] };
             let queue = jobs::QueueTestClient::new(client, "probes");
-            queue.try_do(push, Duration::ZERO, None).await.map(drop)
+            queue.try_execute(push, Duration::ZERO, None).await.map(drop)
         }
         Role::Cache => CacheTestClient::new(client).set(&key, "x").await.map(drop),
     }

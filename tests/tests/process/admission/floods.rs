@@ -312,7 +312,7 @@ mod seldom {
             ask(&node.listen, "POST /v1/queue/push/q", &VALUE).await.expect(201);
         }
         for _ in 0..3 {
-            let mut raw = Raw::greeted(&node.listen).await;
+            let mut raw = Raw::after_handshake(&node.listen).await;
             for id in 0..128 {
                 let request = rand::random();
                 let consumer = name("c");

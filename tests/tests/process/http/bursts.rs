@@ -8,7 +8,7 @@ use dsync_tests::process::load_balancer::Balancer;
 use dsync_tests::process::namespace::Namespace;
 use dsync_tests::process::web::Web;
 use dsync_tests::process::{Cluster, Plan};
-use dsync_tests::wire::many_descriptors;
+use dsync_tests::wire::raise_open_file_limit;
 use futures::future::join_all;
 
 use super::closed::{closed_plan, secret};
@@ -21,7 +21,7 @@ const LONG_HANDSHAKE_TIMEOUT: &str = "GREET_TIMEOUT_MS=30000";
 
 /// Makes every connection within the namespace come from [`CLIENT`].
 fn use_non_loopback_source(_: &Namespace) {
-    many_descriptors();
+    raise_open_file_limit();
     let route = format!("route replace table local local 127.0.0.1 dev lo src {CLIENT}");
     for arguments in [format!("address add {CLIENT}/32 dev lo"), route] {
         let path = format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap());
@@ -84,7 +84,7 @@ async fn silent_connections_are_closed_and_do_not_block_other_clients() {
 /// With 1024 file descriptors, a node has 448 slots for clients and 224 for handshakes.
 #[tokio::test]
 async fn low_descriptor_limit_still_admits_a_burst_below_the_client_limit() {
-    many_descriptors();
+    raise_open_file_limit();
     let plan = Plan { size: 1, lines: LONG_HANDSHAKE_TIMEOUT.to_owned(), ..Plan::default() };
     let mut cluster = Cluster::start_plan(plan).await;
     cluster.node(0).kill();

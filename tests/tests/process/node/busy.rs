@@ -14,7 +14,7 @@ async fn assert_writes_succeed_during_admin_commands(role: Role, on_redis: bool)
     served.fill(RECORDS).await;
     let leader = served.leader().await;
     for command in served.commands() {
-        let beside = served.beside(Some(command)).await;
+        let beside = served.measure_during(Some(command)).await;
         assert_eq!((&beside.refused[..], &beside.failed[..]), (&[][..], &[][..]), "{command}");
         assert!(beside.p99 > Duration::ZERO, "{command}: nobody wrote");
     }

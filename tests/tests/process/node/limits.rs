@@ -9,7 +9,7 @@ use dsync_tests::load::holdings;
 use dsync_tests::process::node::{Node, http_get};
 use dsync_tests::process::stats::Usage;
 use dsync_tests::process::{Cluster, Plan};
-use dsync_tests::wire::{Raw, crowd, request_frame};
+use dsync_tests::wire::{Raw, open_idle_connections, request_frame};
 use futures::future::join_all;
 use tokio::time::timeout;
 
@@ -61,7 +61,7 @@ async fn connection_limits_and_handshake_and_idle_timeouts_are_enforced() {
         .await;
     expect_refusals(&cluster, "silent", 4, "clients do not greet within 1s (GREET_TIMEOUT_MS)")
         .await;
-    let mut seated = crowd(&address, 10).await;
+    let mut seated = open_idle_connections(&address, 10).await;
     assert!(seated.len() <= 3, "{} have a seat", seated.len());
     expect_refusals(&cluster, "limit", 1, "the limit of 3 connections of clients is reached").await;
     for raw in &mut seated {
@@ -79,7 +79,7 @@ async fn in_flight_limit_and_write_stall_timeout_are_enforced() {
     let events = LockRequest::Events { from_index: 0, wait_ms: 300 };
     let events = NodeRequest::Lock { head: RequestHeader::default(), request: events };
     let ping = NodeRequest::Admin { head: RequestHeader::default(), request: AdminRequest::Ping };
-    let mut raw = Raw::greeted(&address).await;
+    let mut raw = Raw::after_handshake(&address).await;
     // A single write, so that the node cannot answer one request before the next has arrived.
     let frames =
         (0..).zip([&events, &events, &events, &events, &ping]).flat_map(|(id, request)| {
@@ -99,7 +99,7 @@ async fn in_flight_limit_and_write_stall_timeout_are_enforced() {
         LockRequest::List { prefix: String::new(), waiting: false, after: None, limit: 1_000 };
     let list = NodeRequest::Lock { head: RequestHeader::default(), request: list };
     let list = postcard::to_stdvec(&list).unwrap();
-    let mut raw = Raw::greeted(&address).await;
+    let mut raw = Raw::after_handshake(&address).await;
     let flood = async {
         for id in 0..2_000 {
             if raw.send(&request_frame(id, (30, 0), &list)).await.is_err() {
@@ -121,7 +121,7 @@ async fn incomplete_large_messages_use_bounded_memory_and_time_out() {
     let before = Usage::of(pid);
     let mut part = u32::try_from(LONG).unwrap().to_be_bytes().to_vec();
     part.resize(LONG + 7, 7);
-    let mut callers = crowd(&cluster.endpoints(), 200).await;
+    let mut callers = open_idle_connections(&cluster.endpoints(), 200).await;
     assert_eq!(callers.len(), 200);
     // Most sends time out, because the node does not read them.
     let sending = callers.iter_mut().map(|raw| timeout(Duration::from_secs(3), raw.send(&part)));

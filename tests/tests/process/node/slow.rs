@@ -33,7 +33,7 @@ async fn a_client_that_reads_no_replies_is_disconnected_with_bounded_memory() {
     let before = Usage::of(pid);
     let message = NodeRequest::Lock { head: RequestHeader::default(), request: list };
     let message = postcard::to_stdvec(&message).unwrap();
-    let mut raw = Raw::greeted(&address).await;
+    let mut raw = Raw::after_handshake(&address).await;
     let flood = tokio::spawn(async move {
         for id in 0..10_000 {
             // The node may close the connection during the flood.
@@ -80,7 +80,7 @@ async fn assert_slow_handshake_is_dropped(address: String) {
 
 /// Sends a request slowly, which is allowed, and checks that the node answers it.
 async fn assert_slow_request_is_answered(address: String) {
-    let mut raw = Raw::greeted(&address).await;
+    let mut raw = Raw::after_handshake(&address).await;
     let ping = NodeRequest::Admin { head: RequestHeader::default(), request: AdminRequest::Ping };
     let frame = request_frame(1, (60, 0), &postcard::to_stdvec(&ping).unwrap());
     // The first ten bytes cover the frame header and the start of the body.

@@ -81,7 +81,7 @@ async fn results_are_trimmed_for_new_jobs_unless_awaited(cluster: &Cluster) {
         queue.settle(Command::Complete { receipt, result: JobResult(vec![b'r'; 60_000]) }).await;
     };
     let awaited = Command::awaited_push(Submission::from(job("awaited", "x")).into(), 1);
-    queue.try_do(awaited, Duration::ZERO, None).await.unwrap();
+    queue.try_execute(awaited, Duration::ZERO, None).await.unwrap();
     finish().await;
     for number in 0..400 {
         queue
@@ -193,7 +193,7 @@ async fn a_failing_backlog_is_delivered_and_blocks_no_other_queue(cluster: &Clus
     let small = |_| job(&format!("{:026}", rand::random::<u64>()), vec![7; 120]);
     let mut left = 0;
     let push = || Command::basic_push((0..100).map(small).collect());
-    while queue.try_do(push(), Duration::ZERO, None).await.is_ok() {
+    while queue.try_execute(push(), Duration::ZERO, None).await.is_ok() {
         left += 100;
     }
     while left > 0 {
@@ -220,7 +220,7 @@ async fn push_twice_the_memory(queue: &QueueTestClient, ttl_ms: u64) -> Option<F
     for _ in 0..600 {
         let new = NewJob { ttl_ms, ..job(&rand::random::<u64>().to_string(), vec![7; 30_000]) };
         if let Err(refusal) =
-            queue.try_do(Command::basic_push(vec![new]), Duration::ZERO, None).await
+            queue.try_execute(Command::basic_push(vec![new]), Duration::ZERO, None).await
         {
             return Some(refusal);
         }
@@ -319,7 +319,7 @@ async fn a_backlog_of_jobs_with_follow_ups_drains_after_mass_failures(cluster: &
         Command::basic_push((0..count).map(new).collect())
     };
     let mut left = 0;
-    while queue.try_do(push(1, 100), Duration::ZERO, None).await.is_ok() {
+    while queue.try_execute(push(1, 100), Duration::ZERO, None).await.is_ok() {
         left += 200;
     }
     let mut failed = Vec::new();
@@ -341,7 +341,7 @@ async fn a_backlog_of_jobs_with_follow_ups_drains_after_mass_failures(cluster: &
         if let parents @ 1.. = jobs.iter().filter(|job| job.payload[0] == 1).count() {
             let mut follow_ups = push(0, parents);
             follow_ups.mark_push_from_running_job();
-            queue.try_do(follow_ups, Duration::ZERO, None).await.unwrap();
+            queue.try_execute(follow_ups, Duration::ZERO, None).await.unwrap();
         }
         queue.ack(receipts(&jobs)).await;
         left -= jobs.len();

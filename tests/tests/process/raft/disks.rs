@@ -16,7 +16,7 @@ use dsync_core::queue::{Command, Settled};
 use dsync_core::{Code, Fault};
 use dsync_tests::jobs::QueueTestClient;
 use dsync_tests::jobs::test_client::{job, receipts};
-use dsync_tests::load::holdings::{self, picture};
+use dsync_tests::load::holdings::{self, lock_summaries};
 use dsync_tests::process::local::{Local, wait_until};
 use dsync_tests::process::{Cluster, dsctl};
 use serde_json::Value;
@@ -57,7 +57,7 @@ async fn a_log_truncated_after_a_clean_stop_prevents_startup() {
     let client = local.client();
     let session = holdings::open(&client, "holder", TTL_MS).await;
     holdings::hold(&client, session, "kept", 25).await;
-    let held = picture(&client).await;
+    let held = lock_summaries(&client).await;
     for at in [cut, leader] {
         stop(&mut local, &disks, at).await;
     }
@@ -79,7 +79,7 @@ async fn a_log_truncated_after_a_clean_stop_prevents_startup() {
         local.run(at).await;
     }
     local.leader().await;
-    assert_eq!(picture(&client).await, held);
+    assert_eq!(lock_summaries(&client).await, held);
 }
 
 /// One member is restored from a disk image while the others keep running.
@@ -131,7 +131,7 @@ async fn the_leader_rebuilds_a_corrupt_snapshot_for_a_wiped_node() {
     local.run(replaced).await;
     local.converge().await;
     assert_eq!(local.leader().await, leader, "it went on");
-    assert_eq!(picture(&client).await.len(), 20);
+    assert_eq!(lock_summaries(&client).await.len(), 20);
 }
 
 /// A follower needs entries that the leader no longer has in memory, and that are corrupt on disk.
@@ -214,7 +214,7 @@ async fn nearly_full_disks_refuse_pushes_but_allow_draining() {
     let mut pushed = 0;
     let refused = loop {
         let jobs = (0..12).map(|n| job(&format!("j{pushed}-{n}"), large.clone())).collect();
-        match user.try_do(Command::Push { jobs }, Duration::ZERO, None).await {
+        match user.try_execute(Command::Push { jobs }, Duration::ZERO, None).await {
             Ok(_) => pushed += 1,
             Err(fault) => break fault,
         }
@@ -233,7 +233,7 @@ async fn nearly_full_disks_refuse_pushes_but_allow_draining() {
     }
     wait_until("room", async || {
         let jobs = vec![job(&format!("again-{}", rand::random::<u32>()), "x")];
-        user.try_do(Command::Push { jobs }, Duration::ZERO, None).await.ok()
+        user.try_execute(Command::Push { jobs }, Duration::ZERO, None).await.ok()
     })
     .await;
     local.converge().await;

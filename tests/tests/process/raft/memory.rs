@@ -36,7 +36,7 @@ pub(crate) async fn fill_backlog(cluster: &Cluster) -> (u64, Fault) {
     let mut refused = None;
     while refused.is_none() && count < 1_000 {
         let push = Command::Push { jobs: vec![job(&count.to_string(), vec![7; 100_000])] };
-        refused = queue.try_do(push, Duration::ZERO, None).await.err();
+        refused = queue.try_execute(push, Duration::ZERO, None).await.err();
         count += u64::from(refused.is_none());
     }
     (count, refused.unwrap())
@@ -156,7 +156,7 @@ async fn pushes_are_accepted_again_once_deduplication_entries_expire() {
     queue.limit(Limits { dedup_ms: 16_000, ..Limits::default() }).await;
     for round in 0.. {
         let jobs = (0..100).map(|number| job(&format!("{round}-{number}"), "x")).collect();
-        if queue.try_do(Command::Push { jobs }, Duration::ZERO, None).await.is_err() {
+        if queue.try_execute(Command::Push { jobs }, Duration::ZERO, None).await.is_err() {
             break;
         }
         queue.ack(receipts(&queue.pop(100, LEASE, Duration::ZERO).await)).await;

@@ -11,7 +11,7 @@ use dsync_core::node::Role;
 use dsync_core::protocol::unique_numbers::of_clock;
 use dsync_tests::load::holdings::{self, call};
 use dsync_tests::process::cluster::client_of;
-use dsync_tests::process::local::one_state;
+use dsync_tests::process::local::common_state_hash;
 use dsync_tests::process::node::Node;
 use dsync_tests::process::web::{Web, ask};
 use dsync_tests::process::{Cluster, Plan, Redis, RedisPlan};
@@ -205,7 +205,8 @@ async fn a_token_of_a_lost_cluster_cannot_renew_or_release_in_the_new_one() {
     spawn_and_wait_for_leader(&mut cluster).await;
     let next = run_json(&cluster, "lock acquire next --ttl 1h").await;
     assert!(parse_number(&next["token"]) > parse_number(&new["token"]));
-    let agree = async || one_state(&cluster.raft().await.into_iter().collect::<Option<Vec<_>>>()?);
+    let agree =
+        async || common_state_hash(&cluster.raft().await.into_iter().collect::<Option<Vec<_>>>()?);
     cluster.wait_until("one state on all nodes", agree).await;
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dsync::api::{LockReply, LockRequest};
 use dsync_core::lock::{Command, Lookup, Outcome, Token};
-use dsync_tests::load::holdings::{self, call, name, picture, request};
+use dsync_tests::load::holdings::{self, call, lock_summaries, name, request};
 use dsync_tests::process::{Cluster, Leader, shape};
 use dsync_tests::timeouts::assert_within;
 use rustix::process::Signal;
@@ -21,7 +21,7 @@ async fn five_hundred_locks_and_two_hundred_waiters_survive_a_kill_of_all_nodes(
     let waiters = holdings::open(&client, "waiters", TTL_MS).await;
     holdings::hold(&client, holders, "lock", 500).await;
     let queue = holdings::queue(&client, waiters, "lock-7", 200).await;
-    let before = picture(&client).await;
+    let before = lock_summaries(&client).await;
     let contended = before.iter().find(|(lock, ..)| lock == "lock-7").cloned();
     let (_, held, waiting) = contended.unwrap_or_default();
     assert_eq!((before.len(), held.len(), waiting.len()), (500, 1, 200));
@@ -30,7 +30,7 @@ async fn five_hundred_locks_and_two_hundred_waiters_survive_a_kill_of_all_nodes(
     cluster.spawn_all().await;
     cluster.wait_for_leader().await;
     let client = cluster.client("after");
-    let after = picture(&client).await;
+    let after = lock_summaries(&client).await;
     assert_eq!(before, after, "holders, tokens and the order of waiters");
 
     // Waiters are still granted the lock in order, with increasing tokens.

@@ -102,7 +102,8 @@ async fn a_follower_with_a_hung_disk_drops_its_read_lease_and_forwards_reads() {
     let writer = at(1);
     let reader = at(2);
     let reads_from = async |source| {
-        let has_source = async || (reader.got("k", None).await.ok()?.from == source).then_some(());
+        let has_source =
+            async || (reader.get_with_version("k", None).await.ok()?.from == source).then_some(());
         cluster.wait_until(&format!("a read from {source:?}"), has_source).await;
     };
     reads_from(Source::Shared).await;

@@ -27,7 +27,7 @@ use dsync_core::node::{ClusterId, Role};
 use dsync_tests::process::node::Node;
 use dsync_tests::process::stats::Usage;
 use dsync_tests::process::{Access, Cluster, Plan, dsctl, net};
-use dsync_tests::wire::{Raw, many_descriptors, request_frame};
+use dsync_tests::wire::{Raw, raise_open_file_limit, request_frame};
 use futures::future::join_all;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -366,7 +366,7 @@ async fn flood(address: &str, times: usize, said: &[u8]) {
 }
 
 async fn assert_node_survives_abuse(role: Role, closed: bool) {
-    many_descriptors();
+    raise_open_file_limit();
     let mut target = TargetNode::start(role, closed).await;
     let pid = target.cluster.nodes.first().and_then(Node::pid).unwrap();
     let warm = WellBehavedClients::start(&target.cluster, role);

@@ -11,7 +11,7 @@ use dsync_tests::load::holdings::name;
 use dsync_tests::process::node::{Node, http_get};
 use dsync_tests::process::stats::Usage;
 use dsync_tests::process::{Cluster, Plan};
-use dsync_tests::wire::{Raw, crowd, hail, many_descriptors, net};
+use dsync_tests::wire::{Raw, hail, net, open_idle_connections, raise_open_file_limit};
 use futures::future::join_all;
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 use tokio::time::sleep;
@@ -87,7 +87,7 @@ async fn client_connections_leave_file_descriptors_for_the_raft_log() {
     let address = cluster.endpoints();
     let pid = cluster.nodes[0].pid().unwrap();
     assert_eq!(soft_limit(pid), 300);
-    let mut held = crowd(&address, 300).await;
+    let mut held = open_idle_connections(&address, 300).await;
     let open = Usage::of(pid).descriptors;
     assert!(held.len() > 50 && held.len() < 200, "{} found a seat", held.len());
     assert!(open < 250, "{open} of 300 descriptors are used, by {} clients", held.len());
@@ -139,7 +139,7 @@ async fn idle_clients_do_not_block_connections_between_nodes() {
     let mut idle = Vec::new();
     for node in &cluster.nodes {
         held.push(connect(&node.listen).await);
-        idle.extend(crowd(&node.listen, 300).await);
+        idle.extend(open_idle_connections(&node.listen, 300).await);
     }
     cluster.node(leader.at).kill();
     held.remove(leader.at);
@@ -217,12 +217,13 @@ fn usage(cluster: &Cluster) -> Vec<(u32, Usage)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_idle_clients_use_little_memory_and_allow_failover() {
-    many_descriptors();
+    raise_open_file_limit();
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.wait_for_leader().await;
     cluster.dsctl(&["lock", "acquire", "before", "-o", "json"]).await.ok();
     let mut before = usage(&cluster);
-    let crowds = cluster.nodes.iter().map(|node| crowd(&node.listen, 10_000 / 3 + 1));
+    let crowds =
+        cluster.nodes.iter().map(|node| open_idle_connections(&node.listen, 10_000 / 3 + 1));
     let idle: Vec<Raw> = join_all(crowds).await.into_iter().flatten().collect();
     assert!(idle.len() >= 10_000, "{} found a seat", idle.len());
     for (pid, before) in &before {
@@ -242,7 +243,7 @@ async fn ten_thousand_idle_clients_use_little_memory_and_allow_failover() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn short_lived_connections_leak_no_memory_or_file_descriptors() {
-    many_descriptors();
+    raise_open_file_limit();
     let cluster = Cluster::start(1).await;
     let address = cluster.endpoints();
     cluster.dsctl(&["lock", "acquire", "before", "-o", "json"]).await.ok();

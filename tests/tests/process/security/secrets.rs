@@ -14,7 +14,7 @@ use dsync_core::access::Right;
 use dsync_core::node::Role;
 use dsync_tests::process::node::{Node, http_get};
 use dsync_tests::process::ports::Ports;
-use dsync_tests::process::steps::{Steps, only_the_new_one_opens};
+use dsync_tests::process::steps::{Steps, assert_only_new_secret_works};
 use dsync_tests::process::unit::Unit;
 use dsync_tests::process::{Access, Cluster, Redis, RedisPlan, binaries, dsctl};
 use rustix::process::Signal;
@@ -206,7 +206,7 @@ async fn rotate_secret(heading: &str) {
     steps.take(&endpoints, &home, async |commands| site.run_commands(&commands).await).await;
 
     let new = site.secret();
-    only_the_new_one_opens(&old, &new, &site.cluster.endpoints()).await;
+    assert_only_new_secret_works(&old, &new, &site.cluster.endpoints()).await;
     assert!(
         site.redis_accepts_password(&new.redis_password())
             && !site.redis_accepts_password(&old.redis_password())
