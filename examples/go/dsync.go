@@ -341,6 +341,9 @@ func (c *Client) do(ctx context.Context, request Request, reply any) (time.Time,
 	for attempt, node := 0, int(c.current.Load()); ; attempt++ {
 		// Each round allows more time, in case the nodes are slow rather than frozen.
 		limit := cmp.Or(request.attemptTimeout, attemptTimeout) * time.Duration(1+attempt/max(nodes, 3))
+		if nodes == 1 {
+			limit /= 2 // a load balancer may pick the same frozen node several times
+		}
 		sent := time.Now()
 		failure, refused := c.send(ctx, c.config.Nodes[node], request, request.wait+limit, reply)
 		if failure == nil {

@@ -321,7 +321,8 @@ export class Client {
     for (let attempt = 0, node = this.#current; performance.now() < deadline; attempt++) {
       request.signal?.throwIfAborted();
       // Each round allows more time, in case the nodes are slow rather than frozen.
-      const limit = (request.attemptTimeout ?? ATTEMPT_TIMEOUT) * (1 + Math.floor(attempt / Math.max(count, 3)));
+      let limit = (request.attemptTimeout ?? ATTEMPT_TIMEOUT) * (1 + Math.floor(attempt / Math.max(count, 3)));
+      if (count === 1) limit /= 2; // a load balancer may pick the same frozen node several times
       const sent = performance.now();
       const result = await this.#send(node, { ...request, key }, Math.min(wait + limit, deadline - sent));
       if (!result.failure) return { reply: result.reply, sent };
