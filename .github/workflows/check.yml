@@ -31,7 +31,7 @@ jobs:
           - name: tests
             command: tests/run && tests/run --rest
           - name: licences
-            command: tests/scripts/tool deny && cargo deny check
+            command: tests/scripts/tool deny && cargo deny check licenses bans sources
     steps:
       - uses: actions/checkout@v4
       - uses: mamba-org/setup-micromamba@v2
@@ -46,3 +46,9 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: cargo run --release --bin dsd -- demo
+      - name: A command runs under a lock
+        run: |
+          cargo build --release --bin dsd --bin dsctl
+          target/release/dsd dev &
+          target/release/dsctl cluster wait --for all-up --timeout 60s
+          target/release/dsctl lock run smoke -- true

@@ -9,17 +9,25 @@ use dsync::api::{
     QueueReply, QueueRequest, ServiceRequest as _,
 };
 use dsync_core::protocol::name::Name;
+use dsync_core::queue::TraceContext;
 use dsync_ops::cluster::survey::EACH;
 use dsync_ops::node::{NodeRef, NodeRoute};
 use dsync_ops::{Backend, Call, Error, Result, Served};
 
 use crate::ctx::Ctx;
 use crate::error::Failure;
+use crate::settings::process_vars;
 use crate::survey::{self, client};
 
 /// An error suggests retrying with the request id only if the nodes remember the id for at least
 /// this long.
 const MANUAL_RETRY_WINDOW: Duration = Duration::from_secs(60);
+
+/// Returns the trace that `queue work` or another caller has put into the environment.
+fn inherited_trace() -> Option<TraceContext> {
+    let parent = process_vars("TRACEPARENT")?;
+    TraceContext::parse(&parent, &process_vars("TRACESTATE").unwrap_or_default())
+}
 
 #[async_trait]
 impl Backend for Ctx {
@@ -28,10 +36,13 @@ impl Backend for Ctx {
     }
 
     async fn queue(&self, mut request: QueueRequest, call: Call) -> Result<Served<QueueReply>> {
-        if crate::settings::process_vars("DSYNC_JOB_ID").is_some()
-            && let QueueRequest::Do { command, .. } = &mut request
-        {
-            command.mark_push_from_running_job();
+        if let QueueRequest::Do { command, .. } = &mut request {
+            if process_vars("DSYNC_JOB_ID").is_some() {
+                command.mark_push_from_running_job();
+            }
+            if let Some(trace) = inherited_trace() {
+                command.set_trace(&trace);
+            }
         }
         let is_remembered = request.rules().known_for() >= MANUAL_RETRY_WINDOW;
         let options = self.options(self.settings.timeout + call.wait, None);

@@ -38,7 +38,7 @@ use self::terminal::TerminalGuard;
 pub(crate) use guardian::GUARDIAN_NAME;
 pub(crate) use orphans::inherit_orphans;
 pub(crate) use stop::SHORT_GRACE;
-pub(crate) use system::{exit_by_signal, ignores_signal};
+pub(crate) use system::exit_by_signal;
 pub(crate) use terminal::has_terminal;
 
 /// How often to poll for changes in the command's state that no signal reports.

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::fs;
 use std::time::Duration;
 
 use dsync_core::Code;
@@ -84,10 +85,11 @@ impl Signals {
     /// Receives these signals, except those that the parent process ignores (nohup, background
     /// jobs).
     fn listen_for(signals: &[Signal]) -> Result<Self> {
+        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let mut streams = Vec::new();
         for one in signals {
             let number = one.as_raw();
-            if crate::child::ignores_signal(*one) {
+            if is_ignored(&status, *one) {
                 continue;
             }
             let stream = signal(SignalKind::from_raw(number)).map_err(|error| {

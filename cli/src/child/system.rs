@@ -8,7 +8,7 @@ use std::ptr;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use rustix::process::{Pid, Resource, Rlimit, Signal, getpid};
+use rustix::process::{Pid, Resource, Rlimit, getpid};
 use rustix::time::clock_gettime;
 use tokio::process::Command;
 
@@ -20,16 +20,6 @@ pub(super) const TOO_LATE: i32 = libc::ETIME;
 /// Reads the clock of leases, which continues while the machine is suspended.
 pub(super) fn boot_time() -> Duration {
     Duration::try_from(clock_gettime(BOOT_CLOCK)).unwrap_or(Duration::MAX)
-}
-
-/// Returns whether this process ignores `signal`, as it does under nohup or in a background job.
-pub(crate) fn ignores_signal(signal: Signal) -> bool {
-    // SAFETY: without a new action, sigaction only fills `current`, which outlives the call.
-    unsafe {
-        let mut current = std::mem::zeroed::<libc::sigaction>();
-        libc::sigaction(signal.as_raw(), ptr::null(), &raw mut current) == 0
-            && current.sa_sigaction == libc::SIG_IGN
-    }
 }
 
 /// Installs a hook that runs between fork and exec. A child without a guardian is set to die with

@@ -58,7 +58,7 @@ pub(super) fn forget(port: u16) {
 
 /// Creates the directory for the doctor's notes if it does not exist.
 pub(super) fn make_folder() {
-    drop(notes::folder().map(|folder| DirBuilder::new().mode(0o700).create(folder)));
+    drop(DirBuilder::new().mode(0o700).create(notes::folder()));
 }
 
 /// Masks the names of configured files that do not exist, because the operator may have entered a

@@ -158,7 +158,7 @@ mod tests {
         assert!(check_new_token_name("bot", &list, Path::new("tokens")).is_ok());
         let twice = refused("ci");
         assert_eq!(twice.fault.message, "tokens already has a token ci");
-        assert!(twice.fault.hint.unwrap().ends_with("dsctl token revoke ci --file tokens"));
+        assert!(twice.fault.hint.unwrap().ends_with("`dsctl token revoke ci --file tokens`"));
         for name in ["a b", "", "a\nb"] {
             let failure = refused(name);
             assert!(failure.fault.message.contains("letters, digits"), "{failure:?}");

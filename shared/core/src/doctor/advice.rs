@@ -38,7 +38,7 @@ impl Absence {
             ),
             Self::Slow => format!(
                 "check the process of {nodes}: it is suspended, has no CPU time, or its \
-                 disk hangs; restart it if it does not recover"
+                 disk hangs; restarting it is safer than kill -CONT"
             ),
             Self::Unreachable => format!(
                 "check the machine of {nodes}: it is off or overloaded, or a firewall or a missing \

@@ -25,13 +25,13 @@ struct ExitNote {
 /// Maximum age of an exit report. Older reports are probably from another cluster.
 const EXIT_REPORT_MAX_AGE: Duration = Duration::from_secs(3_600);
 
-fn current_uid() -> Option<u32> {
-    Some(fs::metadata("/proc/self").ok()?.uid())
+fn current_uid() -> u32 {
+    rustix::process::geteuid().as_raw()
 }
 
 /// Returns the path of this user's folder for notes, which may not exist yet.
-pub fn folder() -> Option<PathBuf> {
-    Some(std::env::temp_dir().join(format!("dsync-{}", current_uid()?)))
+pub fn folder() -> PathBuf {
+    std::env::temp_dir().join(format!("dsync-{}", current_uid()))
 }
 
 /// Returns the path of the exit report of the node that used `port`.
@@ -42,10 +42,9 @@ pub fn file(port: u16) -> Option<PathBuf> {
 /// Returns the path of a note. Returns `None` unless the folder is private to this user, because
 /// any user could have created a folder with that name.
 pub fn path(name: &str) -> Option<PathBuf> {
-    let folder = folder()?;
+    let folder = folder();
     let found = fs::symlink_metadata(&folder).ok()?;
-    let is_own =
-        found.is_dir() && Some(found.uid()) == current_uid() && found.mode() & 0o777 == 0o700;
+    let is_own = found.is_dir() && found.uid() == current_uid() && found.mode() & 0o777 == 0o700;
     is_own.then(|| folder.join(name))
 }
 

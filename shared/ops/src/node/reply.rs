@@ -109,6 +109,6 @@ mod tests {
         ] {
             assert_eq!(reason(message), short);
         }
-        assert_eq!(reason(&"é".repeat(100)).chars().count(), 81);
+        assert_eq!(reason(&"é".repeat(2 * REASON_MAX)).chars().count(), REASON_MAX + 1);
     }
 }

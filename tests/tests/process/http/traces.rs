@@ -2,6 +2,7 @@
 #![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use dsync_core::node::Role;
+use dsync_tests::process::dsctl;
 use dsync_tests::process::web::{ask, ask_with};
 use serde_json::json;
 
@@ -27,9 +28,15 @@ async fn check_trace_context_propagation(store: Store) {
         assert_eq!(pushed.expect(201)["status"], "created", "attempt {span}");
     }
     let print = "echo $TRACEPARENT $TRACESTATE";
+    let mut push = dsctl::command(&addresses[0], &["queue", "push", "q", "x"]);
+    push.env("TRACEPARENT", traceparent(5));
+    dsctl::run_command(push).await.expect(0);
     let worked =
         nodes.cluster.dsctl(&["queue", "work", "q", "--drain", "--", "sh", "-c", print]).await;
-    assert_eq!(worked.expect(0).stdout, format!("{} a=1,b=2\n", traceparent(1)));
+    assert_eq!(
+        worked.expect(0).stdout,
+        format!("{} a=1,b=2\n{}\n", traceparent(1), traceparent(5))
+    );
 
     let jobs =
         json!({"jobs": [{"payload": "a"}, {"payload": "b", "headers": {"traceparent": "own"}}]});

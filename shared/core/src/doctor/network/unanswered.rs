@@ -36,7 +36,7 @@ fn check_unanswered_request(observed: &Observations, one: &DialResult) -> Option
     let text = format!("{name} ({address}) accepts connections, but answers no requests");
     let fix = format!(
         "check the process of {name}: it is suspended, has no CPU time, or its disk \
-         hangs; if it works, the network to it is too slow"
+         hangs; restarting it is safer than kill -CONT; if it works, the network to it is too slow"
     );
     let by = silence.through.as_deref().unwrap_or("dsctl");
     let check = Check::fail("DS-NET-012", text).at(&name);
