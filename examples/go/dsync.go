@@ -8,6 +8,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,6 +19,8 @@ import (
 	"net/http/httptrace"
 	"net/url"
 	"os"
+	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -26,6 +29,7 @@ const (
 	attemptTimeout = 2 * time.Second  // a frozen node accepts connections, but never responds
 	pollWait       = time.Second      // short, so that a failed node is noticed in time
 	waiterLease    = 10 * time.Second // how long a dead waiter can delay the others
+	maxWait        = 24 * time.Hour   // the most that a node allows for one request
 	defaultLease   = 30 * time.Second
 	dedupWindow    = 2 * time.Minute // a later retry of a push could duplicate a finished job
 )
@@ -35,6 +39,8 @@ var (
 	ErrNotAcquired = errors.New("dsync: the lock was not acquired")
 	// ErrLost means that a lock or job was taken away, or could not be renewed in time.
 	ErrLost = errors.New("dsync: the lease was lost")
+
+	errTimeLimit = errors.New("dsync: the job exceeded its time limit")
 )
 
 // Error is a failed request.
@@ -42,11 +48,12 @@ type Error struct {
 	Status    int // 0 if no node responded
 	Code      string
 	Detail    string
+	Hint      string
 	Outcome   string // whether the request took effect: "none", "done" or "unknown"
 	Retryable bool
 }
 
-func (e *Error) Error() string { return "dsync: " + e.Detail }
+func (e *Error) Error() string { return strings.TrimSuffix("dsync: "+e.Detail+"; "+e.Hint, "; ") }
 
 // Is lets errors.Is recognize ErrNotAcquired and ErrLost.
 func (e *Error) Is(target error) bool {
@@ -75,6 +82,13 @@ func New(config Config) (*Client, error) {
 	if len(config.Nodes) == 0 {
 		return nil, errors.New("dsync: Config.Nodes is empty")
 	}
+	nodes := make([]string, len(config.Nodes))
+	for index, node := range config.Nodes {
+		if nodes[index] = strings.TrimSpace(node); !isHostPort(nodes[index]) {
+			return nil, fmt.Errorf("dsync: %q in Config.Nodes is not host:port", node)
+		}
+	}
+	config.Nodes, config.Token = nodes, strings.TrimSpace(config.Token)
 	host, _ := os.Hostname()
 	config.Owner = cmp.Or(config.Owner, fmt.Sprintf("%s:%d", host, os.Getpid()))
 	config.Timeout = cmp.Or(config.Timeout, 15*time.Second)
@@ -82,7 +96,7 @@ func New(config Config) (*Client, error) {
 	if len(config.CA) > 0 {
 		transport.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
 		if !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(config.CA) {
-			return nil, errors.New("dsync: Config.CA contains no certificate")
+			return nil, errors.New("dsync: Config.CA is not the PEM text of a certificate")
 		}
 	}
 	return &Client{config: config, http: http.Client{Transport: transport}}, nil
@@ -91,7 +105,7 @@ func New(config Config) (*Client, error) {
 // LockOptions are the options of WithLock.
 type LockOptions struct {
 	TTL  time.Duration // how long the lock outlives a dead holder; by default, 30 s
-	Wait time.Duration // how long to wait for another holder, at most 24 h
+	Wait time.Duration // how long to wait for another holder; math.MaxInt64 for no limit
 }
 
 // WithLock acquires a lock, renews it while work runs, and releases it. The work gets the fencing
@@ -100,7 +114,11 @@ func (c *Client) WithLock(ctx context.Context, name string, options LockOptions,
 	work func(ctx context.Context, token uint64) error) error {
 	ttl, waitUntil := cmp.Or(options.TTL, defaultLease), time.Now().Add(options.Wait)
 	for ctx.Err() == nil {
-		token, err := c.acquire(ctx, name, waitUntil)
+		wait := max(0, time.Until(waitUntil))
+		token, err := c.acquire(ctx, name, ttl, min(wait, maxWait))
+		if wait > maxWait && errors.Is(err, ErrNotAcquired) {
+			continue
+		}
 		if err == nil {
 			var started bool
 			if started, err = c.hold(ctx, name, token, ttl, work); started {
@@ -116,18 +134,19 @@ func (c *Client) WithLock(ctx context.Context, name string, options LockOptions,
 }
 
 // acquire returns the token of a grant that has only the short lease of a waiter.
-func (c *Client) acquire(ctx context.Context, name string, waitUntil time.Time) (uint64, error) {
+func (c *Client) acquire(ctx context.Context, name string, ttl, wait time.Duration) (uint64, error) {
 	var reply struct {
 		Session string
 		Token   uint64 `json:",string"`
 	}
-	params := Params{"owner": c.config.Owner, "ttl_ms": waiterLease.Milliseconds(), "poll_ms": 0}
-	params["wait_ms"] = max(0, time.Until(waitUntil).Milliseconds())
+	waitUntil := time.Now().Add(wait)
+	params := Params{"owner": c.config.Owner, "wait_ms": wait.Milliseconds(), "poll_ms": 0}
+	params["ttl_ms"] = min(ttl, waiterLease).Milliseconds() // a renewal cannot shorten the lease
 	// This request is not interrupted, because its response is needed to withdraw it.
 	detached := context.WithoutCancel(ctx)
 	err := c.Do(detached, Request{Route: "lock/acquire", Name: name, Params: params}, &reply)
 	for err == nil && reply.Token == 0 {
-		poll := Request{Route: "lock/ticket", Name: reply.Session, wait: pollWait}
+		poll := Request{Route: "lock/ticket", Name: reply.Session, Wait: pollWait}
 		poll.Params = Params{"wait_ms": pollWait.Milliseconds()}
 		poll.persistUntil = waitUntil.Add(pollWait + c.config.Timeout)
 		err = c.Do(ctx, poll, &reply)
@@ -178,7 +197,7 @@ func (c *Client) keep(ctx context.Context, renewal Request, ttl time.Duration,
 		}
 	}()
 	err = work(workCtx)
-	if cause := context.Cause(workCtx); errors.Is(cause, ErrLost) {
+	if cause := context.Cause(workCtx); errors.Is(cause, ErrLost) && !errors.Is(err, cause) {
 		err = errors.Join(cause, err)
 	}
 	return true, err
@@ -186,10 +205,11 @@ func (c *Client) keep(ctx context.Context, renewal Request, ttl time.Duration,
 
 // Job is a job to push, or one that a handler receives.
 type Job struct {
-	ID      string            `json:"id"` // by default, a random one
-	Payload []byte            `json:"payload_base64"`
-	Headers map[string]string `json:"headers,omitempty"`
-	Attempt int               `json:"attempt,omitempty"` // set on delivery, counted from 1
+	ID      string // by default, a random one
+	Payload []byte `json:"payload_base64"`
+	Headers map[string]string
+	Attempt int    // set on delivery, counted from 1
+	Options Params // further parameters of a push, such as {"delay": "5m", "fence": token}
 }
 
 type insideJob struct{}
@@ -197,16 +217,27 @@ type insideJob struct{}
 // Push adds a job and returns its id, even with an error. If the outcome is unknown, push again
 // with that id. With a handler's context, the job is a follow-up, which a full cluster accepts.
 func (c *Client) Push(ctx context.Context, queue string, job Job) (string, error) {
-	job.ID, job.Attempt = cmp.Or(job.ID, newID()), 0
-	job.Payload = append([]byte{}, job.Payload...) // nil would be encoded as null
+	id := cmp.Or(job.ID, newID())
+	fields := Params{"id": id, "payload_base64": base64.StdEncoding.EncodeToString(job.Payload)}
+	if job.Headers != nil {
+		fields["headers"] = job.Headers
+	}
+	params := Params{"jobs": []Params{fields}}
+	for key, value := range job.Options {
+		if key == "fence" || key == "fence_name" || key == "durability" {
+			params[key] = fmt.Sprint(value) // these apply to the whole request, and a token is a string
+		} else {
+			fields[key] = value
+		}
+	}
 	ctx, cancel := context.WithTimeout(ctx, dedupWindow)
 	defer cancel()
-	push := Request{Route: "queue/push-batch", Name: queue, Params: Params{"jobs": []Job{job}}}
-	return job.ID, c.Do(ctx, push, nil)
+	return id, c.Do(ctx, Request{Route: "queue/push-batch", Name: queue, Params: params}, nil)
 }
 
 // Handler runs a job. An error or a panic is a failed attempt, and nil acknowledges the job.
-// Its context ends when the lease is lost or the worker is cancelled.
+// Its context ends when the lease is lost, the job's time limit passes, or the worker is cancelled.
+// After that, the job is not acknowledged, whatever the handler returns.
 type Handler func(ctx context.Context, job Job) error
 
 // WorkOptions are the options of Work.
@@ -226,7 +257,7 @@ type delivery struct {
 // the running job, which returns to the queue without losing an attempt.
 func (c *Client) Work(ctx context.Context, queue string, options WorkOptions, handler Handler) error {
 	lease := cmp.Or(options.Lease, defaultLease)
-	pop := Request{Route: "queue/pop", Name: queue, Key: newID(), wait: pollWait}
+	pop := Request{Route: "queue/pop", Name: queue, Key: newID(), Wait: pollWait}
 	pop.Params = Params{"owner": c.config.Owner, "lease_ms": lease.Milliseconds(), "wait_ms": pollWait.Milliseconds()}
 	stopped := func() bool { return isClosed(options.Stop) || ctx.Err() != nil }
 	for !stopped() {
@@ -272,14 +303,19 @@ func (c *Client) process(ctx context.Context, queue string, job delivery, lease 
 	if !stopped {
 		renewal := Request{Route: "queue/extend", Name: queue}
 		renewal.Params = Params{"receipt": job.Receipt, "lease_ms": lease.Milliseconds()}
-		var failure error
-		started, _ := c.keep(ctx, renewal, lease, func(ctx context.Context) error {
-			failure = run(context.WithValue(ctx, insideJob{}, true), handler, job.Job)
-			return failure
+		limited := ctx
+		if limit, _ := time.ParseDuration(job.Headers["dsync-timeout-ms"] + "ms"); limit > 0 {
+			var cancel context.CancelFunc
+			limited, cancel = context.WithTimeoutCause(ctx, limit, errTimeLimit)
+			defer cancel()
+		}
+		started, failure := c.keep(limited, renewal, lease, func(ctx context.Context) error {
+			err := run(context.WithValue(ctx, insideJob{}, true), handler, job.Job)
+			return errors.Join(context.Cause(ctx), err) // an interrupted handler may not have finished
 		})
-		if started && failure == nil {
+		if failure == nil {
 			report.Route = "queue/ack"
-		} else if started && ctx.Err() == nil {
+		} else if started && ctx.Err() == nil || context.Cause(limited) == errTimeLimit {
 			report.Route, report.Params["error"] = "queue/nack", fmt.Sprintf("%.4096v", failure)
 		}
 	}
@@ -313,19 +349,20 @@ func run(ctx context.Context, handler Handler, job Job) error {
 // Params are the parameters of a request.
 type Params map[string]any
 
-// Request is a request to /v1/ROUTE/NAME.
+// Request is a request to /v1/ROUTE/NAME, or to /v1/ROUTE if it has no name.
 type Request struct {
-	Method, Route, Name string // the method is POST by default
-	Params              Params // sent as JSON
-	Key                 string // the idempotency key; by default, a random one
+	Method, Route, Name string        // the method is POST by default
+	Params              Params        // sent as JSON
+	Key                 string        // the idempotency key; by default, a random one
+	Wait                time.Duration // how long the node may hold the request; set "wait_ms" in Params too
 
-	wait           time.Duration // how long the node may hold the request
 	attemptTimeout time.Duration
 	persistUntil   time.Time // replaces the timeout, and applies even if all nodes are down
 }
 
 // Do sends a request to one node after another, always with the same idempotency key.
-// It decodes the response into reply, unless that is nil.
+// It decodes the response into reply, unless that is nil. It is only for routes that take their
+// parameters as JSON, and not for those whose body is a payload or a value.
 func (c *Client) Do(ctx context.Context, request Request, reply any) error {
 	_, err := c.do(ctx, request, reply)
 	return err
@@ -334,7 +371,7 @@ func (c *Client) Do(ctx context.Context, request Request, reply any) error {
 // do also returns when the last attempt was sent, which is when a renewed lease begins.
 func (c *Client) do(ctx context.Context, request Request, reply any) (time.Time, error) {
 	request.Key = cmp.Or(request.Key, newID())
-	deadline := cmp.Or(request.persistUntil, time.Now().Add(request.wait+c.config.Timeout))
+	deadline := cmp.Or(request.persistUntil, time.Now().Add(request.Wait+c.config.Timeout))
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	nodes, uncertain, refusals := len(c.config.Nodes), false, 0
@@ -345,7 +382,7 @@ func (c *Client) do(ctx context.Context, request Request, reply any) (time.Time,
 			limit /= 2 // a load balancer may pick the same frozen node several times
 		}
 		sent := time.Now()
-		failure, refused := c.send(ctx, c.config.Nodes[node], request, request.wait+limit, reply)
+		failure, refused := c.send(ctx, c.config.Nodes[node], request, request.Wait+limit, reply)
 		if failure == nil {
 			return sent, nil
 		}
@@ -396,9 +433,16 @@ func (c *Client) send(ctx context.Context, node string, request Request, limit t
 		failure.Detail = err.Error()
 	} else if response.StatusCode >= 300 {
 		failure.Retryable = response.StatusCode >= 500
-		_ = json.Unmarshal(body, failure) // an error of a proxy is not JSON, and keeps the defaults
-	} else if reply == nil || json.Unmarshal(body, reply) == nil {
+		if json.Unmarshal(body, failure) != nil { // for example, the error of a proxy
+			failure.Detail += fmt.Sprintf(": %.200s", bytes.TrimSpace(body))
+		}
+	} else if reply == nil {
 		return nil, false
+	} else if err = json.Unmarshal(body, reply); err == nil {
+		return nil, false
+	} else {
+		failure.Code, failure.Retryable = "invalid_response", false
+		failure.Detail += ": cannot decode the response: " + err.Error()
 	}
 	return failure, false
 }
@@ -410,7 +454,7 @@ func (c *Client) encode(ctx context.Context, node string, request Request) (*htt
 			return nil, err
 		}
 	}
-	address := "http://" + node + "/v1/" + request.Route + "/" + url.PathEscape(request.Name)
+	address := strings.TrimSuffix("http://"+node+"/v1/"+request.Route+"/"+url.PathEscape(request.Name), "/")
 	encoded, err := http.NewRequestWithContext(ctx, cmp.Or(request.Method, http.MethodPost), address, &body)
 	if err != nil {
 		return nil, err
@@ -428,6 +472,15 @@ func (c *Client) encode(ctx context.Context, node string, request Request) (*htt
 		encoded.Header.Set("Dsync-Follow-Up", "true")
 	}
 	return encoded, nil
+}
+
+func isHostPort(node string) bool {
+	address, err := url.Parse("http://" + node)
+	if err != nil || address.Host != node || address.Hostname() == "" {
+		return false
+	}
+	_, err = strconv.ParseUint(address.Port(), 10, 16)
+	return err == nil
 }
 
 func newID() string { return fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64()) }

@@ -15,6 +15,7 @@ import { format } from "node:util";
 const ATTEMPT_TIMEOUT = 2_000; // a frozen node accepts connections, but never responds
 const POLL_WAIT = 1_000; // short, so that a failed node is noticed in time
 const WAITER_LEASE = 10_000; // how long a dead waiter can delay the others
+const MAX_WAIT = 86_400_000; // the most that a node allows for one request
 const DEFAULT_LEASE = 30_000;
 const DEDUP_WINDOW = 120_000; // a later retry of a push could duplicate a finished job
 
@@ -29,9 +30,9 @@ const DEDUP_WINDOW = 120_000; // a later retry of a push could duplicate a finis
  *
  * @typedef {Omit<Job, "payload"> & {receipt: string, payload?: string, payload_base64?: string}} Delivery
  *
- * @typedef {object} Request A request to /v1/ROUTE/NAME.
+ * @typedef {object} Request A request to a route that takes its parameters as JSON: /v1/ROUTE/NAME.
  * @property {string} route
- * @property {string} name
+ * @property {string} [name]
  * @property {string} [method] By default, POST.
  * @property {Record<string, unknown>} [params] Sent as JSON.
  * @property {string} [key] The idempotency key; by default, a random one.
@@ -48,9 +49,10 @@ export class DsyncError extends Error {
   /** Set by `push`. @type {string | undefined} */
   jobId;
 
-  /** @param {{detail: string, status?: number, code?: string, outcome?: string, retryable?: boolean}} problem */
-  constructor({ detail, status = 0, code = "unavailable", outcome = "unknown", retryable = true }) {
-    super(detail);
+  /** @param {{detail: string, hint?: string, status?: number, code?: string, outcome?: string, retryable?: boolean}} problem */
+  constructor({ detail, hint, status = 0, code = "unavailable", outcome = "unknown", retryable = true }) {
+    super(hint ? `${detail}; ${hint}` : detail);
+    this.hint = hint;
     /** 0 if no node responded. */
     this.status = status;
     this.code = code;
@@ -87,8 +89,9 @@ export class Client {
    */
   constructor({ nodes, token, ca, owner = `${hostname()}:${process.pid}`, timeout = 15_000 }) {
     if (nodes.length === 0) throw new TypeError("nodes is empty");
-    this.#nodes = nodes.map((node) => new URL(`${token || ca ? "https" : "http"}://${node}`));
-    this.#token = token;
+    if (ca && !ca.includes("-----BEGIN CERTIFICATE-----")) throw new TypeError("ca is not PEM text");
+    this.#token = token?.trim();
+    this.#nodes = nodes.map((node) => parseNode(this.#token || ca ? "https" : "http", node.trim()));
     this.#ca = ca;
     this.#owner = owner;
     this.#timeout = timeout;
@@ -97,27 +100,31 @@ export class Client {
   /**
    * Acquires a lock, renews it while `work` runs, and releases it. The work gets the fencing token,
    * and must stop when its signal aborts. If the lock was lost, this rejects with a `lost` error.
+   * The signal is stale after synchronous work, which delays its timer, so writes need the token as a fence.
    * @template T
    * @param {string} name
    * @param {object} options
    * @param {number} [options.ttl] How long the lock outlives a dead holder.
-   * @param {number} [options.wait] How long to wait for another holder, at most 24 h.
+   * @param {number} [options.wait] How long to wait for another holder. It can be `Infinity`.
    * @param {AbortSignal} [options.signal] Cancels the wait, and is passed on to the work.
    * @param {(token: bigint, signal: AbortSignal) => T | Promise<T>} work
    * @returns {Promise<T>}
    */
   async withLock(name, { ttl = DEFAULT_LEASE, wait = 0, signal }, work) {
+    if (typeof work !== "function") throw new TypeError("work is not a function");
     const waitUntil = performance.now() + wait;
     for (;;) {
+      const until = Math.min(waitUntil, performance.now() + MAX_WAIT);
       let started = false;
       try {
-        const token = await this.#acquire(name, waitUntil, signal);
+        const token = await this.#acquire(name, ttl, until, signal);
         const renewal = { route: "lock/renew", name, params: { token, ttl_ms: ttl }, signal };
         return await this.#keep(renewal, ttl, (signal) => {
           started = true;
           return work(BigInt(token), signal);
         }).finally(() => this.#release(name, token));
       } catch (error) {
+        if (!started && until < waitUntil && error instanceof DsyncError && error.notAcquired) continue;
         // A pause or an outage can end the place in line, or a grant that was not yet renewed.
         if (started || !isLost(error) || performance.now() > waitUntil + this.#timeout) throw error;
       }
@@ -127,14 +134,16 @@ export class Client {
   /**
    * Returns the token of a grant that has only the short lease of a waiter.
    * @param {string} name
+   * @param {number} ttl
    * @param {number} waitUntil
    * @param {AbortSignal} [signal]
    * @returns {Promise<string>}
    */
-  async #acquire(name, waitUntil, signal) {
+  async #acquire(name, ttl, waitUntil, signal) {
     signal?.throwIfAborted();
     const left = () => Math.max(0, Math.round(waitUntil - performance.now()));
-    const params = { owner: this.#owner, ttl_ms: WAITER_LEASE, wait_ms: left(), poll_ms: 0 };
+    // The lease must not exceed the ttl, because a renewal cannot shorten it.
+    const params = { owner: this.#owner, ttl_ms: Math.min(ttl, WAITER_LEASE), wait_ms: left(), poll_ms: 0 };
     // This request is not interrupted, because its response is needed to withdraw it.
     let { session, token } = await this.request({ route: "lock/acquire", name, params });
     const poll = { route: "lock/ticket", name: session, params: { wait_ms: POLL_WAIT }, wait: POLL_WAIT };
@@ -180,7 +189,8 @@ export class Client {
     signal?.throwIfAborted();
     const left = () => sent + 0.9 * ttl - performance.now(); // the rest is the work's time to stop
     const lost = new DsyncError({ detail: "the lease was lost", code: "session_expired", retryable: false });
-    const working = childController(signal);
+    const working = new AbortController();
+    const detach = forwardAbort(signal, working);
     // Renewals outlast the signal, because aborted work needs its lease until it has returned.
     const renewing = new AbortController();
     const renew = async () => {
@@ -202,7 +212,7 @@ export class Client {
       throw lost.cause ? lost : error;
     } finally {
       renewing.abort();
-      working.detach();
+      detach();
     }
   }
 
@@ -211,10 +221,15 @@ export class Client {
    * Inside a handler, the job is a follow-up, which a full cluster accepts.
    * @param {string} queue
    * @param {string | Uint8Array} payload
-   * @param {{id?: string, headers?: Record<string, string>, signal?: AbortSignal}} [options]
+   * @param {{id?: string, fence?: bigint, signal?: AbortSignal, [option: string]: unknown}} [options]
+   *   `fence` is the token of a lock. The node checks all further options, such as `headers` or `delay: "5m"`.
    */
-  async push(queue, payload, { id = randomUUID(), headers, signal } = {}) {
-    const params = { jobs: [{ id, headers, payload_base64: Buffer.from(payload).toString("base64") }] };
+  async push(queue, payload, { id = randomUUID(), signal, fence, fence_name, durability, ...options } = {}) {
+    if (typeof payload !== "string" && !(payload instanceof Uint8Array)) {
+      throw new TypeError("payload is neither a string nor a Uint8Array");
+    }
+    const job = { ...options, id, payload_base64: Buffer.from(payload).toString("base64") };
+    const params = { jobs: [job], fence, fence_name, durability };
     const timeout = Math.min(this.#timeout, DEDUP_WINDOW);
     try {
       await this.request({ route: "queue/push-batch", name: queue, params, signal, timeout });
@@ -227,7 +242,8 @@ export class Client {
 
   /**
    * Runs the jobs of a queue one at a time, and waits out outages. A job is acknowledged when its
-   * handler resolves, and has failed if it throws. The handler's signal aborts if the lease is lost.
+   * handler resolves, and has failed if it throws. The handler's signal aborts if the lease is lost
+   * or the job's time limit passes. Once the signal has aborted, the job is not acknowledged.
    * @param {string} queue
    * @param {object} options
    * @param {number} [options.lease] How long a job outlives a dead worker.
@@ -237,6 +253,7 @@ export class Client {
    * @param {Handler} handler
    */
   async work(queue, { lease = DEFAULT_LEASE, drain = false, stop, signal }, handler) {
+    if (typeof handler !== "function") throw new TypeError("handler is not a function");
     const params = { owner: this.#owner, lease_ms: lease, wait_ms: POLL_WAIT };
     const stopped = () => stop?.aborted || signal?.aborted;
     let key = randomUUID();
@@ -281,18 +298,32 @@ export class Client {
     /** @type {Request} */
     const report = { route: "queue/release", name: queue, params: { receipt } };
     if (handler) {
-      const renewal = { route: "queue/extend", name: queue, params: { receipt, lease_ms: lease }, signal };
-      await this.#keep(renewal, lease, async (jobSignal) => {
+      const fail = (/** @type {unknown} */ error) => {
+        report.route = "queue/nack";
+        // The round trip through UTF-8 replaces lone surrogates, which a node refuses.
+        report.params = { receipt, error: Buffer.from(format(error).slice(0, 4096)).toString() };
+      };
+      const limited = new AbortController();
+      const detach = forwardAbort(signal, limited);
+      const expire = () => {
+        limited.abort(new Error("the job exceeded its time limit"));
+        if (!signal?.aborted) fail(limited.signal.reason);
+      };
+      const limit = Number(headers["dsync-timeout-ms"]);
+      // A longer timer would fire at once. Such a job ends when the cluster refuses to extend its lease.
+      const timer = limit > 0 && limit < 2 ** 31 ? setTimeout(expire, limit) : undefined;
+      const renewal = { route: "queue/extend", name: queue, params: { receipt, lease_ms: lease } };
+      await this.#keep({ ...renewal, signal: limited.signal }, lease, async (jobSignal) => {
         try {
           await insideJob.run(true, () => handler({ id, payload, headers, attempt }, jobSignal));
+          jobSignal.throwIfAborted(); // an interrupted handler may not have finished
           report.route = "queue/ack";
         } catch (error) {
-          if (signal?.aborted) return;
-          report.route = "queue/nack";
-          // The round trip through UTF-8 replaces lone surrogates, which a node refuses.
-          report.params = { receipt, error: Buffer.from(format(error).slice(0, 4096)).toString() };
+          if (!limited.signal.aborted) fail(error);
         }
       }).catch(warn(`the job ${id} was interrupted`));
+      clearTimeout(timer);
+      detach();
     }
     await this.request({ ...report, signal, persist: true, timeout: Math.max(lease, this.#timeout) })
       // An aborted worker reports too, but waits out no outage.
@@ -349,16 +380,17 @@ export class Client {
   async #send(node, { method = "POST", route, name, params, key, signal }, limit) {
     const url = /** @type {URL} */ (this.#nodes[node]);
     const secure = url.protocol === "https:";
-    const path = `/v1/${route}/${encodeURIComponent(name)}`;
-    const body = JSON.stringify(params);
+    const path = name ? `/v1/${route}/${encodeURIComponent(name)}` : `/v1/${route}`;
+    const body = JSON.stringify(params, (_key, value) => (typeof value === "bigint" ? String(value) : value));
     /** @type {Record<string, string>} */
     const headers = method === "GET" ? {} : { "Idempotency-Key": key };
     if (this.#token) headers.Authorization = `Bearer ${this.#token}`;
     if (insideJob.getStore()) headers["Dsync-Follow-Up"] = "true";
-    const attempt = childController(signal);
+    const attempt = new AbortController();
     const options = { method, path, headers, ca: this.#ca, signal: attempt.signal };
     const outgoing = (secure ? https : http).request(url, options);
-    const timer = setTimeout(attempt.abort, limit);
+    const detach = forwardAbort(signal, attempt); // only now, because the line above can throw
+    const timer = setTimeout(() => attempt.abort(), limit);
     let connected = outgoing.reusedSocket;
     outgoing.on("socket", (socket) => {
       if (!socket.connecting) connected = true;
@@ -372,19 +404,38 @@ export class Client {
       let text = "";
       for await (const chunk of response.setEncoding("utf8")) text += chunk;
       const status = response.statusCode ?? 0;
-      if (status < 300) return { reply: JSON.parse(text) };
+      const reply = parseJson(text);
+      if (status < 300 && reply !== undefined) return { reply };
       // An error of a proxy is not JSON, and its outcome is unknown.
-      const problem = response.headers["content-type"]?.includes("json") ? JSON.parse(text) : {};
-      const detail = `${url.host}: status ${status}`;
-      return { failure: new DsyncError({ detail, retryable: status >= 500, ...problem, status }) };
+      const detail = `${url.host}: unexpected response with status ${status}: ${text.trim().slice(0, 200)}`;
+      return { failure: new DsyncError({ detail, retryable: status >= 500, ...reply, status }) };
     } catch (error) {
       const detail = `${url.host}: ${attempt.signal.aborted ? "no response in time" : error}`;
       const failure = new DsyncError({ detail, outcome: connected ? "unknown" : "none" });
       return { failure, refused: !connected && !attempt.signal.aborted };
     } finally {
       clearTimeout(timer);
-      attempt.detach();
+      detach();
     }
+  }
+}
+
+/**
+ * @param {string} scheme
+ * @param {string} node
+ */
+function parseNode(scheme, node) {
+  const url = `${scheme}://${node}`;
+  if (!/^[^\s/?#@]+:\d+$/.test(node) || !URL.canParse(url)) throw new TypeError(`"${node}" is not host:port`);
+  return new URL(url);
+}
+
+/** @param {string} text */
+function parseJson(text) {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return undefined;
   }
 }
 
@@ -408,16 +459,12 @@ function sleep(time, signal) {
 }
 
 /**
- * Returns a controller that also aborts with its parent, until it is detached.
- * @param {AbortSignal} [parent]
+ * Aborts the controller when the signal aborts. Returns a function that removes the listener.
+ * @param {AbortSignal | undefined} signal
+ * @param {AbortController} controller
  */
-function childController(parent) {
-  const controller = new AbortController();
-  const follow = () => controller.abort(parent?.reason);
-  parent?.addEventListener("abort", follow);
-  return {
-    signal: controller.signal,
-    abort: controller.abort.bind(controller),
-    detach: () => parent?.removeEventListener("abort", follow),
-  };
+function forwardAbort(signal, controller) {
+  const abort = () => controller.abort(signal?.reason);
+  signal?.addEventListener("abort", abort);
+  return () => signal?.removeEventListener("abort", abort);
 }

@@ -1,5 +1,15 @@
-// The parts of Node's API that the Node client, its demo and its driver use. The usual package of
+// The parts of Node's API that the Node client, its demo, its driver and its tests use. The usual package of
 // these types comes only from npm, which the lints do not need otherwise. Web APIs come from "dom".
+
+declare module "node:assert/strict" {
+  const assert: {
+    ok(value: unknown): void;
+    deepEqual(actual: unknown, expected: unknown): void;
+    throws(block: () => unknown, expected: object): void;
+    rejects(promise: Promise<unknown>, expected: object): Promise<void>;
+  };
+  export default assert;
+}
 
 declare module "node:async_hooks" {
   export class AsyncLocalStorage<T> {
@@ -19,6 +29,10 @@ declare module "node:crypto" {
   export function randomUUID(): string;
 }
 
+declare module "node:events" {
+  export function getEventListeners(target: EventTarget, event: string): unknown[];
+}
+
 declare module "node:fs" {
   export function existsSync(path: string): boolean;
 }
@@ -30,6 +44,7 @@ declare module "node:http" {
   }
   export interface IncomingMessage extends AsyncIterable<string> {
     statusCode?: number;
+    url: string;
     headers: Record<string, string | undefined>;
     setEncoding(encoding: "utf8"): this;
   }
@@ -47,6 +62,16 @@ declare module "node:http" {
     ca?: string;
     signal?: AbortSignal;
   }
+  interface ServerResponse {
+    writeHead(status: number, headers: Record<string, string>): this;
+    end(body: string): this;
+  }
+  interface Server {
+    listen(port: number, host: string, listener: () => void): this;
+    address(): { port: number };
+    close(): this;
+  }
+  export function createServer(listener: (request: IncomingMessage, response: ServerResponse) => void): Server;
   const http: { request(url: URL, options: RequestOptions): ClientRequest };
   export default http;
 }
@@ -72,6 +97,17 @@ declare module "node:process" {
 
 declare module "node:readline" {
   export function createInterface(options: { input: object }): AsyncIterable<string, undefined>;
+}
+
+declare module "node:stream/consumers" {
+  export function text(stream: AsyncIterable<string>): Promise<string>;
+}
+
+declare module "node:test" {
+  export interface TestContext {
+    after(hook: () => void): void;
+  }
+  export function test(name: string, body: (context: TestContext) => Promise<void>): void;
 }
 
 declare module "node:timers/promises" {

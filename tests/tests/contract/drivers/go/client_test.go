@@ -1,0 +1,172 @@
+// Tests of what the contract scenarios do not cover. NODES lists the nodes of a new `dsd dev`.
+package main
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"example.com/dsync"
+)
+
+var nodes = strings.Split(os.Getenv("NODES"), ",")
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func expectError(t *testing.T, err error, text string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
+		t.Fatalf("expected an error with %q, got %v", text, err)
+	}
+}
+
+func connect(t *testing.T, nodes ...string) *dsync.Client {
+	t.Helper()
+	client, err := dsync.New(dsync.Config{Nodes: nodes})
+	check(t, err)
+	return client
+}
+
+func serve(t *testing.T, handler http.HandlerFunc) string {
+	server := httptest.NewServer(handler)
+	t.Cleanup(server.Close)
+	return server.Listener.Addr().String()
+}
+
+type counts struct{ Ready, Delayed, Dead int }
+
+func expectCounts(t *testing.T, expected counts) {
+	t.Helper()
+	var actual counts
+	request := dsync.Request{Method: http.MethodGet, Route: "queue/stats", Name: t.Name()}
+	check(t, connect(t, nodes...).Do(background, request, &actual))
+	if actual != expected {
+		t.Fatalf("expected %+v, got %+v", expected, actual)
+	}
+}
+
+// interrupt runs a job with one attempt, whose handler returns nil once its context has ended.
+func interrupt(t *testing.T, ctx context.Context, node string, headers map[string]string, started func()) {
+	t.Helper()
+	client, stop := connect(t, node), make(chan struct{})
+	jobs := []dsync.Params{{"payload": "x", "max_attempts": 1, "headers": headers}}
+	if headers == nil {
+		delete(jobs[0], "headers")
+	}
+	push := dsync.Request{Route: "queue/push-batch", Name: t.Name(), Params: dsync.Params{"jobs": jobs}}
+	check(t, client.Do(ctx, push, nil))
+	options := dsync.WorkOptions{Lease: 3 * time.Second, Stop: stop, Drain: true}
+	if headers != nil {
+		options.Lease = time.Minute // so that no refused renewal ends the context
+	}
+	err := client.Work(ctx, t.Name(), options, func(ctx context.Context, _ dsync.Job) error {
+		close(stop)
+		started()
+		select {
+		case <-ctx.Done():
+		case <-time.After(10 * time.Second):
+			t.Error("the context did not end")
+		}
+		return nil
+	})
+	if !errors.Is(err, context.Canceled) {
+		check(t, err)
+	}
+}
+
+func TestShutdownReturnsTheJob(t *testing.T) {
+	ctx, cancel := context.WithCancel(background)
+	defer cancel()
+	interrupt(t, ctx, nodes[0], nil, cancel)
+	expectCounts(t, counts{Ready: 1})
+}
+
+func TestLostLeaseFailsTheJob(t *testing.T) {
+	var refuse atomic.Bool
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: nodes[0]})
+	node := serve(t, func(response http.ResponseWriter, request *http.Request) {
+		if refuse.Load() && strings.Contains(request.URL.Path, "/extend/") {
+			response.WriteHeader(http.StatusForbidden)
+		} else {
+			proxy.ServeHTTP(response, request)
+		}
+	})
+	interrupt(t, background, node, nil, func() { refuse.Store(true) })
+	expectCounts(t, counts{Dead: 1})
+}
+
+func TestTimeLimitFailsTheJob(t *testing.T) {
+	interrupt(t, background, nodes[0], map[string]string{"dsync-timeout-ms": "300"}, func() {})
+	expectCounts(t, counts{Dead: 1})
+}
+
+func TestUnlimitedWaitAndShortTTL(t *testing.T) {
+	client := connect(t, nodes...)
+	holder := dsync.Request{Route: "lock/acquire", Name: t.Name(), Params: dsync.Params{"ttl": "1s"}}
+	check(t, client.Do(background, holder, nil))
+	options := dsync.LockOptions{Wait: 100 * 365 * 24 * time.Hour, TTL: 3 * time.Second}
+	check(t, client.WithLock(background, t.Name(), options, func(ctx context.Context, _ uint64) error {
+		var lock struct {
+			Holders []struct {
+				ExpiresIn int `json:"expires_in_ms"`
+			}
+		}
+		err := client.Do(ctx, dsync.Request{Method: http.MethodGet, Route: "lock/show", Name: t.Name()}, &lock)
+		if len(lock.Holders) != 1 || lock.Holders[0].ExpiresIn == 0 || lock.Holders[0].ExpiresIn > 3000 {
+			t.Errorf("expected a lease of at most 3 s, got %+v", lock)
+		}
+		return err
+	}))
+}
+
+func TestPushOptions(t *testing.T) {
+	push := func(options dsync.Params) error {
+		_, err := connect(t, nodes...).Push(background, t.Name(), dsync.Job{Options: options})
+		return err
+	}
+	check(t, push(dsync.Params{"delay": "1h", "fence": uint64(1<<63 + 1), "fence_name": "a"}))
+	expectError(t, push(dsync.Params{"fence": uint64(1 << 63), "fence_name": "a"}), "larger fencing token")
+	expectError(t, push(dsync.Params{"dely": "1h"}), "valid fields are") // from the hint
+	expectCounts(t, counts{Delayed: 1})
+}
+
+func TestConfiguration(t *testing.T) {
+	for _, node := range []string{"", "127.0.0.1", ":1", "127.0.0.1:8o", "127.0.0.1:65536", "http://127.0.0.1:1"} {
+		_, err := dsync.New(dsync.Config{Nodes: []string{nodes[0], node}})
+		expectError(t, err, "host:port")
+	}
+	_, err := dsync.New(dsync.Config{Nodes: nodes, CA: []byte("dsync.pem")})
+	expectError(t, err, "PEM")
+	client, err := dsync.New(dsync.Config{Nodes: []string{" " + nodes[0] + "\n"}, Token: "\n"})
+	check(t, err)
+	check(t, client.Do(background, dsync.Request{Method: http.MethodGet, Route: "node/info"}, nil))
+}
+
+func TestResponsesThatAreNotJSON(t *testing.T) {
+	var requests atomic.Int64
+	client := connect(t, serve(t, func(response http.ResponseWriter, request *http.Request) {
+		requests.Add(1)
+		if request.URL.Path == "/v1/refused" {
+			response.WriteHeader(http.StatusBadRequest)
+		}
+		_, _ = response.Write([]byte("requires HTTPS"))
+	}))
+	expectError(t, client.Do(background, dsync.Request{Route: "refused"}, nil), "requires HTTPS")
+	expectError(t, client.Do(background, dsync.Request{Route: "accepted"}, &counts{}), "decode")
+	if requests.Load() != 2 {
+		t.Fatalf("expected no retries, got %d requests", requests.Load())
+	}
+}
