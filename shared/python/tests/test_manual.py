@@ -24,6 +24,13 @@ class Manual(Case):
                 for line in re.findall(r"print\(.*  # (.*)", example):
                     self.assertIn(line, printed)
 
+    def test_the_example_in_the_readme_of_the_project_runs(self) -> None:
+        (example,) = re.findall(r"~~~python\n(.*?)~~~", (FOLDER.parent.parent / "README.md").read_text(), re.DOTALL)
+        # Other tests share the cluster, and expect the queue `mails` to hold only their jobs.
+        program = Program(example.replace("localhost:8001", NODES[0]).replace('"mails"', '"overview"'), "print('end')")
+        self.addCleanup(program.end)
+        self.assertEqual(program.line(), "end")
+
     def test_the_package_has_the_version_and_the_licences_of_the_project(self) -> None:
         root = FOLDER.parent.parent
         self.assertIn(f'\nversion = "{dsync.__version__}"\n', (root / "Cargo.toml").read_text())

@@ -1,6 +1,6 @@
 """Takes pictures of the page, with the sample of `dsd dev`.
 
-python3 tests/suites/page/pictures.py docs/page.png     the one in the README, after two minutes of activity
+python3 tests/suites/page/pictures.py docs/page.png     the one in the manual, after two minutes of activity
 python3 tests/suites/page/pictures.py FOLDER            every view: full and empty, light and dark, wide and narrow
 """
 
