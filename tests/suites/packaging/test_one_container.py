@@ -1,4 +1,4 @@
-"""Runs the blocks under "One container" in docs/operate/compose.md.
+"""Runs the blocks under "One container" in docs/operate/compose.md, and those of examples/containers/README.md.
 
 They run as printed, except for what could collide with the developer's own work: the host port, the names of the
 image, container and volume, and the registry's address. The image comes from docker/image, because compiling it is
@@ -20,6 +20,7 @@ import yaml
 from support import ACTOR, PROGRAMS, ROOT, TOKEN, attempt, free_port, log_in, run, tool, unique_name, wait_until
 
 SECTION = (ROOT / "docs/operate/compose.md").read_text().split("\n## One container\n")[1].split("\n## ")[0]
+SECTION += (ROOT / "examples/containers/README.md").read_text()
 # Unpacking fails if the manual gains a block that no test runs.
 BUILD, START, USE, PUSH, WORKFLOW, TESTCONTAINERS = re.findall(r"^```\w+\n(.*?)^```$", SECTION, re.DOTALL | re.MULTILINE)
 
