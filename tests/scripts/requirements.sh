@@ -8,7 +8,7 @@ each_requirement() {
   local visit=$1
   local manual='process (docs::(documents|guides|manual|manual_start|shell_recipes)|security::secrets|queue::redis_backups)::'
   local scenarios='contract [^ ]*::'
-  local networks="$scenarios|process (node::networks::|raft::slow_disks::.*large_packets|node::three_machines::(plain|a_member|the_end)|docs::kubernetes::|docs::manual_start::|http::bursts::(a|silent)|cli::shell_doubts::without_a_cluster)"
+  local networks="$scenarios|process (node::networks::|raft::slow_disks::.*large_packets|node::three_machines::(plain|a_member)|docs::kubernetes::|docs::manual_start::|http::bursts::(a|silent)|cli::shell_doubts::without_a_cluster)"
   local libraries='resp libraries::the_libraries_of_python' tls_clients='process http::closed::usual_clients'
   local copied_clients='process http::(quick|closed)::go_and_node'
   local rails='resp libraries::(rails|redis_rb)_'

@@ -27,9 +27,6 @@ fn the_tutorial_commands_print_the_documented_output() {
         let nodes = if let Some(each) = command.strip_prefix("for n in 1 2 3; do ") {
             let each = each.strip_suffix(" & done").unwrap();
             ["1", "2", "3"].map(|n| each.replace("$n", n)).to_vec()
-        } else if command.starts_with("redis-server ") {
-            terminal.start_redis();
-            continue;
         } else if let Some(one) = command.strip_suffix(" &") {
             vec![one.to_owned()]
         } else {
@@ -41,7 +38,7 @@ fn the_tutorial_commands_print_the_documented_output() {
             started.insert(node);
         }
     }
-    assert_eq!(started.len(), 9, "three nodes of each role; restarts use the same command");
+    assert_eq!(started.len(), 3, "three nodes with all roles; restarts use the same command");
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Runs the `console` blocks of a page, and compares what the commands print with what the page shows.
 //!
-//! The shipped `.env` files are used as they are; the process environment, which overrides them,
-//! moves the nodes to free ports.
+//! The default ports in a command are replaced with free ones.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{self, File};
@@ -11,7 +10,6 @@ use std::process::{Child, Command, Stdio};
 
 use dsync_tests::process::binaries;
 use dsync_tests::process::ports::Ports;
-use dsync_tests::process::redis::{Redis, RedisPlan};
 use dsync_tests::source::root;
 use tempfile::TempDir;
 
@@ -108,9 +106,7 @@ pub(super) struct Terminal {
     queues: [u16; 3],
     /// Ports of the cache nodes.
     caches: [u16; 3],
-    elsewhere: [u16; 2],
     nodes: Vec<Child>,
-    redis: Option<Redis>,
     _ports: Ports,
 }
 
@@ -120,11 +116,7 @@ impl Terminal {
         symlink(root().join("envs"), folder.path().join("envs")).unwrap();
         let mut ports = Ports::claim();
         let [listen, queues, caches] = [(); 3].map(|()| [(); 3].map(|()| ports.take()));
-        let [first_queue, ..] = queues;
-        let elsewhere = [first_queue, ports.take()];
-        let nodes = Vec::new();
-        let redis = None;
-        Self { folder, listen, queues, caches, elsewhere, nodes, redis, _ports: ports }
+        Self { folder, listen, queues, caches, nodes: Vec::new(), _ports: ports }
     }
 
     pub(super) fn folder(&self) -> &Path {
@@ -147,27 +139,18 @@ impl Terminal {
 
     /// Starts a node with the command that the page gives for it.
     pub(super) fn start_node(&mut self, command: &str) {
-        let is_of = |what: &str, n: usize| command.contains(&format!("{what}_node{n}.env"));
-        let roles = [("lock", self.listen), ("queue", self.queues), ("cache", self.caches)];
-        let mut all = (1..=3).flat_map(|n| roles.map(|(role, ports)| (n, role, ports)));
-        let (place, role, all) = all.find(|(n, role, _)| is_of(role, *n)).unwrap();
-        let own = all.get(place - 1).copied().unwrap();
-        let list = |ports: &mut dyn Iterator<Item = &u16>| {
-            ports.map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",")
-        };
-        let peers = list(&mut all.iter().filter(|port| **port != own));
-        let others = if role == "lock" {
-            list(&mut self.elsewhere.iter())
-        } else {
-            list(&mut self.listen.iter().take(1).chain(self.elsewhere.last()))
-        };
-        let redis = self.redis.as_ref().map_or(1, Redis::port);
-        let mut node = self.shell(&format!("exec env {command}"));
-        node.env("NODE_PORT", own.to_string())
-            .env("PEER_ADDRESSES", peers)
-            .env("CLUSTER_ADDRESSES", others)
-            .env("REDIS_PORT", redis.to_string());
-        self.spawn(node);
+        self.spawn(self.shell(&format!("exec env {}", self.with_free_ports(command))));
+    }
+
+    fn with_free_ports(&self, command: &str) -> String {
+        let mut command = command.to_owned();
+        for (default, free) in (8001..).zip(self.listen).chain((7001..).zip(self.caches)) {
+            for prefix in ["127.0.0.1:", "NODE_PORT="] {
+                let (from, to) = (format!("{prefix}{default}"), format!("{prefix}{free}"));
+                command = command.replace(&from, &to);
+            }
+        }
+        command
     }
 
     /// Starts `dsd dev`, and waits until its nodes serve.
@@ -184,16 +167,6 @@ impl Terminal {
         let path = self.folder.path().join("nodes.log");
         let log = File::options().create(true).append(true).open(path).unwrap();
         self.nodes.push(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
-    }
-
-    /// Starts the Redis server that the page tells the reader to start.
-    pub(super) fn start_redis(&mut self) {
-        let runtime = tokio::runtime::Runtime::new().unwrap();
-        let plan = RedisPlan {
-            args: ["--appendonly", "yes"].map(str::to_owned).to_vec(),
-            ..RedisPlan::default()
-        };
-        self.redis = Some(runtime.block_on(Redis::start(plan)));
     }
 
     /// Runs a documented command, and checks its exit code and output against the page.
@@ -216,12 +189,7 @@ impl Terminal {
 
     /// Runs a command in a shell; returns its exit code and its output.
     pub(super) fn run(&self, command: &str) -> (i32, String) {
-        let mut command = command.to_owned();
-        for (number, port) in (1..).zip(self.caches) {
-            command =
-                command.replace(&format!("127.0.0.1:700{number}"), &format!("127.0.0.1:{port}"));
-        }
-        let output = self.shell(&command).output().unwrap();
+        let output = self.shell(&self.with_free_ports(command)).output().unwrap();
         let text = [output.stdout, output.stderr].concat();
         (output.status.code().unwrap_or(-1), String::from_utf8(text).unwrap())
     }

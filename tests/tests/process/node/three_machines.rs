@@ -308,17 +308,3 @@ async fn messages_name_the_settings_of_a_node_with_all_roles() {
     let metrics = web::ask(&cluster.nodes[0].listen, "GET /metrics", b"").await.text();
     assert!(metrics.contains("METRICS_ADDR"), "{metrics}");
 }
-
-#[tokio::test]
-async fn the_end_of_the_tutorial_runs_as_printed() {
-    let Some(_network) =
-        Namespace::enter("node::three_machines::the_end_of_the_tutorial_runs_as_printed")
-    else {
-        return;
-    };
-    let page = include_str!("../../../../docs/start/tutorial.md");
-    let blocks = page.split_once("## 8.").unwrap().1.split("```sh\n").skip(1);
-    let script: String = blocks.map(|block| block.split_once("```").unwrap().0).collect();
-    let ran = run_script(TempDir::new().unwrap().path(), &script).await;
-    assert!(ran.expect(0).stdout.contains("2 of 3 nodes answer"), "{ran}");
-}
