@@ -59,7 +59,7 @@ async fn doctor_finds_a_leader_at_its_client_limit_and_fails_if_all_are_full() {
     let token = create_writer_token(&cluster, "leaky").await;
     let leader = cluster.dsctl(&["raft", "leader", "--role", "lock", "-o", "json"]).await.ok();
     let (leaders, followers): (Vec<_>, Vec<_>) =
-        cluster.nodes.iter().partition(|node| leader["leader"] == node.name);
+        cluster.nodes.iter().partition(|node| leader["leader"]["node"] == node.name);
     let with_token = |address: &str, arguments: &[&str]| {
         let mut command = dsctl::command(address, arguments);
         command.env("DSCTL_TOKEN", &token);
@@ -248,6 +248,9 @@ async fn queue_show_points_out_a_worker_that_polls_a_similar_queue_name() {
 
     let create = ["token", "create", "e", "--role", "reader", "--prefix", "e", "-o", "name"];
     let token = cluster.dsctl(&create).await.expect(0).stdout.trim().to_owned();
-    let limited = run_with_token(&cluster, &token, &["queue", "show", "emails"]).await;
-    assert!(!limited.expect(0).stdout.contains("never had a job"), "{limited}");
+    let bearer = format!("Bearer {token}");
+    let mut http = web::Web::open_tls(&cluster.nodes[0].listen).await;
+    http.ask("GET /v1/queue/show/emails", &[("Authorization", &bearer)], b"").await;
+    let limited = http.answer().await.unwrap().text();
+    assert!(limited.contains("no_consumer") && !limited.contains("never had a job"), "{limited}");
 }
