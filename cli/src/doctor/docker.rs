@@ -181,7 +181,7 @@ async fn query_docker(observed: &mut DockerObservation, file: &str) {
             observed.engine = Tool::Denied(why);
         }
         DockerOutput::Failed(why) | DockerOutput::TimedOut(why) => {
-            observed.engine = Tool::Down(why)
+            observed.engine = Tool::Down(why);
         }
         DockerOutput::Missing => return,
     }

@@ -127,7 +127,7 @@ impl Members {
         match formation::decide(me, peers) {
             Decision::Wait(why) => self.set_waiting_reason(why),
             Decision::LeaveTo(first) => {
-                self.set_waiting_reason(format!("{first} forms the cluster"))
+                self.set_waiting_reason(format!("{first} forms the cluster"));
             }
             Decision::Join(member) => {
                 let text = join_text(me, peers, &member, self.identity.lock().dir());

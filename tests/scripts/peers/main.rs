@@ -142,7 +142,8 @@ async fn run_client(args: &Args, number: usize, ready: &tokio::sync::Barrier) ->
 async fn main() -> Result<()> {
     let args = Args::parse();
     let ready = tokio::sync::Barrier::new(args.clients);
-    let all = try_join_all((0..args.clients).map(|number| run_client(&args, number, &ready))).await?;
+    let all =
+        try_join_all((0..args.clients).map(|number| run_client(&args, number, &ready))).await?;
     let took = all.iter().map(|(begun, _)| begun.elapsed()).max().ok_or("there is no client")?;
     let mut times: Vec<Duration> = all.into_iter().flat_map(|(_, times)| times).collect();
     times.sort_unstable();

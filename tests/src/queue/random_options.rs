@@ -56,7 +56,7 @@ impl Random {
         let mut commands = self.commands_with_options(now);
         for command in &mut commands {
             if self.chance(50) {
-                *command = self.to_format4(command.clone());
+                *command = self.convert_to_format4(command.clone());
             }
         }
         commands
@@ -64,7 +64,7 @@ impl Random {
 
     /// Returns the format 4 counterpart of a command, with random values for its new fields.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others stay as they are")]
-    fn to_format4(&mut self, command: Command) -> Command {
+    fn convert_to_format4(&mut self, command: Command) -> Command {
         match command {
             Command::Submit { jobs } => {
                 let generation = if jobs.len() == 1 { self.one(&[1, u64::MAX]) } else { 0 };

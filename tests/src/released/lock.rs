@@ -272,7 +272,8 @@ impl Locks {
             _ => self.program_request(),
         };
         let is_new = self.format >= THIRD && self.chance(50);
-        let (key, command) = if is_new { self.to_format_3(key, command) } else { (key, command) };
+        let (key, command) =
+            if is_new { self.convert_to_format_3(key, command) } else { (key, command) };
         // Now and then a client says that it awaits nothing but its last requests.
         let awaits = matches!(key, RequestKey::Session { .. }) && self.chance(15);
         let first_outstanding = if awaits { seq.saturating_sub(12) } else { 0 };

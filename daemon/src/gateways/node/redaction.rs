@@ -31,7 +31,9 @@ pub(super) fn of_lock(reply: &mut LockReply, limited: &Limited<'_>) {
         }
         LockReply::Lock(view) => view.iter_mut().for_each(|view| redact_lock_view(view, limited)),
         LockReply::Locks { items, .. } => {
-            items.iter_mut().for_each(|view| redact_lock_view(view, limited))
+            for view in items {
+                redact_lock_view(view, limited);
+            }
         }
         LockReply::WaitGraph { steps, .. } => steps.retain(|step| limited.can_access(&step.lock)),
         LockReply::Skipped(findings) => findings.retain(|(lock, _)| limited.can_access(lock)),

@@ -289,7 +289,7 @@ impl Members {
                     .await;
             }
             Step::Dismiss(ids) => {
-                self.change_membership_if_at(at, ChangeMembers::RemoveNodes(ids)).await?
+                self.change_membership_if_at(at, ChangeMembers::RemoveNodes(ids)).await?;
             }
             Step::Voters(ids) => self.change_voters(at, ids).await?,
         }

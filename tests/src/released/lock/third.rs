@@ -8,7 +8,11 @@ const NOTES: [&str; 3] = ["", "10.0.0.7:8080", "größe"];
 
 impl Locks {
     /// Returns the request that a format 3 client sends instead of this one.
-    pub(super) fn to_format_3(&mut self, key: RequestKey, old: Command) -> (RequestKey, Command) {
+    pub(super) fn convert_to_format_3(
+        &mut self,
+        key: RequestKey,
+        old: Command,
+    ) -> (RequestKey, Command) {
         let note = self.pick(&NOTES).to_owned();
         let command = match old {
             Command::Take { wants, waiting_ttl_ms, wait_ms, policy, line, .. }

@@ -449,7 +449,7 @@ impl Setup {
                 world.net.insert(Message::Execute { epoch });
             }
             Act::Evict(node) => {
-                self.step_line(world, node, false, |line, env| line.evict(env).1)?
+                self.step_line(world, node, false, |line, env| line.evict(env).1)?;
             }
             Act::Expire => {
                 world.used.expiries += 1;

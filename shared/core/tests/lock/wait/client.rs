@@ -146,7 +146,7 @@ impl Client {
             }
             _ if world.now < self.asleep_until => {}
             _ if world.should_inject_fault(300) => {
-                self.asleep_until = world.now + world.random_below(10_000)
+                self.asleep_until = world.now + world.random_below(10_000);
             }
             _ if world.should_inject_fault(500) => self.give_up(world, "Dropped"),
             Phase::Asks(request, sent) => self.send_initial_request(world, request.clone(), *sent),

@@ -253,7 +253,7 @@ impl Lines {
                     self.reply_to_waiter(waiter, WaiterReply::Changed(outcome, version));
                 }
                 Effect::Fail { waiter, why } => {
-                    self.reply_to_waiter(waiter, WaiterReply::Failed(why))
+                    self.reply_to_waiter(waiter, WaiterReply::Failed(why));
                 }
                 Effect::Acknowledge { id, kept } => {
                     // If the requester is gone, it will ask again.
