@@ -226,6 +226,8 @@ func (c *Client) Push(ctx context.Context, queue string, job Job) (string, error
 	for key, value := range job.Options {
 		if key == "fence" || key == "fence_name" || key == "durability" {
 			params[key] = fmt.Sprint(value) // these apply to the whole request, and a token is a string
+		} else if duration, ok := value.(time.Duration); ok { // JSON would have nanoseconds
+			fields[strings.TrimSuffix(key, "_ms")+"_ms"] = duration.Milliseconds()
 		} else {
 			fields[key] = value
 		}

@@ -112,6 +112,9 @@ export class Client {
    */
   async withLock(name, { ttl = DEFAULT_LEASE, wait = 0, signal }, work) {
     if (typeof work !== "function") throw new TypeError("work is not a function");
+    if (![ttl, wait].every((ms) => typeof ms === "number" && ms >= 0)) {
+      throw new TypeError("ttl and wait are numbers of milliseconds");
+    }
     const waitUntil = performance.now() + wait;
     for (;;) {
       const until = Math.min(waitUntil, performance.now() + MAX_WAIT);

@@ -137,7 +137,7 @@ func TestPushOptions(t *testing.T) {
 		_, err := connect(t, nodes...).Push(background, t.Name(), dsync.Job{Options: options})
 		return err
 	}
-	check(t, push(dsync.Params{"delay": "1h", "fence": uint64(1<<63 + 1), "fence_name": "a"}))
+	check(t, push(dsync.Params{"delay": time.Hour, "fence": uint64(1<<63 + 1), "fence_name": "a"}))
 	expectError(t, push(dsync.Params{"fence": uint64(1 << 63), "fence_name": "a"}), "larger fencing token")
 	expectError(t, push(dsync.Params{"dely": "1h"}), "valid fields are") // from the hint
 	expectCounts(t, counts{Delayed: 1})
